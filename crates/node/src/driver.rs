@@ -176,6 +176,7 @@ impl Driver {
         self.wait().await?;
         self.gather()?;
         let inputs = std::mem::take(&mut self.state.inputs);
+        self.state.watchers.next_step();
         let now = clock::now();
         if let Some(due) = self.state.wake_at.take() {
             self.cluster_log.stalled(now.since(due), now);
@@ -701,16 +702,17 @@ impl Driver {
         if self.state.is_leader != is_leader {
             self.log_claim(now);
         }
-        if self.state.nodes_late {
+        let is_news = std::mem::take(&mut self.state.changed) || self.state.is_leader != is_leader;
+        let stale = now.since(self.state.shown_at) >= SHOW_INTERVAL;
+        self.state.nodes_late |= is_news;
+        if (self.state.nodes_late || stale) && now >= self.state.nodes_at {
             self.show_nodes(now);
         }
-        let stale = now.since(self.state.shown_at) >= SHOW_INTERVAL;
-        if !std::mem::take(&mut self.state.changed) && self.state.is_leader == is_leader && !stale {
+        if !is_news && !stale {
             return;
         }
         self.state.is_leader = is_leader;
         self.state.shown_at = now;
-        self.show_nodes(now);
         let status = self.status();
         self.shared.status.send_if_modified(|shown| {
             let changed = *shown != status;
@@ -720,10 +722,7 @@ impl Driver {
     }
 
     fn show_nodes(&mut self, now: Time) {
-        self.state.nodes_late = now < self.state.nodes_at;
-        if self.state.nodes_late {
-            return;
-        }
+        self.state.nodes_late = false;
         let mut nodes = self.replica.active_nodes();
         nodes.extend(self.integrations.active_nodes());
         nodes.sort_by(|a, b| a.name.cmp(&b.name));

@@ -1,9 +1,11 @@
 //! Clients that read much at once.
 
-use raft_over_mqtt::Client;
+use mqtt::{Event, Qos};
+use raft_over_mqtt::{Client, Kv};
 use testkit::Mosquitto;
+use tokio::task::JoinSet;
 
-use crate::common::{SOON, mqtt, voter};
+use crate::common::{SOON, mqtt, subscribe, voter, within};
 
 /// Sixty megabytes of answers, where the queue to the broker holds eight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,4 +43,42 @@ async fn no_answer_is_lost_where_many_read_much() {
     let rejections = node.metrics().await.expect("metrics").rejections;
     let is_lost = |cause: &&String| cause.starts_with("not published");
     assert_eq!(rejections.keys().find(is_lost), None, "{rejections:?}");
+}
+
+/// Each caller is a task of its own, and a runtime with several threads runs the client right after the first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn callers_that_ask_together_share_messages() {
+    if !testkit::mosquitto_or_skip() {
+        return;
+    }
+    const READS: usize = 200;
+    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
+    let node = node.cluster("plant-a").start().await;
+    let _node = node.expect("the node starts");
+    let client = Client::connect(mqtt(&broker.url()), "raft", "plant-a", None, SOON).await;
+    let kv = client.expect("it connects").kv();
+    // Of late answers came soon: no question waits for others because they did not.
+    for _ in 0..20 {
+        kv.get("door").await.expect("a read");
+    }
+    let questions = ["raft/plant-a/rpc/gw-1/+"];
+    let (publisher, mut events) = subscribe(&broker.url(), "counter", Qos::AtMostOnce, &questions);
+    while !matches!(events.next().await, Some(Event::Connected { .. })) {}
+    let read_all = async move {
+        let read = |kv: Kv| async move { kv.get("door").await };
+        let reads: JoinSet<_> = (0..READS).map(|_| read(kv.clone())).collect();
+        reads.join_all().await
+    };
+    let reads = tokio::spawn(read_all).await.expect("no panic");
+    assert!(reads.iter().all(Result::is_ok));
+    let end = "raft/plant-a/rpc/gw-1/end";
+    let published = publisher.publish(end, "".into(), Qos::AtMostOnce, false);
+    published.expect("a session");
+    let mut messages = 0;
+    while !matches!(within(SOON, events.next()).await, Some(Event::Message(it)) if it.topic == end)
+    {
+        messages += 1;
+    }
+    assert!((1..=READS / 10).contains(&messages), "{messages} messages");
 }

@@ -17,6 +17,9 @@ use crate::timeout::{Timeout, deadline_in};
 /// How long the farewell may take after the time is up: a broker that answers needs a part of it.
 const GOODBYE: Duration = Duration::from_millis(100);
 
+/// How many messages that have arrived are taken in one step.
+const MESSAGES: usize = 64;
+
 /// What a client has learnt of its brokers and its cluster, for every handle to read.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contact {
@@ -126,8 +129,14 @@ impl Engine {
             },
             () = timer => ClientInput::Tick,
         };
+        let mut inputs = vec![input];
+        while inputs.len() < MESSAGES
+            && let Some((link, event)) = self.links.try_next()
+        {
+            inputs.push(self.input(link, event));
+        }
         let limit = self.new_limit();
-        Ok(self.step(limit.into_iter().chain([input])))
+        Ok(self.step(limit.into_iter().chain(inputs)))
     }
 
     /// Steps the client, publishes what it says, and returns what else is to be done.

@@ -12,6 +12,9 @@ use crate::watchers::Watchers;
 /// How many questions are taken at once: thousands that hear of one change ask for the next together.
 const ASKS: usize = 256;
 
+/// How often other tasks may run before questions go out, as long as that brings more.
+const YIELDS: usize = 4;
+
 /// What a client's task is asked beside what the users of the state ask.
 #[derive(Debug)]
 pub(super) enum Order {
@@ -57,6 +60,8 @@ impl Task {
                 count = asked.recv_many(&mut asks, ASKS) => match count {
                     0 => break,
                     _ => {
+                        gather(&mut asked, &mut asks).await;
+                        self.watchers.next_step();
                         let inputs = asks.drain(..).flat_map(|ask| self.take(ask));
                         let inputs: Vec<ClientInput> = inputs.collect();
                         self.engine.step(inputs)
@@ -149,6 +154,22 @@ impl Task {
                 // Published by the engine.
                 ClientEffect::Publish(_) => {}
             }
+        }
+    }
+}
+
+/// Adds the questions of callers that are ready to run, so that all share a message. A runtime with several
+/// threads runs a task right after the one that woke it: each question would else go out alone.
+async fn gather(asked: &mut mpsc::Receiver<Ask>, asks: &mut Vec<Ask>) {
+    for _ in 0..YIELDS {
+        let before = asks.len();
+        if before == ASKS {
+            return;
+        }
+        tokio::task::yield_now().await;
+        asks.extend(std::iter::from_fn(|| asked.try_recv().ok()).take(ASKS - before));
+        if asks.len() == before {
+            return;
         }
     }
 }
