@@ -649,9 +649,13 @@ mod tests {
             },
             pushes: true,
         };
-        assert_eq!(client.watches.on_reply(heard, now), []);
+        assert_eq!(client.watches.on_reply(heard.clone(), now), []);
         now = now + Duration::from_secs(5);
         assert_eq!(client.step([ClientInput::Disconnected], now), []);
         assert_eq!(client.step([ClientInput::Connected], now).len(), 1);
+        // Also where a late answer comes in the same step.
+        client.watches.ask_again(now);
+        assert_eq!(client.watches.on_reply(heard, now), []);
+        assert_eq!(client.step([ClientInput::Tick], now).len(), 1);
     }
 }

@@ -48,8 +48,11 @@ const RECEIPT: Duration = Duration::from_millis(75);
 const RECEIPT_BYTES: usize = WINDOW / 4;
 const RECEIPT_PIECES: usize = 32;
 
-/// How long a range is followed that no caller asks for.
+/// How long a range is followed that no caller asks for, once it changes no more.
 const IDLE: Duration = Duration::from_secs(5);
+
+/// And while it goes on changing: a caller may be slow, or gone.
+const UNREAD: Duration = Duration::from_secs(60);
 
 /// The ranges that one client watches.
 pub(crate) struct ClientWatches {
@@ -64,6 +67,8 @@ struct Followed {
     feed: Feed,
     /// When to ask, again or for the first time.
     ask_at: Time,
+    /// The node may have forgotten the question: it is asked again, whatever still arrives of its answers.
+    asks_anew: bool,
     /// How often it was asked since the last answer.
     times: u32,
     /// The node that is asked sends piece after piece.
@@ -72,8 +77,10 @@ struct Followed {
     unconfirmed: Unconfirmed,
     /// The node has had no answer since then.
     unavailable_since: Option<Time>,
-    /// No caller has asked since then.
+    /// No caller has asked or waited since then.
     idle_since: Time,
+    /// When changes last arrived.
+    changed_at: Time,
     /// When the callers were last told how far there is nothing for them.
     progress_at: Time,
 }
@@ -153,6 +160,7 @@ impl ClientWatches {
     pub(crate) fn ask_again(&mut self, now: Time) {
         for followed in self.followed.values_mut() {
             followed.ask_at = now;
+            followed.asks_anew = true;
             followed.times = 0;
         }
     }
@@ -172,14 +180,15 @@ impl ClientWatches {
 
     /// What to say now; whether the node that is asked seems not to be there.
     pub(crate) fn due(&mut self, now: Time) -> (Vec<WatchRequest>, bool) {
-        let is_idle = |f: &Followed| !f.feed.has_callers() && f.idle_since + IDLE <= now;
+        let is_idle = |f: &Followed| !f.feed.has_callers() && f.idle_at() <= now;
         let idle = self.followed.iter().filter(|(_, f)| is_idle(f));
         for id in idle.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end(id);
         }
         let (mut due, mut unheard) = (std::mem::take(&mut self.ended), false);
         for (id, followed) in &mut self.followed {
-            let asks = followed.feed.has_callers() && followed.ask_at <= now;
+            let is_due = followed.asks_anew || followed.ask_at <= now;
+            let asks = followed.feed.has_callers() && is_due;
             let confirms = followed.unconfirmed.due_at.is_some_and(|at| at <= now);
             if !asks && !confirms {
                 continue;
@@ -188,6 +197,7 @@ impl ClientWatches {
                 unheard |= followed.times > 0;
                 let wait = AGAIN.saturating_mul(1 << followed.times.min(2));
                 followed.ask_at = now + wait + self.dice.below(wait / 4);
+                followed.asks_anew = false;
                 followed.times += 1;
             }
             followed.unconfirmed = Unconfirmed::default();
@@ -254,15 +264,19 @@ impl ClientWatches {
                 return Vec::new();
             }
         };
+        if is_quiet && now < followed.progress_at + PROGRESS {
+            return Vec::new();
+        }
+        if followed.feed.has_callers() {
+            followed.idle_since = now;
+        }
         match is_quiet {
-            true if now < followed.progress_at + PROGRESS => Vec::new(),
             true => {
                 followed.progress_at = now;
-                followed.idle_since = now;
                 followed.feed.progress()
             }
             false => {
-                followed.idle_since = now;
+                followed.changed_at = now;
                 followed.feed.answers()
             }
         }
@@ -291,7 +305,7 @@ impl ClientWatches {
         let deadline = |followed: &Followed| {
             let next = match followed.feed.has_callers() {
                 true => followed.ask_at,
-                false => followed.idle_since + IDLE,
+                false => followed.idle_at(),
             };
             followed.unconfirmed.due_at.map_or(next, |at| at.min(next))
         };
@@ -304,13 +318,21 @@ impl Followed {
         Followed {
             feed,
             ask_at: now,
+            asks_anew: false,
             times: 0,
             pushes: false,
             unconfirmed: Unconfirmed::default(),
             unavailable_since: None,
             idle_since: now,
+            changed_at: now,
             progress_at: now,
         }
+    }
+
+    /// When it ends, unless a caller asks or waits.
+    fn idle_at(&self) -> Time {
+        let quiet = self.idle_since.max(self.changed_at) + IDLE;
+        quiet.min(self.idle_since + UNREAD)
     }
 
     fn heard(&mut self, pushes: bool, now: Time) {

@@ -36,6 +36,7 @@ mod sizes;
 mod status;
 mod tasks;
 mod transfer;
+mod unconfirmed_reads;
 mod versions;
 mod voters;
 mod watches;
@@ -157,7 +158,7 @@ pub struct Replica {
     saving: Option<Holds>,
     /// The writes and reads that are under way, and where their answers go.
     waiting: BTreeMap<(ClientId, RequestNumber), Origin>,
-    reads: BTreeMap<ReadId, (Asked, Wanted)>,
+    reads: unconfirmed_reads::UnconfirmedReads,
     confirmed_reads: confirmed_reads::ConfirmedReads,
     /// What it is to do as the leader, or not at all.
     tasks: tasks::Tasks,
@@ -326,7 +327,7 @@ impl Replica {
             durable: Some(durable),
             saving: None,
             waiting: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            reads: unconfirmed_reads::UnconfirmedReads::default(),
             confirmed_reads: confirmed_reads::ConfirmedReads::default(),
             tasks: tasks::Tasks::default(),
             exported: None,
@@ -780,6 +781,7 @@ impl Replica {
         self.pass_time();
         self.ask_to_join();
         self.send_requests();
+        self.confirm_reads();
         self.end_leases();
         self.keep_ledger();
         self.propose_retirement();

@@ -78,12 +78,9 @@ impl Replica {
         is_late.then_some(Answer::Busy)
     }
 
-    /// Asks a quorum whether we lead; the answer follows.
+    /// The answer follows once a quorum has confirmed that we lead.
     fn read(&mut self, asked: Asked, what: Wanted) {
-        self.last_read = self.last_read.next();
-        let id = self.last_read;
-        self.reads.insert(id, (asked, what));
-        self.consensus(raft::Input::Read(id));
+        self.reads.push(asked, what);
     }
 
     pub(super) fn answer_write(&mut self, client: ClientId, number: RequestNumber, answer: Answer) {
@@ -104,15 +101,15 @@ impl Replica {
         if self.task_confirmed(id, true) {
             return;
         }
-        let Some((asked, wanted)) = self.reads.remove(&id) else {
-            return;
-        };
-        let may_be_large = matches!(wanted, Wanted::Key(_) | Wanted::Range(_));
-        if may_be_large && asked.origin != Origin::Local {
-            return self.confirmed_reads.push(asked, wanted);
+        for (asked, wanted) in self.reads.take(id) {
+            let may_be_large = matches!(wanted, Wanted::Key(_) | Wanted::Range(_));
+            if may_be_large && asked.origin != Origin::Local {
+                self.confirmed_reads.push(asked, wanted);
+                continue;
+            }
+            let answer = self.answer_to(wanted);
+            self.reply(&asked, answer);
         }
-        let answer = self.answer_to(wanted);
-        self.reply(&asked, answer);
     }
 
     /// The answer to a read that a quorum has confirmed.
@@ -132,7 +129,7 @@ impl Replica {
         if self.task_confirmed(id, false) {
             return;
         }
-        if let Some((asked, _)) = self.reads.remove(&id) {
+        for (asked, _) in self.reads.take(id) {
             let answer = self.refusal(refusal);
             self.reply(&asked, answer);
         }

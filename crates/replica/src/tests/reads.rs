@@ -9,7 +9,7 @@ use raft::{ClientId, RequestNumber};
 use super::world::{World, name};
 use crate::Publish;
 use crate::channel::link::Link;
-use crate::client::requests::Done;
+use crate::client::requests::{Done, Token};
 use crate::replica::Input;
 use crate::wire::{Answer, Body, Operation, Request, Write};
 
@@ -105,4 +105,26 @@ fn large_answers_leave_in_portions_and_once() {
     assert!(answers.iter().all(|(_, answer)| is_whole(answer)));
     let numbers: Vec<u64> = answers.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, (1..=QUESTIONS).collect::<Vec<u64>>());
+}
+
+/// However many reads come in one step, the leader asks the others once.
+#[test]
+fn reads_of_one_step_wait_for_one_round() {
+    let frames = |reads: u64| {
+        let mut world = World::formed(&["a", "b", "c"]);
+        let leader = world.node("a").replica.leader().expect("a leader");
+        let tokens = || (1_000..1_000 + reads).map(Token);
+        let read = |token| Input::Request {
+            token,
+            operation: Operation::Get("door".into()),
+            timeout: SECOND,
+        };
+        let before = world.captured.len();
+        world.step(&leader, tokens().map(read).collect());
+        world.run(Duration::from_millis(50));
+        let mut answers = tokens().map(|token| world.answer(leader.as_str(), token));
+        assert!(answers.all(|answer| matches!(answer, Some(Ok(Done::Read(_))))));
+        world.captured.len() - before
+    };
+    assert_eq!(frames(QUESTIONS), frames(1));
 }

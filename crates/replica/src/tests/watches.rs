@@ -12,7 +12,7 @@ use crate::channel::link::Link;
 use crate::client::requests::{Done, Token};
 use crate::client::watches::MAX_RANGES;
 use crate::client::{Client, ClientEffect, ClientInput};
-use crate::replica::{Config, Input};
+use crate::replica::{Config, Effect, Input};
 use crate::state::history::MAX_HISTORY;
 use crate::state::store::Bounds;
 use crate::state::{Action, Cursor, KeyEvent, KeyRange, Transaction, Watched};
@@ -423,6 +423,64 @@ fn a_slow_watcher_costs_no_more_than_its_window() {
     watching.step(&mut world, vec![ask]);
     watching.run(&mut world, SECOND);
     assert_eq!(watching.callers[0].told, (0..400).collect::<Vec<u64>>());
+}
+
+/// A range that goes on changing is not sent for ever to a client whose caller has gone. One that was only slow
+/// misses nothing.
+#[test]
+fn a_range_that_nobody_reads_is_sent_no_more() {
+    let mut world = World::formed(&["a"]);
+    let mut watching = Watching::new(&mut world, 1);
+    watching.reads = false;
+    watching.watch(&mut world, prefix("s/"), 1);
+    for n in 0..20 {
+        put(&mut world, "a", &format!("s/{n}"));
+        watching.run(&mut world, 4 * SECOND);
+    }
+    assert!((15..=16).contains(&watching.brought), "those of a minute");
+    watching.reads = true;
+    let ask = watching.ask(0);
+    watching.step(&mut world, vec![ask]);
+    watching.run(&mut world, SECOND);
+    assert_eq!(watching.callers[0].told, (0..20).collect::<Vec<u64>>());
+}
+
+/// Thousands of callers at the node itself watch many keys that change at once: it goes on with consensus in between.
+#[test]
+fn callers_at_the_node_are_told_in_portions() {
+    const CALLERS: u64 = 2_000;
+    const KEYS: usize = 100;
+    let mut world = World::formed(&["a"]);
+    let from = Cursor::from(world.node("a").replica.store().revision() + 1);
+    for n in 0..KEYS {
+        let write = Write::put(format!("s/{n}"), "x");
+        world.submit("a", Operation::Write(write), 5 * SECOND);
+    }
+    world.run(SECOND);
+    let watch = |n| Input::Watch {
+        token: Token(1_000 + n),
+        range: prefix("s/"),
+        from,
+    };
+    let node = world.nodes.get_mut(&name("a")).expect("a node");
+    let (now, replica) = (world.now, &mut node.replica);
+    let mut inputs: Vec<Input> = (0..CALLERS).map(watch).collect();
+    let mut told = 0;
+    while !inputs.is_empty() {
+        let effects = replica.step(std::mem::take(&mut inputs), now);
+        let has_all = |effect: &&Effect| match effect {
+            Effect::Watched {
+                watched: Watched::Events { events, .. },
+                ..
+            } => events.len() == KEYS,
+            _ => false,
+        };
+        let portion = effects.iter().filter(has_all).count() as u64;
+        assert!((1..CALLERS / 10).contains(&portion), "{portion} in a step");
+        told += portion;
+        inputs.extend((replica.next_deadline() <= Some(now)).then_some(Input::Tick));
+    }
+    assert_eq!(told, CALLERS);
 }
 
 /// One more than a client may have: it hears so, and the others go on.

@@ -74,11 +74,13 @@ impl Endpoint {
     /// To one process of the formed cluster. Questions and answers wait for [`Endpoint::take_out`], so that
     /// those of one step share a frame: the busier a process is, the fewer frames it sends for each.
     pub(crate) fn send(&mut self, to: &Name, body: &Body) {
-        if is_gathered(body) && self.newest > OLDEST && self.peers.takes_several(to) {
-            return match self.gathered.get_mut(to) {
-                Some(gathered) => gathered.add(body),
-                None => drop(self.gathered.insert(to.clone(), Gathered::new(body))),
-            };
+        if is_gathered(body) && self.newest > OLDEST {
+            if let Some(gathered) = self.gathered.get_mut(to) {
+                return gathered.add(body);
+            }
+            if self.peers.takes_several(to) {
+                return drop(self.gathered.insert(to.clone(), Gathered::new(body)));
+            }
         }
         self.send_alone(to, body);
     }

@@ -67,23 +67,26 @@ impl<W: Clone + Ord> Interest<W> {
         }
     }
 
-    /// All watchers of `key`.
-    pub(super) fn in_key(&self, key: &Bytes) -> impl Iterator<Item = &W> {
-        let prefixes = self
-            .lengths
-            .keys()
-            .take_while(|length| **length <= key.len());
-        let prefixes = prefixes.filter_map(|length| self.prefixes.get_key_value(&key[..*length]));
-        let prefixes =
-            prefixes.filter(|(prefix, _)| KeyRange::Prefix((*prefix).clone()).contains(key));
-        let intervals = self
-            .intervals
-            .iter()
-            .filter(|(range, _)| range.contains(key));
-        let exact = self.keys.get(key).into_iter();
-        let sets = exact.chain(prefixes.map(|(_, watchers)| watchers));
+    /// The watchers of any of `keys`: each once, however many of them it watches.
+    pub(super) fn in_keys<'a>(&'a self, keys: &'a BTreeSet<Bytes>) -> impl Iterator<Item = &'a W> {
+        let exact = keys.iter().filter_map(|key| self.keys.get(key));
+        let prefixes: BTreeMap<_, _> = keys.iter().flat_map(|key| self.prefixes_of(key)).collect();
+        // Intervals are in the order of their starts.
+        let begun = |(range, _): &(&KeyRange, _)| Some(range.start()) <= keys.last();
+        let intervals = self.intervals.iter().take_while(begun);
+        let intervals = intervals
+            .filter(|(range, _)| keys.range(range.bounds()).any(|key| range.contains(key)));
+        let sets = exact.chain(prefixes.into_values());
         sets.chain(intervals.map(|(_, watchers)| watchers))
             .flatten()
+    }
+
+    /// The watched prefixes that hold `key`.
+    fn prefixes_of(&self, key: &Bytes) -> impl Iterator<Item = (&Bytes, &BTreeSet<W>)> {
+        let lengths = self.lengths.range(..=key.len());
+        let prefixes =
+            lengths.filter_map(|(length, _)| self.prefixes.get_key_value(&key[..*length]));
+        prefixes.filter(|(prefix, _)| KeyRange::Prefix((*prefix).clone()).contains(key))
     }
 }
 
@@ -104,7 +107,7 @@ mod tests {
     use super::*;
     use crate::wire::Value;
 
-    /// Whatever is watched, by one or by several: exactly those are found that a look at all of them finds.
+    /// Whatever is watched, by one or by several: exactly those are found that a look at all of them finds, each once.
     #[test]
     fn finds_whom_a_look_at_everyone_finds() {
         let interval = |from: &'static str, to: Option<&'static str>| KeyRange::Interval {
@@ -122,6 +125,8 @@ mod tests {
             interval("a/1", Some("a/2")),
             interval("a/1", Some("a/2")),
             interval("b", None),
+            interval("", None),
+            interval("c", Some("a")),
         ];
         let keys = [
             "", "a", "a/1", "a/10", "a/2", "b/1", "c", "_/lock/x", "_/node/y",
@@ -133,16 +138,17 @@ mod tests {
             left.insert(watcher, range.clone());
         }
         let intervals = interest.intervals.len();
-        assert_eq!(intervals, 2, "equal intervals are compared with a key once");
+        assert_eq!(intervals, 4, "equal intervals are compared with a key once");
         while !left.is_empty() {
-            for key in keys.map(Bytes::from) {
-                let found: BTreeSet<usize> = interest.in_key(&key).copied().collect();
-                let right = left.iter().filter(|(_, range)| range.contains(&key));
-                assert_eq!(
-                    found,
-                    right.map(|(watcher, _)| *watcher).collect(),
-                    "{key:?}"
-                );
+            for chosen in 0..1 << keys.len() {
+                let changed = (0..keys.len()).filter(|place| chosen >> place & 1 == 1);
+                let changed: BTreeSet<Bytes> = changed.map(|place| keys[place].into()).collect();
+                let mut found: Vec<usize> = interest.in_keys(&changed).copied().collect();
+                found.sort_unstable();
+                let is_hit = |range: &KeyRange| changed.iter().any(|key| range.contains(key));
+                let right = left.iter().filter(|(_, range)| is_hit(range));
+                let right: Vec<usize> = right.map(|(watcher, _)| *watcher).collect();
+                assert_eq!(found, right, "{changed:?}");
             }
             let (watcher, range) = left.pop_first().expect("one is left");
             interest.remove(&watcher, &range);

@@ -7,8 +7,8 @@
 //!
 //! `changes.rs` notes which keys were changed, and `interest.rs` finds the watches that this concerns; `stream.rs`
 //! knows what is on its way to a client.
-//! A change that thousands watch goes out in portions: the queue to the broker is bounded, and consensus
-//! needs it.
+//! A change that thousands watch goes out in portions: consensus needs the node's time, and room in the queue to
+//! the broker.
 
 mod changes;
 mod interest;
@@ -40,6 +40,9 @@ const LOCAL_HOLD: Duration = Duration::from_secs(30);
 /// How many pieces go out to clients at once, and how long the others wait then.
 const PORTION: usize = 128;
 const PAUSE: Duration = Duration::from_millis(4);
+
+/// How many changes one step copies for callers of our own, but for those of the last caller.
+const COPIED: usize = 16_384;
 
 /// A client that was told its place unasked asks again so much later, at the latest. One of an older build does
 /// not confirm it, and is to ask before its question is forgotten.
@@ -157,10 +160,7 @@ impl Watches {
             self.wake(&watcher);
         }
         let concerned: BTreeSet<Watcher> = match self.changes.take(store) {
-            Changed::Keys(keys) => {
-                let concerned = keys.iter().flat_map(|key| self.interest.in_key(key));
-                concerned.cloned().collect()
-            }
+            Changed::Keys(keys) => self.interest.in_keys(&keys).cloned().collect(),
             Changed::Any => self.waiting.keys().cloned().collect(),
         };
         for watcher in concerned {
@@ -276,10 +276,13 @@ impl Replica {
         if !pushes {
             self.forget_what_is_followed(client, &request);
         }
-        let place = self.place_of(&watcher, &request);
+        let mut place = self.place_of(&watcher, &request);
         // Where there is nothing yet, it learns at least that it is being waited for.
         let quiet = self.store.changes(&request.range, place);
-        if matches!(&quiet, Watched::Events { events, .. } if events.is_empty()) {
+        if let Watched::Events { events, next } = &quiet
+            && events.is_empty()
+        {
+            place = *next;
             tell(&mut self.endpoint, &watcher, request.from, quiet, pushes);
         }
         let stream = Stream::new(&request, self.now);
@@ -377,8 +380,11 @@ impl Replica {
             return;
         }
         self.watches.look(&self.store, self.now);
-        while let Some(watcher) = self.watches.next(|watches| &mut watches.callers) {
-            self.serve_caller(watcher);
+        let mut copied = 0;
+        while copied < COPIED
+            && let Some(watcher) = self.watches.next(|watches| &mut watches.callers)
+        {
+            copied += self.serve_caller(watcher);
         }
         if self.now < self.watches.paused_until {
             return;
@@ -393,11 +399,12 @@ impl Replica {
         self.watches.paused_until = self.now + PAUSE;
     }
 
-    fn serve_caller(&mut self, watcher: Watcher) {
+    /// Tells a caller what has changed, or lets it wait; how many changes.
+    fn serve_caller(&mut self, watcher: Watcher) -> usize {
         let (Watcher::Local(token), Some(waiting)) =
             (&watcher, self.watches.waiting.get_mut(&watcher))
         else {
-            return;
+            return 0;
         };
         let watched = self.store.changes(&waiting.range, waiting.cursor);
         if let Watched::Events { events, next } = &watched
@@ -407,11 +414,17 @@ impl Replica {
             waiting.cursor = *next;
             waiting.is_caught_up = true;
             let until = waiting.until;
-            return self.watches.wake_at(&watcher, until);
+            self.watches.wake_at(&watcher, until);
+            return 0;
         }
+        let copied = match &watched {
+            Watched::Events { events, .. } => events.len(),
+            _ => 0,
+        };
         let token = *token;
         self.effects.push(Effect::Watched { token, watched });
         self.watches.remove(&watcher);
+        copied
     }
 
     /// Sends a client what it has room for; how many pieces.
@@ -471,6 +484,7 @@ impl Replica {
     pub(super) fn watches_deadline(&self) -> Option<Time> {
         let Watches {
             timers,
+            callers,
             clients,
             places,
             paused_until,
@@ -481,7 +495,11 @@ impl Replica {
         let timer = timers.first().map(|(at, _)| *at);
         let places = changes.places_due_at(&self.store);
         let places = places.filter(|_| !self.watches.waiting.is_empty());
-        let next = [portion, timer, places].into_iter().flatten().min();
+        let callers = (!callers.is_empty()).then_some(self.now);
+        let next = [callers, portion, timer, places]
+            .into_iter()
+            .flatten()
+            .min();
         next.filter(|_| self.has_state())
     }
 }
