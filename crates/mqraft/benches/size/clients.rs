@@ -150,10 +150,11 @@ pub(super) fn leases(site: &mut Site, size: usize) -> Vec<Figure> {
     ]
 }
 
-/// Begins so many leases; all clients begin theirs side by side.
+/// Begins so many leases; all clients begin theirs side by side. Those of one client are spawned together: the
+/// clients share a thread, so turn by turn they would come ten times as far apart at ten times the size.
 fn begin(site: &Site, clients: &[Kv], count: usize) -> Vec<Session> {
     let begin = |n: usize| {
-        let kv = clients[n % clients.len()].clone();
+        let kv = clients[n / BEGUN_AT_ONCE % clients.len()].clone();
         async move {
             let session = Session::begin(&kv, TTL).await?;
             let put = kv.put_with(format!("leased/{n}"), "x", Some(session.lease()));
