@@ -138,6 +138,8 @@ pub(crate) struct Requests {
     client: ClientId,
     /// The cluster has a session for this id, as far as its answers show.
     known: bool,
+    /// No answer has shown one, but it may be there and full: writes say what is settled, which frees it.
+    assumed: bool,
     /// How far the log had come before the first write under this id.
     begun: Option<Index>,
     /// How far the log is known to have come.
@@ -196,6 +198,8 @@ struct Pending {
     is_answered: bool,
     /// How many of its copies were answered as not done: no copy is answered twice.
     denied: u32,
+    /// How many of its copies took the session for granted, and were not told that there is none.
+    assuming: u32,
     /// The nodes that have answered. If two processes share a name, what is sent to it reaches both.
     answerers: BTreeMap<Name, NodeKey>,
     /// That was so: what one says of a copy the other may yet belie.
@@ -226,6 +230,7 @@ impl Requests {
         Requests {
             client,
             known: false,
+            assumed: false,
             begun: None,
             latest: None,
             next: RequestNumber(1),
@@ -278,6 +283,7 @@ impl Requests {
             sent: 0,
             is_answered: false,
             denied: 0,
+            assuming: 0,
             answerers: BTreeMap::new(),
             is_shared: false,
             put_off: 0,
@@ -313,7 +319,8 @@ impl Requests {
     /// The requests to send now.
     pub(crate) fn due(&mut self, now: Time) -> Vec<Request> {
         let settled_bytes = self.settled_bytes();
-        let (client, settled) = (self.client, self.known.then(|| self.settled()));
+        let assumes = self.assumed && !self.known;
+        let (client, settled) = (self.client, (self.known || assumes).then(|| self.settled()));
         let begun = *self.begun.get_or_insert(self.latest.unwrap_or_default());
         let mut due = Vec::new();
         let open = self.line.open(now);
@@ -347,6 +354,7 @@ impl Requests {
             }
             pending.sent = pending.sent.saturating_add(1);
             pending.is_answered = false;
+            pending.assuming += u32::from(assumes && pending.client == client);
             // Under an id that was given up there is a session, or there was.
             let (settled, begun) = match pending.client == client {
                 true => (settled, Some(begun)),
@@ -509,9 +517,19 @@ impl Requests {
         at: Option<Index>,
         now: Time,
     ) -> Option<(Token, Result<Done, RequestError>)> {
+        let pending = self.pending.get_mut(&reply.number)?;
+        // There may never have been one: asked as by a new client, the cluster tells which it is.
+        if pending.assuming > 0 && reply.client == self.client {
+            pending.assuming -= 1;
+            pending.deny();
+            pending.send_at = now;
+            self.assumed = false;
+            return None;
+        }
         if reply.client == self.client {
             self.client = self.client.next();
             self.known = false;
+            self.assumed = false;
             self.latest = self.latest.max(at);
             self.begun = None;
         }
@@ -534,7 +552,7 @@ impl Requests {
             pending.is_write() && pending.refused == Some(RequestError::Busy)
         };
         let may_be_full = self.answer_bytes > MAX_SESSION_BYTES as u64;
-        self.known |= may_be_full && expired.iter().any(was_put_off);
+        self.assumed |= may_be_full && expired.iter().any(was_put_off);
         expired
             .into_iter()
             .map(|(_, pending)| (pending.token, pending.given_up()))
