@@ -355,3 +355,33 @@ fn a_client_is_new_after_an_outage_however_much_it_gave_up() {
     let again = story.requests.due(later + FIRST_RETRY).remove(0);
     assert!(matches!(story.serve(again).answer, Answer::Written(_)));
 }
+
+/// A nearly full state has put off all its writes, so it has no session. The next is sent twice, and is done.
+#[test]
+fn a_client_is_new_whose_writes_were_all_put_off() {
+    let mut story = Story::new();
+    ask_for_large_answers(&mut story, Duration::from_secs(1));
+    for Request { client, number, .. } in story.requests.due(Time(0)) {
+        let answer = Answer::Busy;
+        let reply = Reply {
+            client,
+            number,
+            answer,
+        };
+        assert_eq!(story.requests.on_reply(reply, Time(0)), None);
+    }
+    let later = Time(1_000_000);
+    story.requests.expire(later);
+    let timeout = Duration::from_secs(9);
+    let submitted = story.requests.submit(Token(1), put(), timeout, later);
+    submitted.expect("room for one");
+    let now = later + FIRST_RETRY;
+    for copy in [later, now].map(|at| story.requests.due(at).remove(0)) {
+        let reply = story.serve(copy);
+        assert_eq!(story.requests.on_reply(reply, now), None);
+    }
+    let again = story.requests.due(now).remove(0);
+    let reply = story.serve(again);
+    let end = story.requests.on_reply(reply, now);
+    assert!(matches!(end, Some((_, Ok(Done::Written(_))))), "{end:?}");
+}
