@@ -13,7 +13,7 @@ use replica::{
     LeaseGrant, LeaseId, LeaseStatus, Operation, RangeReading, RangeRequest, Reading, Transacted,
     Transaction, Value, Watched, Write, Written,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::clock;
 use crate::command::{Ask, Command, TaskEnds};
@@ -51,6 +51,8 @@ pub struct Kv {
     clusters_left: Option<Arc<AtomicU64>>,
     /// It asks only while its node has left so many.
     cluster: Option<u64>,
+    /// How many more ranges its client may watch for locks that wait in long queues.
+    spare_ranges: Option<Arc<Semaphore>>,
 }
 
 /// An answer that is due earlier than a request may take, and whether there was one.
@@ -132,7 +134,22 @@ impl Kv {
             first_answer: None,
             clusters_left: None,
             cluster: None,
+            spare_ranges: None,
         }
+    }
+
+    pub(crate) fn with_spare_ranges(self, spare: &Arc<Semaphore>) -> Kv {
+        Kv {
+            spare_ranges: Some(Arc::clone(spare)),
+            ..self
+        }
+    }
+
+    /// Takes some of a client's spare ranges until the result is dropped. A node has none: its watches cost no
+    /// messages.
+    pub(crate) fn reserve_ranges(&self, count: u32) -> Option<OwnedSemaphorePermit> {
+        let spare = Arc::clone(self.spare_ranges.as_ref()?);
+        spare.try_acquire_many_owned(count).ok()
     }
 
     pub(crate) fn of_clusters(self, left: &Arc<AtomicU64>) -> Kv {
@@ -311,7 +328,11 @@ impl Kv {
     /// # Errors
     /// As [`Kv::get`].
     pub async fn list(&self, range: KeyRange) -> Result<RangeReading> {
-        let mut request = RangeRequest::all(range);
+        self.all_pages(RangeRequest::all(range)).await
+    }
+
+    /// Asks until there is no more. The revision is that of the first page.
+    pub(crate) async fn all_pages(&self, mut request: RangeRequest) -> Result<RangeReading> {
         let mut all = self.range(request.clone()).await?;
         while all.more
             && let Some(last) = all.pairs.last()

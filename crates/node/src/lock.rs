@@ -6,33 +6,25 @@
 //! log; a contender that ends, is dropped or loses its lease leaves the queue; and the revision of the key is a
 //! token that only ever grows from holder to holder.
 
-use std::collections::BTreeSet;
+mod queue;
+
 use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{
-    Action, ActionResult, Comparison, Condition, KeyEvent, KeyRange, KeyValue, Target, Transaction,
-};
+use replica::{KeyEvent, KeyRange};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub(crate) use self::queue::late_after;
+use self::queue::{Entry, LATE, Place};
 use crate::error::{Error, Result};
 use crate::kv::Kv;
 use crate::session::Session;
 
 /// The longest name of a lock, a semaphore or an election, in bytes.
 pub const MAX_LOCK_NAME: usize = 256;
-
-/// How many of a queue a transaction shows at most: they have to fit its answer.
-const MAX_SHOWN: u32 = 16;
-
-/// How long a frame may be on its way after its sender has given it up.
-const LATE: Duration = Duration::from_secs(1);
-
-/// How often a queue is looked at that cannot be watched.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A lock that cannot be watched is looked at once in its TTL, and at least so often: a client may hold thousands,
 /// and watches few.
@@ -70,6 +62,21 @@ pub struct Held {
 }
 
 impl Held {
+    /// Of a place that is among the first of its queue.
+    fn new(place: Place) -> Held {
+        let (sender, removed) = watch::channel(false);
+        let (session, key) = (&place.entry.session, place.entry.key.clone());
+        let (kv, ttl) = (session.kv().clone(), session.ttl());
+        let looking = look_for_its_end(kv, ttl, key, place.created, place.next, sender);
+        Held {
+            token: LockToken(place.created),
+            term: place.term,
+            entry: place.entry,
+            removed,
+            looker: tokio::spawn(looking),
+        }
+    }
+
     /// The fencing token.
     pub fn token(&self) -> LockToken {
         self.token
@@ -147,7 +154,8 @@ impl Session {
         let value = permits.to_string();
         let mut place = Place::take(self, queue("_/lock/", name)?, value.into(), permits).await?;
         place.agree(permits)?;
-        place.wait(permits).await
+        place.wait(permits).await?;
+        Ok(Held::new(place))
     }
 
     /// Takes one of `permits` places if one is free.
@@ -158,8 +166,8 @@ impl Session {
         let value = permits.to_string();
         let mut place = Place::take(self, queue("_/lock/", name)?, value.into(), permits).await?;
         place.agree(permits)?;
-        if place.before.len() < permits.max(1) as usize {
-            return Ok(Some(place.held()));
+        if place.is_among_first(permits) {
+            return Ok(Some(Held::new(place)));
         }
         place.entry.leave().await?;
         Ok(None)
@@ -171,8 +179,9 @@ impl Session {
     /// # Errors
     /// As [`Session::lock`].
     pub async fn campaign(&self, name: &str, value: impl Into<Bytes>) -> Result<Held> {
-        let place = Place::take(self, queue("_/election/", name)?, value.into(), 1).await?;
-        place.wait(1).await
+        let mut place = Place::take(self, queue("_/election/", name)?, value.into(), 1).await?;
+        place.wait(1).await?;
+        Ok(Held::new(place))
     }
 }
 
@@ -277,211 +286,6 @@ async fn look_for_its_end(
             }
             Err(Error::Closed) => return,
             Err(_) => {}
-        }
-    }
-}
-
-/// A key in a queue. Dropped, it goes.
-#[derive(Debug)]
-struct Entry {
-    session: Session,
-    key: Bytes,
-    /// What writes it has an end: no copy of it is on its way any more.
-    written: bool,
-    left: bool,
-}
-
-impl Entry {
-    async fn leave(&mut self) -> Result<()> {
-        let delete = Action::Delete(KeyRange::Key(self.key.clone()));
-        self.session.kv().act([], [delete]).await?;
-        self.left = true;
-        Ok(())
-    }
-}
-
-impl Drop for Entry {
-    fn drop(&mut self) {
-        if self.left {
-            return;
-        }
-        // A copy that was lost may be sent again, until it is given up, and come later.
-        let late = (!self.written).then(|| late_after(self.session.kv().timeout()));
-        self.session.remove_soon(self.key.clone(), late);
-    }
-}
-
-/// When no copy of a request is on its way any more that had so much time.
-pub(crate) fn late_after(timeout: Duration) -> Duration {
-    timeout.saturating_add(LATE)
-}
-
-/// A place in a queue, and the contenders before it.
-struct Place {
-    entry: Entry,
-    prefix: Bytes,
-    created: u64,
-    term: u64,
-    /// From where on changes have not been seen.
-    next: u64,
-    before: BTreeSet<Bytes>,
-    pairs: Vec<KeyValue>,
-}
-
-impl Place {
-    /// Writes the key, and looks which others are before it. Where it is among the first `permits`, the
-    /// transaction that writes it has shown that, and nothing more is asked.
-    async fn take(session: &Session, prefix: Bytes, value: Bytes, permits: u32) -> Result<Place> {
-        let lease = session.lease();
-        let mut key = prefix.to_vec();
-        key.extend(format!("{:016x}-{}", lease.0, session.next_entry()).bytes());
-        let key = Bytes::from(key);
-        // From here on the key may be there: whatever happens, it is removed.
-        let mut entry = Entry {
-            session: session.clone(),
-            key: key.clone(),
-            written: false,
-            left: false,
-        };
-        let own = Action::Get {
-            range: KeyRange::Key(key.clone()),
-            oldest: 0,
-        };
-        let put = Action::Put {
-            key: key.clone(),
-            value,
-            lease: Some(lease),
-        };
-        let first = Action::Get {
-            range: KeyRange::Prefix(prefix.clone()),
-            oldest: permits.clamp(1, MAX_SHOWN),
-        };
-        // Asked again after an unknown outcome, it finds what it wrote.
-        let mut transaction = Transaction {
-            conditions: vec![Condition {
-                key,
-                target: Target::Created(0),
-                comparison: Comparison::Equal,
-            }],
-            then: vec![put, own.clone(), first.clone()],
-            otherwise: vec![own, first],
-        };
-        let (mut is_certain, mut shows_first) = (true, true);
-        let done = loop {
-            match session.kv().transact(transaction.clone()).await {
-                Err(Error::Unknown(_)) if session.is_alive() => is_certain = false,
-                // The first may be more than a transaction reads.
-                Err(Error::Refused(_)) if shows_first => {
-                    shows_first = false;
-                    transaction.then.pop();
-                    transaction.otherwise.pop();
-                }
-                done => break done?,
-            }
-        };
-        entry.written = is_certain;
-        let mut got = done.results.into_iter().filter_map(|result| match result {
-            ActionResult::Got(pairs) => Some(pairs),
-            _ => None,
-        });
-        let own = got.next().ok_or(Error::Unexpected)?;
-        let created = own.first().ok_or(Error::NoSuchLease)?.created;
-        let mut place = Place {
-            entry,
-            prefix,
-            created,
-            term: done.term,
-            next: done.revision + 1,
-            before: BTreeSet::new(),
-            pairs: Vec::new(),
-        };
-        match got.next() {
-            Some(first) if first.iter().any(|pair| pair.created == created) => place.follow(first),
-            _ => place.look().await?,
-        }
-        Ok(place)
-    }
-
-    /// Looks which contenders are before it now. No new one can come before it any more.
-    async fn look(&mut self) -> Result<()> {
-        let kv = self.entry.session.kv();
-        let list = kv.list(KeyRange::Prefix(self.prefix.clone())).await?;
-        self.next = list.revision + 1;
-        if !list.pairs.iter().any(|pair| pair.created == self.created) {
-            return Err(Error::NoSuchLease);
-        }
-        self.follow(list.pairs);
-        Ok(())
-    }
-
-    /// Takes the pairs of the queue, at least all up to its own.
-    fn follow(&mut self, mut pairs: Vec<KeyValue>) {
-        pairs.retain(|pair| pair.created < self.created);
-        self.before = pairs.iter().map(|pair| pair.key.clone()).collect();
-        self.pairs = pairs;
-    }
-
-    /// All that are before it say the same number of places.
-    fn agree(&mut self, permits: u32) -> Result<()> {
-        if permits == 0 {
-            return Err(Error::Refused("a semaphore has at least one place".into()));
-        }
-        let said = permits.to_string();
-        match self.pairs.iter().find(|pair| pair.value != said) {
-            None => Ok(()),
-            Some(other) => Err(Error::Refused(format!(
-                "another client uses it for {} holders at once, not {permits}: all have to say the same number",
-                String::from_utf8_lossy(&other.value)
-            ))),
-        }
-    }
-
-    async fn wait(mut self, permits: u32) -> Result<Held> {
-        let (session, kv) = (self.entry.session.clone(), self.entry.session.kv().clone());
-        let range = KeyRange::Prefix(self.prefix.clone());
-        let mut watch = kv.watch(range.clone(), self.next);
-        while self.before.len() >= permits as usize {
-            let event = tokio::select! {
-                event = watch.next() => event,
-                () = session.ended() => return Err(Error::NoSuchLease),
-            };
-            match event {
-                Ok(KeyEvent::Delete { key, .. }) if key == self.entry.key => {
-                    return Err(Error::NoSuchLease);
-                }
-                Ok(KeyEvent::Delete { key, .. }) => drop(self.before.remove(&key)),
-                Ok(KeyEvent::Put(_)) => {}
-                Err(Error::Compacted { .. }) => {
-                    self.look().await?;
-                    watch = kv.watch(range.clone(), self.next);
-                }
-                // As many are watched as one client may: locks that it holds, for instance.
-                Err(Error::Refused(_)) => {
-                    tokio::time::sleep(LOOK_AGAIN).await;
-                    self.look().await?;
-                    watch = kv.watch(range.clone(), self.next);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        if !session.is_alive() {
-            return Err(Error::NoSuchLease);
-        }
-        Ok(self.held())
-    }
-
-    fn held(self) -> Held {
-        let (sender, removed) = watch::channel(false);
-        let (kv, key) = (self.entry.session.kv().clone(), self.entry.key.clone());
-        let ttl = self.entry.session.ttl();
-        let looking = look_for_its_end(kv, ttl, key, self.created, self.next, sender);
-        let looker = tokio::spawn(looking);
-        Held {
-            token: LockToken(self.created),
-            term: self.term,
-            entry: self.entry,
-            removed,
-            looker,
         }
     }
 }

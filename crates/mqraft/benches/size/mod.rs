@@ -5,6 +5,7 @@
 //! other. The sizes take turns for some rounds, and the medians are printed.
 
 mod clients;
+mod locks;
 mod state;
 
 use std::path::Path;
@@ -21,13 +22,14 @@ type Figure = (&'static str, f64);
 type Take = fn(&mut Site, usize) -> Vec<Figure>;
 
 /// What can be taken alone, by name.
-const LINES: [(&str, Take); 8] = [
+const LINES: [(&str, Take); 9] = [
     ("memory", state::memory),
     ("restart", state::restart),
     ("catch-up", state::catch_up),
     ("snapshot", state::snapshot),
     ("watches", clients::watches),
     ("leases", clients::leases),
+    ("locks", locks::releases),
     ("observers", clients::observers),
     ("slow-disk", state::slow_disk),
 ];
@@ -62,10 +64,11 @@ pub(crate) fn print(dir: &Path, rounds: usize, only: Option<&str>) {
     let only = only.map(|name| format!(" --only {name}"));
     println!("$ just bench-size{}\n\n{machine}", only.unwrap_or_default());
     println!(
-        "Usual size: {} keys of {VALUE} bytes, {} watches of one key, {} leases, {} observers.",
+        "Usual size: {} keys of {VALUE} bytes, {} watches of one key, {} leases, {} waiters for one lock, {} observers.",
         per_second(KEYS as f64),
         clients::WATCHES,
         per_second(clients::LEASES as f64),
+        locks::WAITERS,
         clients::OBSERVERS,
     );
     println!("Medians of {} rounds.\n", rounds.len());

@@ -8,10 +8,11 @@ mod nodes;
 mod task;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use replica::{Change, KeyRing, Members};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::Boxed;
 use crate::command::Ask;
@@ -24,6 +25,10 @@ use task::{Order, Task};
 
 /// How many questions may wait for the task before callers wait too.
 const ASKS: usize = 1_024;
+
+/// How many of a client's 256 ranges its waiting locks may use for single keys. Further ones share a range for each
+/// queue.
+const SPARE_RANGES: usize = 32;
 
 /// A client of a cluster: no node, no disk, no vote. It reconnects and finds the leader by itself.
 /// Clones are handles to the same connection; when the last is dropped it ends.
@@ -49,6 +54,7 @@ pub struct Client {
     contact: watch::Receiver<Contact>,
     timeout: Duration,
     first_answer: Option<FirstAnswer>,
+    spare_ranges: Arc<Semaphore>,
 }
 
 impl Client {
@@ -88,6 +94,7 @@ impl Client {
                 contact,
                 timeout: timeout.limit(),
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
+                spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
             })
         })
     }
@@ -102,6 +109,7 @@ impl Client {
     pub fn kv(&self) -> Kv {
         let kv = Kv::new(Asks::Client(self.asks.clone()), self.timeout);
         kv.with_first_answer(self.first_answer.clone())
+            .with_spare_ranges(&self.spare_ranges)
     }
 
     /// How long a question that begins now may take.

@@ -1,5 +1,5 @@
-//! The lock of `crates/node/src/lock.rs` under the session of `crates/node/src/session.rs`, without
-//! tasks and sockets: what is asked next, and whether the lock is one's own, by a clock that drifts.
+//! The lock of `crates/node/src/lock.rs` in a short queue, under the session of `crates/node/src/session.rs`,
+//! without tasks and sockets: what is asked next, and whether the lock is one's own, by a clock that drifts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
