@@ -87,6 +87,15 @@ impl Waiter {
         self.watches(KeyRange::Key(other.entry.key.clone())).await;
     }
 
+    /// Lets these leave in their order: it waits until the last has gone.
+    async fn gets_in_after(self, ahead: Vec<Place>) -> Place {
+        for place in ahead {
+            assert!(!self.waiting.is_finished());
+            leave(place).await;
+        }
+        self.end().await.expect("its turn")
+    }
+
     async fn end(self) -> Result<Place> {
         soon(self.waiting).await.expect("no panic")
     }
@@ -133,12 +142,19 @@ async fn a_semaphore_lets_the_next_in_while_the_one_right_before_it_stays() {
     let mut waiter = Waiter::join(node.kv(), 3).await;
     let stay = ahead.split_off(ahead.len() - 2);
     waiter.waits_for(ahead.last().expect("some")).await;
-    for place in ahead {
-        assert!(!waiter.waiting.is_finished());
-        leave(place).await;
-    }
-    let place = waiter.end().await.expect("one of three is free");
+    let place = waiter.gets_in_after(ahead).await;
     assert_eq!(place.before.len(), stay.len());
+}
+
+#[tokio::test]
+async fn a_semaphore_with_many_places_is_watched_as_a_whole() {
+    let (node, _broker, _dir) = lone_node().await;
+    let permits = MAX_PREDECESSORS + 1;
+    let mut ahead = long_queue(&node.kv(), permits).await;
+    let mut waiter = Waiter::join(node.kv(), permits).await;
+    waiter.watches(KeyRange::Prefix(PREFIX)).await;
+    let _holders = ahead.split_off(ahead.len() - MAX_PREDECESSORS as usize);
+    waiter.gets_in_after(ahead).await;
 }
 
 #[tokio::test]
@@ -175,11 +191,7 @@ async fn where_single_keys_are_refused_the_whole_queue_is_watched() {
     };
     let mut waiter = Waiter::behind(node.kv(), 1, refuse).await;
     waiter.watches(KeyRange::Prefix(PREFIX)).await;
-    for place in ahead {
-        assert!(!waiter.waiting.is_finished());
-        leave(place).await;
-    }
-    waiter.end().await.expect("it is the first");
+    waiter.gets_in_after(ahead).await;
 }
 
 #[tokio::test]
@@ -208,11 +220,7 @@ async fn neither_lost_history_nor_reads_that_fail_cost_the_place() {
     };
     let waiter = Waiter::behind(node.kv(), 1, trouble).await;
     while soon(failed.recv()).await.expect("it reads again") > 0 {}
-    for place in ahead {
-        assert!(!waiter.waiting.is_finished());
-        leave(place).await;
-    }
-    waiter.end().await.expect("it is the first");
+    waiter.gets_in_after(ahead).await;
 }
 
 #[tokio::test]
