@@ -236,8 +236,9 @@ fn a_user_that_two_processes_share_is_named_once() {
         let log = node.log();
         assert_eq!(log.matches(told).count(), 1, "{log}");
     }
+    // It takes three hang-ups to tell, and by now each node pauses for up to 5 s between its attempts.
     let put = Answer::of(
-        as_user(&bench, "gw-1", "put door open --timeout 8s"),
+        as_user(&bench, "gw-1", "put door open --timeout 15s"),
         &bench,
     );
     let put = put.expect_exit(4);

@@ -487,8 +487,7 @@ impl Runner {
                     if let DisconnectReason::Unreachable { .. } = error.reason {
                         self.limit.on_unreachable(Instant::now());
                     }
-                    self.contest.on_failed();
-                    (None, error.reason)
+                    (None, self.contest.on_failed(error.reason))
                 }
             };
             let retry_in = self.backoff.next(&reason);

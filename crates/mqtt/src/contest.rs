@@ -4,6 +4,9 @@
 //! it, 3.1.1 has none. Some brokers also hang up on a message that their access list forbids. Where each of
 //! our sessions has an id of its own, that is the likelier cause; but a broker may take the user's name for
 //! the id.
+//!
+//! The other client may also connect before the broker has answered our SUBSCRIBE. That looks like a forbidden
+//! subscription, but a forbidden subscription ends every attempt, not one between sessions that came up.
 
 use std::time::Duration;
 
@@ -21,6 +24,19 @@ pub(crate) struct Contest {
     client_id: String,
     /// The last two sessions had the same id.
     has_one_id: bool,
+    last: LastAttempt,
+}
+
+/// How far the last attempt came.
+#[derive(Clone, Copy, Default)]
+enum LastAttempt {
+    /// The broker did not let it in, or there was none.
+    #[default]
+    Failed,
+    /// The broker hung up in place of an answer to SUBSCRIBE.
+    EndedAtSubscribe,
+    /// The broker granted the subscriptions.
+    Subscribed,
 }
 
 impl Contest {
@@ -36,6 +52,7 @@ impl Contest {
         reason: DisconnectReason,
         lasted: Duration,
     ) -> DisconnectReason {
+        self.last = LastAttempt::Subscribed;
         let is_bare = matches!(reason, DisconnectReason::ClosedByBroker { detail: None });
         self.hang_ups = match is_bare && lasted < SOON {
             true => self.hang_ups.saturating_add(1),
@@ -48,9 +65,31 @@ impl Contest {
         }
     }
 
-    /// An attempt came to nothing: the broker itself has trouble.
-    pub(crate) fn on_failed(&mut self) {
-        self.hang_ups = 0;
+    /// Why an attempt came to nothing.
+    pub(crate) fn on_failed(&mut self, reason: DisconnectReason) -> DisconnectReason {
+        if !reason.is_at_subscribe() {
+            // The broker itself has trouble.
+            self.hang_ups = 0;
+            self.last = LastAttempt::Failed;
+            return reason;
+        }
+        let reason = match self.last {
+            LastAttempt::Subscribed => {
+                let bare = DisconnectReason::ClosedByBroker { detail: None };
+                self.on_lost(bare, Duration::ZERO)
+            }
+            // It may be the first of a row.
+            LastAttempt::Failed => {
+                self.hang_ups = 1;
+                reason
+            }
+            LastAttempt::EndedAtSubscribe => {
+                self.hang_ups = 0;
+                reason
+            }
+        };
+        self.last = LastAttempt::EndedAtSubscribe;
+        reason
     }
 }
 
@@ -96,7 +135,7 @@ mod tests {
         };
         assert_eq!([0, 1, 0, 2].map(&mut lost), [false, false, true, true]);
         assert_eq!([60, 0, 0, 0].map(&mut lost), [false, false, false, true]);
-        contest.on_failed();
+        contest.on_failed(DisconnectReason::NotAuthorised);
         let told = DisconnectReason::TakenOver;
         let told = contest.on_lost(told, Duration::ZERO);
         assert!(matches!(told, DisconnectReason::TakenOver));

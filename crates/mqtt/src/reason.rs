@@ -152,6 +152,10 @@ pub enum DisconnectReason {
     },
 }
 
+/// What to check when the broker hangs up in place of an answer to SUBSCRIBE.
+const AT_SUBSCRIBE: &str = "it was asked for subscriptions, and its access list may forbid one; \
+                            `mqraft doctor` finds out which";
+
 /// The broker's words in the place of ours, and the same advice.
 fn explained(refusal: &DisconnectReason, answer: &Answer) -> String {
     let refused = "the broker refused the";
@@ -210,15 +214,16 @@ impl DisconnectReason {
     /// In place of an answer to SUBSCRIBE: some brokers hang up on a filter that they forbid.
     pub(crate) fn at_subscribe(self) -> Self {
         match self {
-            Self::ClosedByBroker { detail: None } => {
-                let detail = "it was asked for subscriptions, and its access list may forbid one; \
-                              `mqraft doctor` finds out which";
-                Self::ClosedByBroker {
-                    detail: Some(detail.to_owned()),
-                }
-            }
+            Self::ClosedByBroker { detail: None } => Self::ClosedByBroker {
+                detail: Some(AT_SUBSCRIBE.to_owned()),
+            },
             reason => reason,
         }
+    }
+
+    /// Whether the broker hung up without a word in place of an answer to SUBSCRIBE.
+    pub(crate) fn is_at_subscribe(&self) -> bool {
+        matches!(self, Self::ClosedByBroker { detail: Some(detail) } if detail == AT_SUBSCRIBE)
     }
 
     /// The reason without the broker's own words: what to match on.

@@ -76,6 +76,49 @@ async fn a_hang_up_on_a_subscription_points_to_the_access_list() {
     assert!(reason.to_string().contains("access list"), "{reason}");
 }
 
+/// The broker hangs up after it has granted the subscription.
+const ENDS_LATE: &[&[u8]] = &[CONNACK_V5, &[0x90, 4, 0, 1, 0, 1]];
+/// It hangs up in place of an answer to SUBSCRIBE.
+const ENDS_EARLY: &[&[u8]] = &[CONNACK_V5, &[]];
+
+/// The reason that is given for the end of each of these connections.
+async fn reasons_for(scripts: &'static [&'static [&'static [u8]]]) -> Vec<DisconnectReason> {
+    let url = scripted(scripts, true).await;
+    let mut client = start(version_5(&url), "client", &["a"]);
+    let mut reasons = Vec::new();
+    for _ in scripts {
+        reasons.push(client.disconnected().await);
+    }
+    reasons
+}
+
+/// Another client with our id connects when it likes, also between CONNACK and SUBACK.
+#[tokio::test]
+async fn hang_ups_in_a_row_are_named_wherever_one_of_them_falls() {
+    const ROWS: [&[&[&[u8]]]; 4] = [
+        &[ENDS_EARLY, ENDS_LATE, ENDS_LATE, ENDS_LATE],
+        &[ENDS_LATE, ENDS_EARLY, ENDS_LATE, ENDS_LATE],
+        &[ENDS_LATE, ENDS_LATE, ENDS_EARLY, ENDS_LATE],
+        &[ENDS_LATE, ENDS_LATE, ENDS_LATE, ENDS_EARLY],
+    ];
+    for row in ROWS {
+        let reasons = reasons_for(row).await;
+        let named: Vec<bool> = reasons.iter().map(DisconnectReason::is_contest).collect();
+        assert_eq!(named, [false, false, true, true], "{reasons:?}");
+    }
+}
+
+/// An access list is changed while the client runs, and then put right.
+#[tokio::test]
+async fn a_subscription_that_was_granted_is_blamed_at_the_second_hang_up() {
+    const ROW: &[&[&[u8]]] = &[ENDS_LATE, ENDS_EARLY, ENDS_EARLY, ENDS_EARLY, ENDS_LATE];
+    let reasons = reasons_for(ROW).await;
+    let blames = |reason: &DisconnectReason| reason.to_string().contains("subscriptions");
+    let blamed: Vec<bool> = reasons.iter().map(blames).collect();
+    assert_eq!(blamed, [false, false, true, true, false], "{reasons:?}");
+    assert!(!reasons.iter().any(DisconnectReason::is_contest));
+}
+
 /// RabbitMQ carries no dots, and an access list for the encoded topic forbids the plain one.
 #[tokio::test]
 async fn a_hang_up_on_a_topic_with_a_dot_is_a_refusal() {
