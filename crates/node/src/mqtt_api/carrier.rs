@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Only that pattern counts. Another client under the node's id ends the own session as well, but the
-//! second one outlives its return.
+//! second one outlives its return. A broker that stops ends both, perhaps one a moment after the other, but
+//! then the own session does not return.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,10 +22,13 @@ use raft::Time;
 use replica::{Allowance, Bucket};
 use tokio::time::Instant;
 
-use super::own_session::{AFTERMATH, ListenerEvents, OwnSession, may_be_a_takeover};
+use super::own_session::{AFTERMATH, ListenerEvents, OwnSession, SessionEnd, may_be_a_takeover};
 use super::requests::SessionStart;
 use crate::clock;
 use crate::error::Result;
+
+#[cfg(test)]
+mod tests;
 
 /// How often a second session may fail, while the node's own is up, before it counts as refused.
 const MAX_FAILURES: u32 = 3;
@@ -93,6 +97,7 @@ impl Carrier {
         match self {
             // What has fallen needs no farewell, and must not come back.
             Carrier::Second(second) if second.own.is_only() => {}
+            Carrier::Second(second) if second.events.is_none() => second.confirm_takeover().await,
             Carrier::Second(second) => second.publisher.disconnect().await,
             Carrier::Own(shared) => shared.leave(),
         }
@@ -103,7 +108,8 @@ impl Carrier {
 pub(super) struct SecondSession {
     own: Arc<OwnSession>,
     publisher: Publisher,
-    events: Events,
+    /// `None` once the node's own session seems to have ended this one, which must not come back then.
+    events: Option<Events>,
     /// Since when it has been trying to come up.
     since: Time,
     up_at: Option<Time>,
@@ -127,7 +133,7 @@ impl SecondSession {
         Ok(SecondSession {
             own,
             publisher,
-            events,
+            events: Some(events),
             since,
             up_at: None,
             failures: 0,
@@ -135,8 +141,22 @@ impl SecondSession {
     }
 
     async fn next(&mut self) -> Option<Event> {
-        let event = self.events.next().await?;
-        let now = clock::now();
+        if let Some(events) = &mut self.events {
+            let event = events.next().await?;
+            let now = clock::now();
+            match &event {
+                Event::Disconnected { reason, .. } if self.seems_taken_over(reason, now) => {
+                    self.events = None;
+                }
+                _ => return self.note(event, now),
+            }
+        }
+        self.confirm_takeover().await;
+        None
+    }
+
+    /// Passes an event on, unless it shows that the broker lets no second session in.
+    fn note(&mut self, event: Event, now: Time) -> Option<Event> {
         match &event {
             Event::Connected { .. } => {
                 self.up_at = Some(now);
@@ -144,7 +164,8 @@ impl SecondSession {
                 self.own.excuse(now);
             }
             Event::Disconnected { reason, .. } => {
-                if let Some(why) = self.on_end(reason, now) {
+                if self.is_refused(reason, now) {
+                    let why = format!("there is no second session with the broker ({reason})");
                     self.own.become_only(&why);
                     return None;
                 }
@@ -155,34 +176,44 @@ impl SecondSession {
         Some(event)
     }
 
-    /// Why there can be no second session, if that has come out.
-    fn on_end(&mut self, reason: &DisconnectReason, now: Time) -> Option<String> {
-        let since = std::mem::replace(&mut self.since, now);
-        if let Some(up_at) = self.up_at.take() {
-            let last_end = self.own.last_end().filter(|_| may_be_a_takeover(reason))?;
-            let came_with_us = (since..=up_at + AFTERMATH).contains(&last_end.at);
-            // Where the broker or the network fails, both end at once.
-            let returns =
-                last_end.at + last_end.retry_in / 2..=last_end.at + last_end.retry_in + RETURN;
-            let went_with_its_return = returns.contains(&now);
-            return (came_with_us && went_with_its_return).then(|| {
-                "the broker allows one session for each user or client id, and ends it when another begins".to_owned()
-            });
+    /// Whether the node's own session fell as this one came up, and this one as the other was due to return.
+    fn seems_taken_over(&self, reason: &DisconnectReason, now: Time) -> bool {
+        let (Some(up_at), Some(last_end)) = (self.up_at, self.own.last_end()) else {
+            return false;
+        };
+        let came_with_us = (self.since..=up_at + AFTERMATH).contains(&last_end.at);
+        let returns =
+            last_end.at + last_end.retry_in / 2..=last_end.at + last_end.retry_in + RETURN;
+        may_be_a_takeover(reason) && came_with_us && returns.contains(&now)
+    }
+
+    /// It was a takeover unless the broker has gone.
+    async fn confirm_takeover(&self) {
+        if self.own.finds_broker().await {
+            self.own.become_only(
+                "the broker allows one session for each user or client id, and ends it when another begins",
+            );
+        }
+    }
+
+    /// Counts an end; true if it has come out that the broker lets no second session in.
+    fn is_refused(&mut self, reason: &DisconnectReason, now: Time) -> bool {
+        self.since = now;
+        if self.up_at.take().is_some() {
+            return false;
         }
         // A filter that is refused to it is refused to the own session as well.
         if !self.own.is_up() || matches!(reason.kind(), DisconnectReason::SubscribeRefused { .. }) {
-            return None;
+            return false;
         }
         self.failures += 1;
-        let refused = reason.is_permanent() || self.failures >= MAX_FAILURES;
-        refused.then(|| format!("there is no second session with the broker ({reason})"))
+        reason.is_permanent() || self.failures >= MAX_FAILURES
     }
 
     /// Whether the node's own session fell as this one came up, and it is not clear yet why.
     fn is_suspect(&self, now: Time) -> bool {
-        let last_end = self.own.last_end();
-        last_end
-            .is_some_and(|last_end| last_end.at >= self.since && now <= last_end.at + 2 * AFTERMATH)
+        let is_recent = |end: SessionEnd| end.at >= self.since && now <= end.at + 2 * AFTERMATH;
+        self.events.is_none() || self.own.last_end().is_some_and(is_recent)
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct OwnSession {
     /// Whether it is the only one that the broker allows.
     is_only: AtomicBool,
     up: watch::Sender<bool>,
-    last_end: Mutex<Option<SessionEnd>>,
+    last_end: watch::Sender<Option<SessionEnd>>,
     /// Until then an end is no news: a second session has just begun, and will say what it was.
     excused_until: AtomicU64,
     listener: Mutex<Option<Listener>>,
@@ -46,6 +46,8 @@ pub(super) struct SessionEnd {
     pub(super) at: Time,
     /// The pause before it is opened again.
     pub(super) retry_in: Duration,
+    /// Whether the next attempt found the broker; `None` until that attempt is over.
+    found_broker: Option<bool>,
 }
 
 /// Where to pass on what comes for requests and the mirror.
@@ -68,7 +70,7 @@ impl OwnSession {
             log,
             is_only: AtomicBool::new(is_only),
             up: watch::Sender::new(false),
-            last_end: Mutex::new(None),
+            last_end: watch::Sender::new(None),
             excused_until: AtomicU64::new(0),
             listener: Mutex::new(None),
             hang_ups: AtomicU32::new(0),
@@ -86,6 +88,7 @@ impl OwnSession {
                 return None;
             }
             Event::Connected { .. } => {
+                self.on_attempt(true);
                 self.up.send_replace(true);
             }
             Event::Disconnected {
@@ -94,8 +97,13 @@ impl OwnSession {
                 retry_in,
             } => {
                 if epoch.is_some() && may_be_a_takeover(reason) {
-                    let (at, retry_in) = (clock::now(), *retry_in);
-                    *lock(&self.last_end) = Some(SessionEnd { at, retry_in });
+                    self.last_end.send_replace(Some(SessionEnd {
+                        at: clock::now(),
+                        retry_in: *retry_in,
+                        found_broker: None,
+                    }));
+                } else {
+                    self.on_attempt(may_be_a_takeover(reason));
                 }
                 self.up.send_replace(false);
             }
@@ -103,6 +111,14 @@ impl OwnSession {
         }
         self.pass_on(event.clone());
         Some(event)
+    }
+
+    fn on_attempt(&self, found_broker: bool) {
+        self.last_end.send_modify(|last_end| {
+            if let Some(last_end) = last_end {
+                last_end.found_broker.get_or_insert(found_broker);
+            }
+        });
     }
 
     /// Whether the second session will report an end for this reason.
@@ -158,7 +174,15 @@ impl OwnSession {
     }
 
     pub(super) fn last_end(&self) -> Option<SessionEnd> {
-        *lock(&self.last_end)
+        *self.last_end.borrow()
+    }
+
+    /// Waits for the first attempt after the last end, and tells whether it found the broker.
+    pub(super) async fn finds_broker(&self) -> bool {
+        let found = |last_end: &Option<SessionEnd>| last_end.and_then(|end| end.found_broker);
+        let mut ends = self.last_end.subscribe();
+        let last_end = ends.wait_for(|last_end| found(last_end).is_some()).await;
+        last_end.is_ok_and(|last_end| found(&last_end) == Some(true))
     }
 
     pub(super) fn excuse(&self, now: Time) {
