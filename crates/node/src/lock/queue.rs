@@ -287,13 +287,13 @@ impl Place {
                 Ok(KeyEvent::Delete { key, .. }) => drop(self.before.remove(&key)),
                 Ok(KeyEvent::Put(_)) => {}
                 Err(Error::Compacted { .. }) => {
-                    self.look().await?;
+                    self.look_until_answered().await?;
                     watch = kv.watch(self.range(), self.next);
                 }
                 // As many are watched as one client may: locks that it holds, for instance.
                 Err(Error::Refused(_)) => {
                     tokio::time::sleep(LOOK_AGAIN).await;
-                    self.look().await?;
+                    self.look_until_answered().await?;
                     watch = kv.watch(self.range(), self.next);
                 }
                 Err(error) => return Err(error),

@@ -1,4 +1,4 @@
-//! Long queues.
+//! Waiting in a queue, above all in a long one.
 
 use std::sync::Arc;
 
@@ -196,8 +196,17 @@ async fn where_single_keys_are_refused_the_whole_queue_is_watched() {
 
 #[tokio::test]
 async fn neither_lost_history_nor_reads_that_fail_cost_the_place() {
+    for length in [1, LONG_QUEUE] {
+        keeps_its_place_behind(length).await;
+    }
+}
+
+async fn keeps_its_place_behind(length: usize) {
     let (node, _broker, _dir) = lone_node().await;
-    let ahead = long_queue(&node.kv(), 1).await;
+    let mut ahead = long_queue(&node.kv(), 1).await;
+    for place in ahead.split_off(length) {
+        leave(place).await;
+    }
     let (mut has_watched, mut failures) = (false, 2);
     let (fail, mut failed) = mpsc::unbounded_channel();
     let trouble = move |ask| match ask {
