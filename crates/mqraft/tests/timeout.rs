@@ -1,5 +1,6 @@
 //! `--timeout` bounds a command as a whole, whatever the broker does meanwhile.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
@@ -43,6 +44,14 @@ fn to(port: u16, words: &str, timeout: &str) -> String {
     format!("{words} --insecure --broker mqtt://127.0.0.1:{port} --timeout {timeout}")
 }
 
+/// A command publishes only once its session is up. The broker logs a SUBSCRIBE before it has answered.
+fn commands_that_asked(bench: &mut Bench) -> usize {
+    let log = bench.broker().log();
+    let senders = log.split("Received PUBLISH from client-").skip(1);
+    let ids = senders.filter_map(|rest| rest.split_once(' ').map(|(id, _)| id));
+    ids.collect::<BTreeSet<_>>().len()
+}
+
 #[test]
 fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
     let bench = Bench::without_broker();
@@ -62,7 +71,7 @@ fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
     assert!(took < Duration::from_secs(2) + 3 * SLACK, "{took:?}");
 }
 
-/// Connecting and asking took the whole time each: 6.8 s of 4 where the broker came after three.
+/// Connecting and asking share the time; neither gets the whole of it.
 #[test]
 fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
     require_mosquitto!();
@@ -76,9 +85,10 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
         "list d",
         "watch door",
     ];
-    let start = |words: &&str| bench.process(&to(port, words, "4s"));
+    let start = |words: &&str| bench.process(&to(port, words, "6s"));
     let mut all: Vec<Process> = commands.iter().map(start).collect();
-    let late = || begun.elapsed() > Duration::from_millis(2_500);
+    // Late, but in time for one more attempt: commands pause for up to 1 s between theirs.
+    let late = || begun.elapsed() > Duration::from_millis(3_500);
     assert!(wait_for(PATIENCE, late));
     let configuration = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");
     let _broker = Mosquitto::with_configuration(port, &configuration);
@@ -86,7 +96,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
         let code = command.exit_code();
         let took = begun.elapsed();
         assert!(
-            took < Duration::from_secs(4) + SLACK,
+            took < Duration::from_secs(6) + SLACK,
             "{took:?}: {}",
             command.words
         );
@@ -101,8 +111,7 @@ fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
     let port = bench.broker().port();
     let begun = Instant::now();
     let mut put = bench.process(&to(port, "put door open", "3s"));
-    let connected = || bench.broker().log().contains("Received SUBSCRIBE");
-    assert!(wait_for(PATIENCE, connected));
+    assert!(wait_for(PATIENCE, || commands_that_asked(&mut bench) > 0));
     bench.broker().kill();
     let code = put.exit_code();
     let took = begun.elapsed();
@@ -139,10 +148,10 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
     )
     .expect_exit(0);
     let port = bench.broker().port();
-    let before = bench.broker().log().matches("Received SUBSCRIBE").count();
+    let before = commands_that_asked(&mut bench);
     let begun = Instant::now();
     let mut status = bench.process(&to(port, "get door --stale --from gone", "2s"));
-    let asks = || bench.broker().log().matches("Received SUBSCRIBE").count() > before;
+    let asks = || commands_that_asked(&mut bench) > before;
     assert!(wait_for(PATIENCE, asks));
     bench.broker().stop_signal();
     let code = status.exit_code();
@@ -150,4 +159,24 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
     bench.broker().cont();
     assert!(took < Duration::from_secs(2) + SLACK, "{took:?}");
     assert_eq!(code, Some(4), "{}", status.log());
+}
+
+/// When its time is over, a command asks the nodes why it had no answer.
+#[test]
+fn a_missing_majority_is_named_within_a_second_more() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let mut nodes = bench.cluster(&bench.insecure());
+    let put = format!("put door open {}", bench.insecure());
+    bench.run(&format!("{put} --timeout 30s")).expect_exit(0);
+    let get = format!("get door --stale --from gw-1 {}", bench.insecure());
+    assert!(wait_for(PATIENCE, || bench.run(&get).code == Some(0)));
+    nodes.truncate(1);
+    let told = "no quorum: 1 of 3 voters reachable";
+    assert!(nodes[0].await_log(told), "{}", nodes[0].log());
+    let begun = Instant::now();
+    let answer = bench.run(&format!("{put} --timeout 2s")).expect_exit(4);
+    let took = begun.elapsed();
+    assert!(answer.stderr.contains(told), "{answer:?}");
+    assert!(took < Duration::from_secs(2 + 1) + SLACK, "{took:?}");
 }
