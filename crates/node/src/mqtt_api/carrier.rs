@@ -187,9 +187,9 @@ impl SecondSession {
         may_be_a_takeover(reason) && came_with_us && returns.contains(&now)
     }
 
-    /// It was a takeover unless the broker has gone.
+    /// It was a takeover if the own session comes back; else the broker may have gone.
     async fn confirm_takeover(&self) {
-        if self.own.finds_broker().await {
+        if self.own.returns_at_once().await {
             self.own.become_only(
                 "the broker allows one session for each user or client id, and ends it when another begins",
             );
@@ -222,12 +222,15 @@ impl SecondSession {
 pub(super) async fn try_second(
     own: &Arc<OwnSession>,
     options: mqtt::Options,
-    client_id: impl Fn(SessionEpoch) -> String + Send + 'static,
+    client_id: impl Fn(SessionEpoch) -> String + Clone + Send + Sync + 'static,
     is_needed: impl Future<Output = ()>,
 ) {
-    own.come_up().await;
-    let Ok(mut second) = SecondSession::open(Arc::clone(own), options, client_id, Vec::new())
-    else {
+    let open = async || {
+        own.come_up().await;
+        let (options, client_id) = (options.clone(), client_id.clone());
+        SecondSession::open(Arc::clone(own), options, client_id, Vec::new())
+    };
+    let Ok(mut second) = open().await else {
         return; // A leader will say what is wrong.
     };
     let mut is_needed = std::pin::pin!(is_needed);
@@ -248,7 +251,12 @@ pub(super) async fn try_second(
             event = second.next() => match event {
                 Some(Event::Connected { .. }) => deadline = Some(Instant::now() + AFTERMATH),
                 Some(_) => {}
-                None => return,
+                None if own.is_only() || needed => return,
+                // The own session did not return, so the trial has shown nothing.
+                None => match open().await {
+                    Ok(again) => (second, deadline) = (again, None),
+                    Err(_) => return,
+                },
             },
             () = over => match second.is_suspect(clock::now()) {
                 true => deadline = Some(Instant::now() + AFTERMATH),

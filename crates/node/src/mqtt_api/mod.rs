@@ -185,7 +185,10 @@ impl MqttApi {
         options
     }
 
-    fn client_ids(&self, leadership: u64) -> impl Fn(SessionEpoch) -> String + Send + 'static {
+    fn client_ids(
+        &self,
+        leadership: u64,
+    ) -> impl Fn(SessionEpoch) -> String + Clone + Send + Sync + 'static {
         let (given, drawn, link) = (self.client_id.clone(), self.drawn_id.clone(), self.link);
         move |epoch| match &given {
             Some(id) => id.of_second(link),

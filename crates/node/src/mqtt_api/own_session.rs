@@ -46,8 +46,8 @@ pub(super) struct SessionEnd {
     pub(super) at: Time,
     /// The pause before it is opened again.
     pub(super) retry_in: Duration,
-    /// Whether the next attempt found the broker; `None` until that attempt is over.
-    found_broker: Option<bool>,
+    /// Whether the next attempt brought the session back; `None` until that attempt is over.
+    returned: Option<bool>,
 }
 
 /// Where to pass on what comes for requests and the mirror.
@@ -100,10 +100,10 @@ impl OwnSession {
                     self.last_end.send_replace(Some(SessionEnd {
                         at: clock::now(),
                         retry_in: *retry_in,
-                        found_broker: None,
+                        returned: None,
                     }));
                 } else {
-                    self.on_attempt(may_be_a_takeover(reason));
+                    self.on_attempt(false);
                 }
                 self.up.send_replace(false);
             }
@@ -113,10 +113,10 @@ impl OwnSession {
         Some(event)
     }
 
-    fn on_attempt(&self, found_broker: bool) {
+    fn on_attempt(&self, returned: bool) {
         self.last_end.send_modify(|last_end| {
             if let Some(last_end) = last_end {
-                last_end.found_broker.get_or_insert(found_broker);
+                last_end.returned.get_or_insert(returned);
             }
         });
     }
@@ -177,12 +177,12 @@ impl OwnSession {
         *self.last_end.borrow()
     }
 
-    /// Waits for the first attempt after the last end, and tells whether it found the broker.
-    pub(super) async fn finds_broker(&self) -> bool {
-        let found = |last_end: &Option<SessionEnd>| last_end.and_then(|end| end.found_broker);
+    /// Waits for the first attempt after the last end, and tells whether it brought the session back.
+    pub(super) async fn returns_at_once(&self) -> bool {
+        let returned = |last_end: &Option<SessionEnd>| last_end.and_then(|end| end.returned);
         let mut ends = self.last_end.subscribe();
-        let last_end = ends.wait_for(|last_end| found(last_end).is_some()).await;
-        last_end.is_ok_and(|last_end| found(&last_end) == Some(true))
+        let last_end = ends.wait_for(|last_end| returned(last_end).is_some()).await;
+        last_end.is_ok_and(|last_end| returned(&last_end) == Some(true))
     }
 
     pub(super) fn excuse(&self, now: Time) {

@@ -1,6 +1,10 @@
 //! What a second session makes of its end. The test speaks for the node's own session.
 
+use std::sync::atomic::AtomicU32;
+
 use mqtt::broker::EmbeddedBroker;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 
 use super::*;
 use crate::log::Log;
@@ -20,10 +24,15 @@ fn ended(epoch: Option<SessionEpoch>, reason: DisconnectReason) -> Event {
     }
 }
 
-/// A second session that ended after the node's own, when that one was due to return.
-async fn ended_after_the_own() -> (Arc<OwnSession>, Carrier) {
-    let broker = EmbeddedBroker::start().await.expect("a broker");
-    let options = mqtt::Options::new(broker.url().parse().expect("a URL"));
+fn hung_up() -> DisconnectReason {
+    DisconnectReason::ClosedByBroker { detail: None }
+}
+
+fn options_for(url: &str) -> mqtt::Options {
+    mqtt::Options::new(url.parse().expect("a URL"))
+}
+
+fn own_session(options: &mqtt::Options) -> Arc<OwnSession> {
     let setup = |_| SessionSetup {
         client_id: "gw-1".to_owned(),
         will: None,
@@ -35,14 +44,20 @@ async fn ended_after_the_own() -> (Arc<OwnSession>, Carrier) {
         hook: None,
         history: Arc::default(),
     };
-    let own = Arc::new(OwnSession::new(&publisher, "raft/plant-a", false, log));
+    Arc::new(OwnSession::new(&publisher, "raft/plant-a", false, log))
+}
+
+/// A second session that ended after the node's own, when that one was due to return.
+async fn ended_after_the_own() -> (Arc<OwnSession>, Carrier) {
+    let broker = EmbeddedBroker::start().await.expect("a broker");
+    let options = options_for(&broker.url());
+    let own = own_session(&options);
     let id = |_| "gw-1-out".to_owned();
     let second = SecondSession::open(Arc::clone(&own), options, id, Vec::new());
     let mut second = second.expect("valid options");
     let event = soon(second.next()).await;
     assert!(matches!(event, Some(Event::Connected { .. })), "{event:?}");
-    let hung_up = DisconnectReason::ClosedByBroker { detail: None };
-    own.take(ended(Some(SessionEpoch(1)), hung_up));
+    own.take(ended(Some(SessionEpoch(1)), hung_up()));
     // However long the test was held up, the two came together.
     second.up_at = Some(clock::now());
     broker.shutdown().await;
@@ -63,11 +78,8 @@ async fn ended_after_the_own() -> (Arc<OwnSession>, Carrier) {
 #[tokio::test]
 async fn a_broker_that_stops_and_ends_one_session_after_the_other_may_allow_both() {
     let (own, mut second) = ended_after_the_own().await;
-    let silence = DisconnectReason::ConnectTimeout {
-        timeout: PATIENCE,
-        doing: "connecting",
-    };
-    own.take(ended(None, silence));
+    // As a proxy does whose broker has gone.
+    own.take(ended(None, hung_up()));
     let epoch = SessionEpoch(3);
     own.take(Event::Connected { epoch });
     assert!(soon(second.next()).await.is_none());
@@ -87,4 +99,41 @@ async fn a_takeover_is_certain_once_the_own_session_is_back() {
         }
         assert!(own.is_only());
     }
+}
+
+/// A broker that lets each client in and then hangs up; its URL.
+async fn hanging_up_broker() -> String {
+    const CONNACK: &[u8] = &[0x20, 3, 0, 0, 0];
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("mqtt://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            if client.read(&mut [0; 256]).await.is_ok() {
+                drop(client.write_all(CONNACK).await);
+            }
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn a_trial_that_has_shown_nothing_is_repeated() {
+    let options = options_for(&hanging_up_broker().await);
+    let own = own_session(&options);
+    let epoch = SessionEpoch(1);
+    own.take(Event::Connected { epoch });
+    let trials = Arc::new(AtomicU32::new(0));
+    // Each second session ends the own one. The first time, that one needs two attempts to return.
+    let (evicted, counted) = (Arc::clone(&own), Arc::clone(&trials));
+    let id = move |_| {
+        evicted.take(ended(Some(epoch), hung_up()));
+        if counted.fetch_add(1, Ordering::Relaxed) == 0 {
+            evicted.take(ended(None, hung_up()));
+        }
+        evicted.take(Event::Connected { epoch });
+        "gw-1-out".to_owned()
+    };
+    soon(try_second(&own, options, id, std::future::pending())).await;
+    assert!(own.is_only());
+    assert_eq!(trials.load(Ordering::Relaxed), 2);
 }
