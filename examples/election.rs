@@ -12,11 +12,12 @@ use tokio::sync::mpsc;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let (mut nodes, _directory) = common::cluster("example-election").await?;
+    // The best metric gets the lead: gw-1's.
+    drop(nodes[0].leadership().await?);
     let (acts, mut acting) = mpsc::unbounded_channel();
     for (number, node) in nodes.iter().enumerate() {
         tokio::spawn(act(node.clone(), number, acts.clone()));
     }
-    // The best metric leads: gw-1's.
     let first = acting.recv().await.ok_or("no node acts")?;
     // A clean stop hands the lead over before it ends: no node waits for a timeout.
     nodes.swap_remove(first).shutdown().await?;

@@ -240,6 +240,7 @@ fn a_site_says_that_the_broker_is_away() {
     require_mosquitto!();
     let mut bench = Bench::start();
     let _node = bench.process(&bench.lone_node("gw-1"));
+    bench.await_leader();
     let words = format!(
         "run {} --id a --ttl 3500ms --grace 200ms -- sleep 99",
         bench.insecure()

@@ -180,8 +180,10 @@ fn without_a_renewal_the_watchdog_acts_alone() {
 fn sigterm_comes_with_time_to_end() {
     let script =
         "trap 'echo ended > end; exit 4' TERM; echo $$ > own; while true; do sleep 0.05; done";
-    let mut watchdog = Watchdog::start(script, 700, LONG);
+    let mut watchdog = Watchdog::start(script, LONG, LONG);
     watchdog.expect_started();
+    watchdog.pid_in("own");
+    watchdog.limits(700, LONG);
     assert_eq!(watchdog.report(), Report::Overdue);
     assert_eq!(watchdog.report(), Report::Exited(4));
     assert_eq!(watchdog.report(), Report::Gone);
@@ -670,7 +672,7 @@ fn a_claim_that_is_taken_away_ends_the_program() {
 }
 
 /// The candidates of the election, by place.
-fn election_of(url: &str) -> Vec<String> {
+pub(crate) fn election_of(url: &str) -> Vec<String> {
     asked(url, async |kv| {
         let range = KeyRange::Prefix("_/election/default/".into());
         let mut standing = kv.list(range).await.expect("a list").pairs;

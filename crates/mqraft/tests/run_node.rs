@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal};
 use testkit::{require_mosquitto, wait_for};
 
 use crate::bench::{Bench, PATIENCE, Process, VOTERS, is_dead};
+use crate::run::election_of;
 
 /// Short, so that a site that vanished is not waited for.
 const QUICK: &str = "--grace 200ms --ttl 3500ms";
@@ -71,12 +72,18 @@ fn is_over(pid: &str) -> bool {
     is_dead(Pid::from_raw(pid.parse().expect("a pid")).expect("a pid"))
 }
 
+/// A site logs that it waits before it has its place in the queue.
+fn await_candidates(bench: &Bench, count: usize) -> bool {
+    wait_for(PATIENCE, || election_of(&bench.url()).len() == count)
+}
+
 /// Nothing but three such processes and a broker: they form the cluster, one of them runs the program, and
 /// whatever becomes of that one, the program ends in time and another site starts it.
 #[test]
 fn sites_that_are_nodes_need_no_others() {
     require_mosquitto!();
-    let mut sites = Sites::start(QUICK);
+    // Time for a shell on a busy machine to note that it was told.
+    let mut sites = Sites::start("--grace 1s --ttl 5s");
     let (first, program) = sites.note(0);
     let status = format!("status {}", sites.bench.insecure());
     let status = sites.bench.run(&status).expect_exit(0).stdout;
@@ -127,8 +134,10 @@ fn sites_of_both_kinds_exclude_each_other() {
         "run --id gw-2 --data-dir {dir} --ttl 10m {insecure} -- sleep 600"
     ));
     assert!(site.await_log("waiting for election"), "{}", site.log());
+    assert!(await_candidates(&bench, 2), "{}", site.log());
     let mut last = client();
     assert!(last.await_log("waiting for election"), "{}", last.log());
+    assert!(await_candidates(&bench, 3), "{}", last.log());
     let hand_over = |from: &mut Process, to: &Process| {
         assert!(!to.log().contains("program started"), "{}", to.log());
         from.signal(Signal::TERM);
@@ -216,13 +225,7 @@ fn a_site_whose_session_expired_says_that_its_program_does_not_run() {
     assert!(first.await_log("program started"), "{}", first.log());
     let second = site("two");
     assert!(second.await_log("waiting for election"), "{}", second.log());
-    // It has a place in the queue by then.
-    let sessions = || {
-        bench
-            .run(&format!("lease list {}", bench.insecure()))
-            .stdout
-    };
-    assert!(wait_for(PATIENCE, || sessions().lines().count() >= 2));
+    assert!(await_candidates(&bench, 2), "{}", second.log());
     voter.kill();
     let said = "the session behind the claim expired while the cluster did not answer, so the program does not run here";
     assert!(second.await_log(said), "{}", second.log());

@@ -69,10 +69,11 @@ fn leases_from_the_command_line() {
             .trim()
             .to_owned()
     };
-    let short = grant("1500ms");
+    // Long enough for four more commands on a busy machine.
+    let short = grant("5500ms");
     run(&format!("put here yes --lease {short}")).expect_exit(0);
     let show = run(&format!("lease show {short}")).expect_exit(0);
-    assert!(show.stdout.contains("of 1.5s, with 1 keys"), "{show:?}");
+    assert!(show.stdout.contains("of 5.5s, with 1 keys"), "{show:?}");
     assert_eq!(run("lease list").stdout, format!("{short}\n"));
     run(&format!("lease keep-alive {short} --once")).expect_exit(0);
     assert!(

@@ -1,5 +1,6 @@
 //! What `mqraft status` says of a cluster, to people and to scripts.
 
+use serde_json::Value;
 use testkit::{require_mosquitto, wait_for};
 
 use crate::bench::{Bench, PATIENCE, Process};
@@ -28,11 +29,15 @@ fn the_verdict_is_told_to_people_and_scripts() {
     bench.await_leader();
     let _observers = [node(&bench, "b", ""), node(&bench, "c", "--metric 7")];
     let stops = "ok: a is leader, 1 of 1 voters online; if it fails, writes stop: two more nodes";
-    let told = || page(&bench).contains(stops) && page(&bench).lines().count() == 5;
-    assert!(wait_for(PATIENCE, told), "{}", page(&bench));
+    // An observer that answers long after the voters is left out, so the whole answer is kept.
+    let mut shown = String::new();
+    let told = || {
+        shown = page(&bench);
+        shown.contains(stops) && shown.lines().count() == 5
+    };
+    assert!(wait_for(PATIENCE, told), "{shown}");
 
     // No metric is not the best metric.
-    let shown = page(&bench);
     let metrics = shown.lines().skip(1).take(3);
     let metrics: Vec<_> = metrics.map(|row| row.split_whitespace().nth(3)).collect();
     assert_eq!(metrics, [Some("0"), Some("-"), Some("7")], "{shown}");
@@ -40,7 +45,12 @@ fn the_verdict_is_told_to_people_and_scripts() {
     assert!(listed.contains("b     observer  -"), "{listed}");
 
     let check = format!("status --check -o json {insecure}");
-    let well = bench.run(&check).expect_exit(0).json();
+    let mut well = Value::Null;
+    let has_all = || {
+        well = bench.run(&check).expect_exit(0).json();
+        well["nodes"][2].is_object()
+    };
+    assert!(wait_for(PATIENCE, has_all), "{well}");
     assert_eq!(well["verdict"], "ok");
     assert_eq!(well["nodes"][0]["has_metric"], true);
     assert_eq!(well["nodes"][1]["has_metric"], false);

@@ -143,7 +143,8 @@ fn an_abandoned_leader_waits_without_work() {
 #[test]
 fn who_does_not_let_go_costs_the_lease() {
     run(async {
-        let plant = Plant::start().await;
+        // The leader has to keep its quorum all the while, on a busy machine too.
+        let plant = Plant::with_lease(Duration::from_secs(2)).await;
         let (n, held) = plant.leadership().await;
         let (leader, to) = (plant.nodes[n].clone(), plant.other(n));
         let began = Instant::now();
