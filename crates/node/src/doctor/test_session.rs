@@ -11,6 +11,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Error, Result};
 
+/// The pause after a session's end, longer than any examination. Where a user has one session, one that came back
+/// would end its successor.
+const NEVER: Duration = Duration::from_secs(7 * 24 * 3_600);
+
 pub(super) struct TestSession {
     publisher: Publisher,
     events: Events,
@@ -33,11 +37,12 @@ pub(super) enum News {
 impl TestSession {
     /// Opens a session: one attempt. The outer error is of the options, the inner one the broker's.
     pub(super) async fn open(
-        options: Options,
+        mut options: Options,
         client_id: String,
         will: Option<Will>,
         filters: &[String],
     ) -> Result<std::result::Result<TestSession, DisconnectReason>> {
+        (options.backoff_min, options.backoff_max) = (NEVER, NEVER);
         let subscriptions = crate::setup::subscriptions(filters);
         let (publisher, mut events) = mqtt::connect(options, move |_| SessionSetup {
             client_id: client_id.clone(),
@@ -131,4 +136,28 @@ pub(super) enum Lost {
     Ended,
     /// The broker had said that it takes no packets of this size.
     TooLarge,
+}
+
+#[cfg(test)]
+mod tests {
+    use mqtt::broker::EmbeddedBroker;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_session_that_was_taken_over_leaves_its_successor_alone() {
+        let broker = EmbeddedBroker::start().await.expect("a broker");
+        let options = Options::new(broker.url().parse().expect("a URL"));
+        let open = async || {
+            let opened = TestSession::open(options.clone(), "gw-1".to_owned(), None, &[]).await;
+            opened.expect("valid options").expect("a session")
+        };
+        let mut first = open().await;
+        let mut second = open().await;
+        let end = first.hear(Instant::now() + Duration::from_secs(30)).await;
+        assert!(matches!(end, News::Ended(DisconnectReason::TakenOver)));
+        // Nothing but time tells that the first does not come back.
+        let news = second.hear(Instant::now() + 10 * options.backoff_min).await;
+        assert!(matches!(news, News::Silence));
+    }
 }
