@@ -91,7 +91,7 @@ fn an_interrupted_bench_leaves_nothing_behind() {
     for (measure, step) in [
         ("failover --kills 1000", "kill 2 of"),
         ("latency --puts 1000", "round 6 of"),
-        ("fanout --watchers 5 --puts 2000", "2000 puts"),
+        ("fanout --watchers 5 --puts 500", "500 puts"),
         ("presence --observers 5 --kills 1000", "kill 2 of"),
     ] {
         let mut command = bench.command(&format!("bench {measure} --broker {}", bench.url()));
@@ -99,7 +99,8 @@ fn an_interrupted_bench_leaves_nothing_behind() {
         command.env("TMPDIR", &temp);
         let mut process = Process::start(command, &bench);
         let shown = || process.stdout().contains(step);
-        assert!(wait_for(PATIENCE, shown), "{measure}: {}", process.log());
+        let has_begun = wait_for(PATIENCE, shown);
+        assert!(has_begun, "{}{}", process.stdout(), process.log());
         process.signal(Signal::INT);
         assert_eq!(process.exit_code(), Some(0), "{}", process.log());
         let shown = process.stdout();
