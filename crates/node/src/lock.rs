@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::queue::late_after;
-use self::queue::{Entry, LATE, Place};
+use self::queue::{Entry, LATE, Place, Waits};
 use crate::error::{Error, Result};
 use crate::kv::Kv;
 use crate::session::Session;
@@ -152,7 +152,8 @@ impl Session {
     /// As [`Session::lock`].
     pub async fn semaphore(&self, name: &str, permits: u32) -> Result<Held> {
         let value = permits.to_string();
-        let mut place = Place::take(self, queue("_/lock/", name)?, value.into(), permits).await?;
+        let prefix = queue("_/lock/", name)?;
+        let mut place = Place::take(self, prefix, value.into(), permits, Waits::Yes).await?;
         place.agree(permits)?;
         place.wait(permits).await?;
         Ok(Held::new(place))
@@ -164,7 +165,8 @@ impl Session {
     /// As [`Session::lock`].
     pub async fn try_semaphore(&self, name: &str, permits: u32) -> Result<Option<Held>> {
         let value = permits.to_string();
-        let mut place = Place::take(self, queue("_/lock/", name)?, value.into(), permits).await?;
+        let prefix = queue("_/lock/", name)?;
+        let mut place = Place::take(self, prefix, value.into(), permits, Waits::No).await?;
         place.agree(permits)?;
         if place.is_among_first(permits) {
             return Ok(Some(Held::new(place)));
@@ -179,7 +181,8 @@ impl Session {
     /// # Errors
     /// As [`Session::lock`].
     pub async fn campaign(&self, name: &str, value: impl Into<Bytes>) -> Result<Held> {
-        let mut place = Place::take(self, queue("_/election/", name)?, value.into(), 1).await?;
+        let prefix = queue("_/election/", name)?;
+        let mut place = Place::take(self, prefix, value.into(), 1, Waits::Yes).await?;
         place.wait(1).await?;
         Ok(Held::new(place))
     }

@@ -71,6 +71,15 @@ pub(crate) fn late_after(timeout: Duration) -> Duration {
     timeout.saturating_add(LATE)
 }
 
+/// Whether a contender waits for its turn.
+#[derive(Clone, Copy)]
+pub(super) enum Waits {
+    /// As long as its session lives.
+    Yes,
+    /// It only asks whether it is among the first.
+    No,
+}
+
 /// A place in a queue, and the contenders before it.
 pub(super) struct Place {
     pub(super) entry: Entry,
@@ -93,6 +102,7 @@ impl Place {
         prefix: Bytes,
         value: Bytes,
         permits: u32,
+        waits: Waits,
     ) -> Result<Place> {
         let lease = session.lease();
         let mut key = prefix.to_vec();
@@ -157,9 +167,11 @@ impl Place {
             before: BTreeMap::new(),
             values: BTreeSet::new(),
         };
-        let pairs = match got.next() {
-            Some(first) if first.iter().any(|pair| pair.created == created) => first,
-            _ => place.read(RangeRequest::all(place.range())).await?,
+        let queue = RangeRequest::all(place.range());
+        let pairs = match (got.next(), waits) {
+            (Some(first), _) if first.iter().any(|pair| pair.created == created) => first,
+            (_, Waits::Yes) => place.read_until_answered(queue).await?,
+            (_, Waits::No) => place.read(queue).await?,
         };
         place.follow(&pairs);
         let before = pairs.into_iter().filter(|pair| pair.created < created);
@@ -181,25 +193,28 @@ impl Place {
         }
     }
 
+    /// The same for a contender that waits: a read that fails is no reason to give up the place.
+    async fn read_until_answered(&mut self, queue: RangeRequest) -> Result<Vec<KeyValue>> {
+        while self.entry.session.is_alive() {
+            match self.read(queue.clone()).await {
+                end @ (Ok(_) | Err(Error::NoSuchLease | Error::Closed | Error::Refused(_))) => {
+                    return end;
+                }
+                Err(_) => tokio::time::sleep(LOOK_AGAIN).await,
+            }
+        }
+        Err(Error::NoSuchLease)
+    }
+
     /// Looks which contenders are before it now. No new one can come before it any more.
     async fn look(&mut self) -> Result<()> {
         let keys = RangeRequest {
             keys_only: true,
             ..RangeRequest::all(self.range())
         };
-        let pairs = self.read(keys).await?;
+        let pairs = self.read_until_answered(keys).await?;
         self.follow(&pairs);
         Ok(())
-    }
-
-    /// Looks until there is an answer: a read that fails is no reason to give up the place.
-    async fn look_until_answered(&mut self) -> Result<()> {
-        loop {
-            match self.look().await {
-                end @ (Ok(()) | Err(Error::NoSuchLease | Error::Closed)) => return end,
-                Err(_) => tokio::time::sleep(LOOK_AGAIN).await,
-            }
-        }
     }
 
     /// Takes the pairs of the queue, at least all up to its own.
@@ -258,9 +273,7 @@ impl Place {
                 deletions.spawn(deleted(kv.watch(KeyRange::Key(key), self.next)));
             }
             match deletions.join_next().await {
-                Some(Ok(Ok(()) | Err(Error::Compacted { .. }))) => {
-                    self.look_until_answered().await?
-                }
+                Some(Ok(Ok(()) | Err(Error::Compacted { .. }))) => self.look().await?,
                 _ => break,
             }
         }
@@ -287,13 +300,13 @@ impl Place {
                 Ok(KeyEvent::Delete { key, .. }) => drop(self.before.remove(&key)),
                 Ok(KeyEvent::Put(_)) => {}
                 Err(Error::Compacted { .. }) => {
-                    self.look_until_answered().await?;
+                    self.look().await?;
                     watch = kv.watch(self.range(), self.next);
                 }
                 // As many are watched as one client may: locks that it holds, for instance.
                 Err(Error::Refused(_)) => {
                     tokio::time::sleep(LOOK_AGAIN).await;
-                    self.look_until_answered().await?;
+                    self.look().await?;
                     watch = kv.watch(self.range(), self.next);
                 }
                 Err(error) => return Err(error),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use replica::{Operation, RequestError, Watched};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::*;
@@ -21,7 +21,8 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 }
 
 async fn join(session: &Session, permits: u32) -> Place {
-    let place = Place::take(session, PREFIX, permits.to_string().into(), permits);
+    let value = permits.to_string().into();
+    let place = Place::take(session, PREFIX, value, permits, Waits::Yes);
     place.await.expect("a place")
 }
 
@@ -230,6 +231,30 @@ async fn keeps_its_place_behind(length: usize) {
     let waiter = Waiter::behind(node.kv(), 1, trouble).await;
     while soon(failed.recv()).await.expect("it reads again") > 0 {}
     waiter.gets_in_after(ahead).await;
+}
+
+#[tokio::test]
+async fn a_read_that_fails_on_joining_does_not_cost_the_place() {
+    let (node, _broker, _dir) = lone_node().await;
+    let session = Session::begin(&node.kv(), PATIENCE).await;
+    let holder = join(&session.expect("a session"), 1).await;
+    let (fail, mut failed) = oneshot::channel();
+    let mut fail = Some(fail);
+    let trouble = move |ask| match ask {
+        Ask::Request {
+            operation: Operation::Range(_),
+            answer,
+            ..
+        } if fail.is_some() => {
+            drop(answer.send(Err(RequestError::Busy)));
+            fail.take()?.send(()).expect("the test listens");
+            None
+        }
+        ask => Some(ask),
+    };
+    let waiter = Waiter::behind(node.kv(), 1, trouble).await;
+    assert!(failed.try_recv().is_ok(), "its first read failed");
+    waiter.gets_in_after(vec![holder]).await;
 }
 
 #[tokio::test]
