@@ -2,14 +2,14 @@
 # usage: scripts/test.sh [--install] [ARGUMENTS OF cargo test…]
 #
 # Runs all tests. The last line says which of them could not run here, and why. `--install` first installs the
-# programs that they start (Mosquitto, RabbitMQ, NATS, Chromium, promtool and curl, from Debian's packages; needs
+# programs that they start (Mosquitto, RabbitMQ, NATS, Chromium, promtool, curl and ip, from Debian's packages; needs
 # root).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Packages of servers start them as services unless this file says no (101). Ours is removed afterwards.
 install_programs() (
-  type mosquitto mosquitto_rr rabbitmq-server nats-server chromedriver promtool curl >/dev/null 2>&1 && return
+  type mosquitto mosquitto_rr rabbitmq-server nats-server chromedriver promtool curl ip >/dev/null 2>&1 && return
   policy=/usr/sbin/policy-rc.d
   if [ ! -e "$policy" ]; then
     trap 'rm -f /usr/sbin/policy-rc.d' EXIT
@@ -18,7 +18,7 @@ install_programs() (
   fi
   apt-get update -qq
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-    mosquitto mosquitto-clients rabbitmq-server nats-server chromium chromium-driver prometheus curl >/dev/null
+    mosquitto mosquitto-clients rabbitmq-server nats-server chromium chromium-driver prometheus curl iproute2 >/dev/null
 )
 
 if [ "${1:-}" = --install ]; then
