@@ -16,7 +16,11 @@ lint:
 
 # All tests; the last lines say which could not run here.
 test:
-    scripts/test.sh --locked
+    scripts/test.sh
+
+# What a change has to pass before it lands.
+ci:
+    .ci/run
 
 # Formats, and mends what clippy can.
 fix:
@@ -26,7 +30,7 @@ fix:
 
 # Licences, duplicates and sources of dependencies, and advisories where the network allows.
 deny:
-    cargo deny check || cargo deny check bans licenses sources
+    scripts/deny.sh
 
 # One seed of the simulator, event by event; if it fails, what is left of it when it is made short.
 sim seed:
@@ -42,27 +46,27 @@ bench-sim:
 
 # 200 rounds of kill -9, SIGSTOP and broker restarts against real processes on a real broker.
 chaos rounds="50":
-    MQRAFT_REQUIRE_BROKERS=1 MQRAFT_CHAOS_ROUNDS={{rounds}} cargo test --release -p mqraft --test chaos -- --nocapture --test-threads 1
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_CHAOS_ROUNDS={{rounds}} cargo test --release -p mqraft --test chaos -- --nocapture --test-threads 1
 
 # Restarts and upgrades a cluster node by node under a client that writes: what the client notices.
 rolling rounds="5":
-    MQRAFT_REQUIRE_BROKERS=1 MQRAFT_ROLLING_ROUNDS={{rounds}} cargo test --release -p mqraft --test rolling -- --nocapture --test-threads 1
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_ROLLING_ROUNDS={{rounds}} cargo test --release -p mqraft --test rolling -- --nocapture --test-threads 1
 
-# Replaces released nodes by today's, one by one and under load, then back, then again.
+# Replaces the nodes of each release by today's, one by one and under load, then back, then again.
 upgrade:
-    MQRAFT_REQUIRE_BROKERS=1 MQRAFT_RELEASED="$(crates/mqraft/tests/released/build.sh)" cargo test -p mqraft --test upgrade -- --nocapture
+    .ci/campaign upgrades
 
 # One program on two sites (`mqraft run`) under kill -9, SIGSTOP and cuts: never two at once, and how long none.
 singleton faults="100":
-    MQRAFT_REQUIRE_BROKERS=1 MQRAFT_SINGLETON_FAULTS={{faults}} cargo test --release -p mqraft --test singleton -- --nocapture
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_SINGLETON_FAULTS={{faults}} cargo test --release -p mqraft --test singleton -- --nocapture
 
 # Ten JSON clients while the leader is paused and cut off: no request done twice, no answer that is not so.
 requests faults="50" seed="1":
-    MQRAFT_REQUIRE_BROKERS=1 MQRAFT_REQUEST_FAULTS={{faults}} MQRAFT_REQUEST_SEED={{seed}} cargo test --release -p mqraft --test requests -- --nocapture
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_REQUEST_FAULTS={{faults}} MQRAFT_REQUEST_SEED={{seed}} cargo test --release -p mqraft --test requests -- --nocapture
 
 # Random starts of nodes without a list of voters, some killed meanwhile: on one broker, and on two that are bridged late. Always one cluster.
 founding starts="50" *only="":
-    MQRAFT_REQUIRE_BROKERS=1 MQRAFT_FOUNDINGS={{starts}} MQRAFT_FOUNDING_LANES=8 cargo test -p mqraft --test founding -- --nocapture --test-threads 1 {{only}}
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_FOUNDINGS={{starts}} MQRAFT_FOUNDING_LANES=8 cargo test -p mqraft --test founding -- --nocapture --test-threads 1 {{only}}
 
 # The product beside its floor, etcd and NATS JetStream: latency, throughput, memory, size.
 bench *args="":

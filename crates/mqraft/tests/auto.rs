@@ -1,10 +1,11 @@
 //! Nodes that are told nothing but the broker (`--auto`): real processes, a real Mosquitto.
 
+use crate::bench::recorded::RELEASES;
 use crate::bench::writer::{Writer, assert_holds};
 use crate::bench::{Bench, PATIENCE, Process};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Mosquitto, released_or_skip, require_mosquitto, wait_for};
+use testkit::{Mosquitto, released_program, require_mosquitto, wait_for};
 
 fn start(bench: &Bench, id: &str) -> Process {
     let dir = bench.path(id).display().to_string();
@@ -183,15 +184,15 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     assert!(!a.log().contains("program ended"), "{}", a.log());
 }
 
-/// A node of the last release beside such nodes: its cluster is joined and keeps its voters, and in a cluster that
+/// A node of a release beside such nodes: its cluster is joined and keeps its voters, and in a cluster that
 /// founded itself it follows.
 #[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_node_works_on_beside_them() {
     require_mosquitto!();
-    let Some(released) = released_or_skip() else {
-        return;
-    };
-    for (flags, expected) in [("--voters old", ["old"]), ("", ["new"])] {
+    let cases = |release| [(release, "--voters old", ["old"]), (release, "", ["new"])];
+    for (release, flags, expected) in RELEASES.into_iter().flat_map(cases) {
+        let released = released_program(release);
         let bench = Bench::start();
         let dir = bench.path("old").display().to_string();
         let words = format!(

@@ -224,10 +224,7 @@ impl SmallDisk {
         if mounted {
             return Some(SmallDisk { path });
         }
-        testkit::skip(
-            "mounting a small file system needs root",
-            "MQRAFT_REQUIRE_ROOT",
-        );
+        testkit::skip("mounting a small file system needs root");
         None
     }
 

@@ -95,7 +95,7 @@ fn check_by_promtool(page: &str) {
     };
     if check(&["check", "metrics"], page).is_none() {
         let why = "promtool is not installed (prometheus)";
-        return testkit::skip(why, "MQRAFT_REQUIRE_BROKERS");
+        return testkit::skip(why);
     }
     let rules = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -180,7 +180,7 @@ fn other_machines_need_a_token() {
 fn the_page_is_what_happens() {
     require_mosquitto!();
     if Command::new("curl").arg("--version").output().is_err() {
-        return testkit::skip("curl is not installed", "MQRAFT_REQUIRE_BROKERS");
+        return testkit::skip("curl is not installed");
     }
     let bench = Bench::start();
     let (_open, open) = lone(&bench, "open", "--request-write door/");

@@ -19,10 +19,7 @@ const FLAGS: &str = "--requests --request-write door/ --mirror door/";
 fn tools_or_skip() -> bool {
     let found = Command::new("mosquitto_rr").arg("--help").output().is_ok();
     if !found {
-        testkit::skip(
-            "mosquitto_rr is not installed (mosquitto-clients)",
-            "MQRAFT_REQUIRE_BROKERS",
-        );
+        testkit::skip("mosquitto_rr is not installed (mosquitto-clients)");
     }
     found
 }

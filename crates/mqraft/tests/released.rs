@@ -1,50 +1,32 @@
-//! What a released build has stored opens with today's, and is whole. Each directory below `released`
-//! was recorded by `released/record.sh`: three voters, of which the third was left behind.
+//! What a released build has stored opens with today's, and is whole.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::fs;
 
-use crate::bench::{Bench, PATIENCE, Process};
+use crate::bench::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, recording, restore};
+use crate::bench::{Bench, PATIENCE, Process, todays_program};
 use testkit::{require_mosquitto, wait_for};
 
-/// The size of a segment. The recording leaves out the zeros at its end.
-const SEGMENT: u64 = 4 << 20;
-
-fn recordings() -> Vec<PathBuf> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
-    let entries = fs::read_dir(dir).expect("recordings");
-    let paths = entries.map(|entry| entry.expect("a file").path());
-    paths.filter(|path| path.is_dir()).collect()
+#[test]
+fn every_recording_is_tested() {
+    let files = fs::read_dir(recording("")).expect("recordings");
+    let paths = files.map(|file| file.expect("a file").path());
+    let recorded: BTreeSet<_> = paths.filter(|path| path.is_dir()).collect();
+    assert_eq!(recorded, RELEASES.map(recording).into());
 }
 
-/// Lays out a recorded data directory as its node left it.
-fn restore(recorded: &Path, to: &Path) {
-    fs::create_dir(to).expect("create a directory");
-    for file in fs::read_dir(recorded).expect("a data directory") {
-        let from = file.expect("a file").path();
-        let name = from.file_name().expect("its name");
-        let copy = to.join(name);
-        fs::copy(&from, &copy).expect("copy a file");
-        if name.to_string_lossy().starts_with("wal-") {
-            let segment = File::options().write(true).open(copy);
-            let lengthened = segment.and_then(|segment| segment.set_len(SEGMENT));
-            lengthened.expect("add the zeros");
-        }
-    }
-}
-
+/// Three voters, of which the third was left behind.
 #[test]
 fn a_cluster_goes_on_with_what_a_release_stored() {
     require_mosquitto!();
-    let recordings = recordings();
-    assert!(!recordings.is_empty());
-    for recorded in recordings {
+    for recorded in RELEASES.map(recording) {
         let expected = |name: &str| fs::read_to_string(recorded.join(name)).expect("an answer");
         let bench = Bench::start();
         let key = recorded.join("cluster.key");
         let flags = format!(
-            "--broker {} --cluster released --key-file {}",
+            "--broker {} --cluster {} --key-file {}",
             bench.url(),
+            expected("cluster.txt"),
             key.display()
         );
         let start = |id: &str| {
@@ -71,14 +53,15 @@ fn a_cluster_goes_on_with_what_a_release_stored() {
 #[test]
 fn a_snapshot_that_a_release_saved_is_restored() {
     require_mosquitto!();
-    for recorded in recordings() {
+    for recorded in RELEASES.map(recording) {
         let bench = Bench::start();
         let snapshot = recorded.join("saved.snapshot");
         let dir = bench.path("anew");
         let (snapshot, dir) = (snapshot.display(), dir.display());
         let restore = format!("snapshot restore {snapshot} --data-dir {dir} --id anew");
         bench.run(&restore).expect_exit(0);
-        let flags = format!("--cluster released {}", bench.insecure());
+        let cluster = fs::read_to_string(recorded.join("cluster.txt")).expect("a name");
+        let flags = format!("--cluster {cluster} {}", bench.insecure());
         let _node = bench.process(&format!("node --id anew --data-dir {dir} {flags}"));
         let mut list = String::new();
         let expected = fs::read_to_string(recorded.join("saved.txt")).expect("an answer");
@@ -87,5 +70,20 @@ fn a_snapshot_that_a_release_saved_is_restored() {
             list == expected
         };
         assert!(wait_for(PATIENCE, is_whole), "{list}");
+    }
+}
+
+/// The files of `mqraft init`, the directories of `--auto` and a claim of `mqraft run`, after a power cut.
+#[cfg(target_os = "linux")]
+#[test]
+fn gateways_that_a_release_set_up_run_their_program_again() {
+    require_mosquitto!();
+    for release in RELEASES_WITH_INIT {
+        let gateways = Gateways::restore(release);
+        let machines = Gateways::MACHINES.map(|machine| gateways.start(todays_program(), machine));
+        gateways.await_starts(1, &machines);
+        gateways.await_whole(&machines);
+        let keys = gateways.ask("list").expect_exit(0).stdout;
+        assert_eq!(keys, gateways.recorded_keys());
     }
 }

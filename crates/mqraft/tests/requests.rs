@@ -91,7 +91,7 @@ impl Stage {
 /// A fault lasts as long as it is said to.
 fn hold(time: Duration) {
     let end = Instant::now() + time;
-    wait_for(time, || Instant::now() >= end);
+    let _ = wait_for(time, || Instant::now() >= end);
 }
 
 /// Every change below `door/`, from the first on.

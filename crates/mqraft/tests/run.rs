@@ -123,7 +123,7 @@ impl Watchdog {
     fn pid_in(&self, name: &str) -> Pid {
         let mut pid = None;
         let path = self.path(name);
-        wait_for(PATIENCE, || {
+        let _ = wait_for(PATIENCE, || {
             let text = fs::read_to_string(&path).unwrap_or_default();
             pid = text.strip_suffix('\n').and_then(|text| text.parse().ok());
             pid.is_some()
@@ -740,7 +740,7 @@ fn mqraft_takes_over_from_a_dead_watchdog() {
 fn watchdog_of(parent: u32) -> Pid {
     let children = format!("/proc/{parent}/task/{parent}/children");
     let mut pid = None;
-    wait_for(PATIENCE, || {
+    let _ = wait_for(PATIENCE, || {
         let text = fs::read_to_string(&children).unwrap_or_default();
         pid = text
             .split_whitespace()

@@ -58,7 +58,7 @@ impl Manager {
     #[track_caller]
     fn await_line(&mut self, is_it: impl Fn(&str) -> bool) -> String {
         let mut found = None;
-        wait_for(PATIENCE, || {
+        let _ = wait_for(PATIENCE, || {
             self.listen();
             found = self.told.iter().position(|line| is_it(line));
             found.is_some()

@@ -157,7 +157,7 @@ impl Gate {
     fn await_writer(&self, since: u64, wanted: impl Fn(&Attempt) -> bool) -> Attempt {
         let mut found = None;
         let mut first: Option<Attempt> = None;
-        wait_for(2 * PATIENCE, || {
+        let _ = wait_for(2 * PATIENCE, || {
             let last = self.last().filter(|last| last.at > since && wanted(last));
             match (&first, last) {
                 (Some(one), Some(last)) if one.pid == last.pid && last.at > one.at + SETTLED => {

@@ -21,7 +21,7 @@ fn no_write_waits_until_a_state_is_saved() {
     }
     let dir = testkit::temp_dir();
     let Some(slow) = testkit::slow_disk(dir.path(), MEGABYTES_A_SECOND) else {
-        return testkit::skip("a slow disk needs a C compiler", "MQRAFT_REQUIRE_ROOT");
+        return testkit::skip("a slow disk needs a C compiler");
     };
     let data = dir.path().join("gw-1");
     let mosquitto = Mosquitto::start();

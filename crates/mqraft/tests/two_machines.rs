@@ -25,10 +25,9 @@ struct Machines {
 }
 
 impl Machines {
-    /// `None` where there are no namespaces.
-    fn start() -> Option<Machines> {
-        let namespaces: Option<Vec<Namespace>> = (11..=12).map(Namespace::create).collect();
-        let namespaces = namespaces?;
+    /// Fails with the reason where there are no namespaces.
+    fn start() -> Result<Machines, String> {
+        let namespaces = vec![Namespace::create()?, Namespace::create()?];
         let port = free_port();
         let broker = namespaces.iter().fold(Mosquitto::builder(), |broker, to| {
             broker.line(&format!("listener {port} {}", to.outside()))
@@ -38,7 +37,7 @@ impl Machines {
         bench.run(&format!("keygen {key}")).expect_exit(0);
         let text = "echo $MQRAFT_NODE $$ >> notes; while true; do sleep 0.05; done";
         fs::write(bench.path("program"), text).expect("a script");
-        Some(Machines {
+        Ok(Machines {
             bench,
             namespaces,
             port,
@@ -120,11 +119,9 @@ fn logs(sites: &[Process]) -> String {
 #[test]
 fn one_line_each_and_either_can_vanish() {
     require_mosquitto!();
-    let Some(machines) = Machines::start() else {
-        return skip(
-            "there are no network namespaces here: they need iproute2 and root",
-            "MQRAFT_REQUIRE_NAMESPACES",
-        );
+    let machines = match Machines::start() {
+        Ok(machines) => machines,
+        Err(why) => return skip(&why),
     };
     let mut sites = vec![machines.site(0), machines.site(1)];
     let (first, program) = machines.run_of(0, &sites);

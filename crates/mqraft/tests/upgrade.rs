@@ -7,7 +7,7 @@
 //!  commands of both ───────┘            └── gw-3
 //! ```
 //!
-//! `MQRAFT_RELEASED` names the released program; `.ci/run` builds it with `released/build.sh`.
+//! `.ci/campaign upgrades` builds the released programs and runs these tests.
 
 #![cfg(target_os = "linux")]
 
@@ -26,10 +26,11 @@ use bytes::Bytes;
 use raft_over_mqtt::{Client, KeyRange, KeyRing, Mqtt};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{released_or_skip, require_mosquitto, wait_for};
+use testkit::{released_program, require_mosquitto, wait_for};
 
+use bench::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT};
 use bench::writer::{Writer, key, runtime, value};
-use bench::{Answer, Bench, PATIENCE, Process};
+use bench::{Answer, Bench, PATIENCE, Process, todays_program};
 use panel::Panel;
 
 const NODES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];
@@ -69,10 +70,9 @@ struct Load {
 
 impl Site {
     fn start(released: PathBuf) -> Site {
-        let todays = Path::new(env!("CARGO_BIN_EXE_mqraft"));
         let program = |path: &Path| fs::read(path).expect("a program");
         assert!(
-            program(&released) != program(todays),
+            program(&released) != program(todays_program()),
             "{released:?} is today's"
         );
         let mut site = Site {
@@ -265,11 +265,16 @@ impl Site {
 }
 
 #[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn released_nodes_are_replaced_under_load_and_come_back() {
     require_mosquitto!();
-    let Some(released) = released_or_skip() else {
-        return;
-    };
+    for release in RELEASES {
+        println!("release {release}");
+        replace_under_load(released_program(release));
+    }
+}
+
+fn replace_under_load(released: PathBuf) {
     let mut site = Site::start(released);
     let load = site.put_under_load();
     let mut longest = Duration::ZERO;
@@ -285,17 +290,44 @@ fn released_nodes_are_replaced_under_load_and_come_back() {
     println!("longest write: {longest:.1?}");
 }
 
-/// A released leader takes a missing metric for 0, and gives the lead to today's node that has none. That one does
+/// Two gateways and a witness are upgraded one after the other, and taken back. The program moves between the builds,
+/// never runs twice, and its fencing tokens grow.
+#[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
+fn a_program_moves_between_released_gateways_and_todays() {
+    require_mosquitto!();
+    for release in RELEASES_WITH_INIT {
+        let (gateways, released) = (Gateways::restore(release), released_program(release));
+        let mut machines = Gateways::MACHINES.map(|machine| gateways.start(&released, machine));
+        let mut starts = 1;
+        gateways.await_starts(starts, &machines);
+        gateways.await_whole(&machines);
+        for build in [todays_program(), &released] {
+            for (number, machine) in Gateways::MACHINES.into_iter().enumerate() {
+                let old = &mut machines[number];
+                starts += usize::from(old.log().contains("program started"));
+                old.signal(Signal::TERM);
+                old.exit_code();
+                machines[number] = gateways.start(build, machine);
+                gateways.await_starts(starts, &machines);
+                gateways.await_whole(&machines);
+            }
+        }
+        assert!(starts >= 4, "the program started {starts} times");
+        let keys = gateways.ask("list").expect_exit(0).stdout;
+        assert_eq!(keys, gateways.recorded_keys());
+    }
+}
+
+/// A leader of the first release takes a missing metric for 0, and gives the lead to today's node that has none. That one does
 /// not give it back, which would go on for ever, until the other is replaced too.
 #[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_lead_does_not_go_to_and_fro_between_builds() {
     require_mosquitto!();
-    let Some(released) = released_or_skip() else {
-        return;
-    };
     let site = Site {
         bench: Bench::start(),
-        released,
+        released: released_program(RELEASES[0]),
         nodes: Vec::new(),
     };
     let start = |site: &Site, build, id: &str, metric: &str| {

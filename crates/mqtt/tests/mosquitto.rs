@@ -317,7 +317,7 @@ async fn the_outbound_queue_is_bounded_by_items_bytes_and_packet_size() {
         publish(0).unwrap();
     }
     assert_eq!(publish(0), Err(PublishError::Full));
-    testkit::wait_for_async(DEADLINE, || publish(30_000).is_ok()).await;
+    assert!(testkit::wait_for_async(DEADLINE, || publish(30_000).is_ok()).await);
     assert_eq!(publish(30_000), Err(PublishError::Full));
     let too_large = publish(40_000);
     assert!(

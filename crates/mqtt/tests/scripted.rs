@@ -428,15 +428,20 @@ async fn a_broker_that_swallows_version_5_is_asked_by_311() {
 #[tokio::test]
 async fn an_address_that_takes_connections_and_says_nothing_is_tried_last() {
     const GRANTED: &[u8] = &[0x90, 4, 0, 1, 0, 0];
+    if testkit::rerun_with_hosts("::1 localhost\n127.0.0.1 localhost\n") {
+        return;
+    }
     let url = scripted(&[&[CONNACK_V5, GRANTED]], false).await;
     let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
-    let Ok(_stopped) = TcpListener::bind(("::1", port)).await else {
-        testkit::skip("this machine has no IPv6", "MQRAFT_REQUIRE_IPV6");
+    let Ok(stopped) = TcpListener::bind(("::1", port)).await else {
+        testkit::skip("this machine has no IPv6");
         return;
     };
     let mut options = version_5(&format!("mqtt://localhost:{port}"));
     options.connect_timeout = Duration::from_millis(300);
     start(options, "client", &["a"]).connected().await;
+    let tried = tokio::time::timeout(DEADLINE, stopped.accept()).await;
+    assert!(tried.is_ok(), "the stopped broker was never tried");
 }
 
 #[tokio::test]

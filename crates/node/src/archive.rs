@@ -515,10 +515,7 @@ mod tests {
             list.extend(id.to_le_bytes());
         }
         if setxattr(&file, ACCESS_LIST, &list, XattrFlags::empty()).is_err() {
-            testkit::skip(
-                "the temporary directory has no access control lists",
-                "MQRAFT_REQUIRE_ACL",
-            );
+            testkit::skip("the temporary directory has no access control lists");
             return;
         }
         replace_file(&file, b"new").expect("room");

@@ -15,10 +15,12 @@
 #![forbid(unsafe_code)]
 
 mod certificates;
+mod hosts;
 mod legacy;
 mod mosquitto;
 mod namespace;
 mod nats;
+mod port;
 mod proxy;
 mod rabbitmq;
 mod released;
@@ -28,14 +30,15 @@ mod slow_disk;
 mod wait;
 
 pub use certificates::{Certificates, KeyPair};
+pub use hosts::rerun_with_hosts;
 pub use legacy::{DEFAULT_METRIC, LegacyNode, LegacyProcess, LegacyState};
 pub use mosquitto::{Builder, Mosquitto, mosquitto_available, mosquitto_or_skip};
 pub use namespace::Namespace;
 pub use nats::{Nats, nats_or_skip};
+pub use port::free_port;
 pub use proxy::SlowPath;
 pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};
-pub use released::released_or_skip;
-pub use server::free_port;
+pub use released::released_program;
 pub use skip::skip;
 pub use slow_disk::slow_disk;
 pub use tempfile::TempDir;
@@ -55,7 +58,7 @@ pub fn temp_dir() -> TempDir {
 
 /// Returns from the test, printing `skipped: why`, when there is no Mosquitto on this machine.
 ///
-/// With `MQRAFT_REQUIRE_BROKERS=1` (set in CI) it panics instead, so that no run passes by testing
+/// With `MQRAFT_REQUIRE_ALL=1` (set in CI) it panics instead, so that no run passes by testing
 /// nothing.
 #[macro_export]
 macro_rules! require_mosquitto {

@@ -9,7 +9,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::server::{accepts, find_program, free_port, present_or_skip};
+use crate::port::free_port;
+use crate::server::{accepts, find_program, present_or_skip};
 use crate::wait::wait_for;
 use crate::{Certificates, KeyPair, temp_dir};
 
@@ -34,7 +35,7 @@ pub fn mosquitto_available() -> Result<(), String> {
 ///
 /// # Panics
 ///
-/// Instead of skipping, if `MQRAFT_REQUIRE_BROKERS=1`.
+/// Instead of skipping, if `MQRAFT_REQUIRE_ALL=1`.
 pub fn mosquitto_or_skip() -> bool {
     present_or_skip(mosquitto_available())
 }

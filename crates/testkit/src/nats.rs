@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::server::{Server, accepts, find_program, free_port, present_or_skip};
+use crate::port::free_port;
+use crate::server::{Server, accepts, find_program, present_or_skip};
 use crate::{temp_dir, wait_for};
 
 const START_DEADLINE: Duration = Duration::from_secs(20);
@@ -23,7 +24,7 @@ fn program() -> Result<PathBuf, String> {
 ///
 /// # Panics
 ///
-/// Instead of skipping, if `MQRAFT_REQUIRE_BROKERS=1`.
+/// Instead of skipping, if `MQRAFT_REQUIRE_ALL=1`.
 pub fn nats_or_skip() -> bool {
     present_or_skip(program().map(drop))
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::server::{Server, accepts, find_program, free_port, present_or_skip};
+use crate::port::free_port;
+use crate::server::{Server, accepts, find_program, present_or_skip};
 use crate::{temp_dir, wait_for};
 
 /// Three seconds on an idle machine; several start at once on a busy one.
@@ -40,7 +41,7 @@ fn program() -> Result<PathBuf, String> {
 ///
 /// # Panics
 ///
-/// Instead of skipping, if `MQRAFT_REQUIRE_BROKERS=1`.
+/// Instead of skipping, if `MQRAFT_REQUIRE_ALL=1`.
 pub fn rabbitmq_or_skip() -> bool {
     present_or_skip(program().map(drop))
 }

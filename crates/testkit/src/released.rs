@@ -1,25 +1,22 @@
-//! The program of an earlier release, for tests that run it beside today's.
+//! The programs of earlier releases, for tests that run them beside today's.
+//!
+//! Building them takes minutes, so these tests are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.
 
 use std::path::PathBuf;
 
-use crate::skip::skip;
-
-/// The program that `MQRAFT_RELEASED` names. If it is not set, prints `skipped: why` and returns `None`.
+/// The program of the release with this commit, from the directory that `MQRAFT_RELEASES` names.
 ///
 /// # Panics
 ///
-/// Instead of skipping, if `MQRAFT_REQUIRE_RELEASED=1`. Also if no such file exists.
-pub fn released_or_skip() -> Option<PathBuf> {
-    let Some(program) = std::env::var_os("MQRAFT_RELEASED") else {
-        let why = "MQRAFT_RELEASED names no released program (.ci/run builds one)";
-        skip(why, "MQRAFT_REQUIRE_RELEASED");
-        return None;
+/// If the variable is not set, or the program is not there.
+pub fn released_program(commit: &str) -> PathBuf {
+    let Some(releases) = std::env::var_os("MQRAFT_RELEASES") else {
+        panic!("MQRAFT_RELEASES is not set: run this test with `.ci/campaign upgrades`");
     };
-    let program = PathBuf::from(program);
-    let is_there = program.is_absolute() && program.is_file();
+    let program = PathBuf::from(releases).join(commit).join("mqraft");
     assert!(
-        is_there,
-        "MQRAFT_RELEASED is no absolute path of a file: {program:?}"
+        program.is_absolute() && program.is_file(),
+        "{program:?} is missing, or MQRAFT_RELEASES is not an absolute path"
     );
-    Some(program)
+    program
 }

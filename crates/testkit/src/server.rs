@@ -1,16 +1,13 @@
-//! What brokers as processes have in common: finding their programs and ports, and ending them.
+//! What brokers as processes have in common: finding their programs, and ending them.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::net::TcpSocket;
 
 use crate::skip::skip;
 
@@ -68,12 +65,12 @@ impl Drop for Server {
 ///
 /// # Panics
 ///
-/// Instead of skipping, if `MQRAFT_REQUIRE_BROKERS=1`.
+/// Instead of skipping, if `MQRAFT_REQUIRE_ALL=1`.
 pub(crate) fn present_or_skip(present: Result<(), String>) -> bool {
     let Err(why) = present else {
         return true;
     };
-    skip(&why, "MQRAFT_REQUIRE_BROKERS");
+    skip(&why);
     false
 }
 
@@ -89,26 +86,4 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
 pub(crate) fn accepts(port: u16) -> bool {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok()
-}
-
-/// A port on which nothing listens at this moment, and which this process has not been given before: the
-/// server that it was given for may not listen yet.
-///
-/// # Panics
-///
-/// If there is none.
-pub fn free_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        // Never listens: a program that another thread is starting holds a copy of this socket for a
-        // moment longer, and a server can share the port with one that does not listen.
-        let socket = TcpSocket::new_v4().expect("a socket");
-        socket.set_reuseaddr(true).expect("a port to share");
-        let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        socket.bind(any).expect("bind a loopback port");
-        let port = socket.local_addr().expect("the bound address").port();
-        if GIVEN.lock().expect("no panic").insert(port) {
-            return port;
-        }
-    }
 }

@@ -8,6 +8,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Polls `condition` until it holds; false if it still does not at the deadline.
 ///
 /// Blocks the thread: inside async code use [`wait_for_async`].
+#[must_use = "a wait whose result is dropped cannot fail"]
 pub fn wait_for(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + deadline;
     loop {
@@ -22,6 +23,7 @@ pub fn wait_for(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool
 }
 
 /// [`wait_for`] that lets other tasks of the runtime run in between.
+#[must_use = "a wait whose result is dropped cannot fail"]
 pub async fn wait_for_async(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + deadline;
     loop {
@@ -37,6 +39,7 @@ pub async fn wait_for_async(deadline: Duration, mut condition: impl FnMut() -> b
 
 /// [`wait_for_async`] for a condition that has to be asked for, such as a read; false also if an answer is
 /// still awaited at the deadline.
+#[must_use = "a wait whose result is dropped cannot fail"]
 pub async fn wait_for_answer(deadline: Duration, mut condition: impl AsyncFnMut() -> bool) -> bool {
     let holds = async {
         while !condition().await {

@@ -32,10 +32,9 @@ const SPREAD_MS: u64 = 300;
 
 /// Measures so many cuts and prints.
 pub(crate) fn print(dir: &Path, cuts: usize) {
-    let namespaces: Option<Vec<Namespace>> = (1..=3).map(Namespace::create).collect();
-    let Some(namespaces) = namespaces else {
-        println!("skipped: no network namespaces here; they need Linux, iproute2 and root");
-        return;
+    let namespaces: Vec<Namespace> = match (0..3).map(|_| Namespace::create()).collect() {
+        Ok(namespaces) => namespaces,
+        Err(why) => return println!("skipped: {why}"),
     };
     let port = free_port();
     let mosquitto = Mosquitto::builder()

@@ -128,7 +128,8 @@ impl Load {
         }
         self.visits.stop(site);
         let heard = || self.notes.board().keys.iter().all(Key::has_heard_all);
-        testkit::wait_for(PATIENCE, heard);
+        // A watch that has not heard of all is counted below.
+        let _ = testkit::wait_for(PATIENCE, heard);
         let all = self.kv.list(KeyRange::Prefix("soak/".into()));
         let held = site.runtime.block_on(all).expect("a read").pairs;
         let board = self.notes.board();

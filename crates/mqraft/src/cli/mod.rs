@@ -421,10 +421,17 @@ mod tests {
     /// Scripts written for a release keep working: each command and flag that it had is still taken, by its
     /// own name or as an alias.
     #[test]
-    fn commands_and_flags_of_the_release_are_still_taken() {
+    fn commands_and_flags_of_releases_are_still_taken() {
         let mut cli = Cli::command();
         cli.build();
-        let released = include_str!("../../tests/released/e18bac1/flags.txt");
+        let recordings = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+        let files = std::fs::read_dir(recordings).expect("recordings");
+        let releases = files.map(|file| file.expect("a file").path());
+        let released: String = releases
+            .filter(|release| release.is_dir())
+            .map(|release| std::fs::read_to_string(release.join("flags.txt")).expect("its flags"))
+            .collect();
+        assert!(released.contains("\ninit --broker\n"));
         for line in released.lines() {
             let mut command = &cli;
             for word in line.split_whitespace() {

@@ -9,6 +9,7 @@
 pub mod choices;
 pub mod http;
 pub mod page;
+pub mod recorded;
 #[cfg(target_os = "linux")]
 pub mod terminal;
 pub mod writer;
@@ -26,6 +27,10 @@ use testkit::{Mosquitto, TempDir, wait_for};
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub const VOTERS: &str = "gw-1,gw-2,gw-3";
+
+pub fn todays_program() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_mqraft"))
+}
 
 /// A directory, most often a broker, and ways to run the program against them.
 pub struct Bench {
@@ -115,7 +120,7 @@ impl Bench {
 
     /// The program with these words, and none of the caller's settings.
     pub fn command(&self, words: &str) -> Command {
-        self.command_of(Path::new(env!("CARGO_BIN_EXE_mqraft")), words)
+        self.command_of(todays_program(), words)
     }
 
     /// The same of another build.
@@ -206,7 +211,7 @@ impl Process {
     /// Waits for its end; `None` if a signal ended it.
     pub fn exit_code(&mut self) -> Option<i32> {
         let mut status = None;
-        wait_for(PATIENCE, || {
+        let _ = wait_for(PATIENCE, || {
             status = self.child.try_wait().expect("a child of ours");
             status.is_some()
         });

@@ -25,7 +25,7 @@ impl Browser {
             .spawn();
         let Ok(mut driver) = started else {
             let why = "chromedriver is not installed (chromium-driver)";
-            testkit::skip(why, "MQRAFT_REQUIRE_BROKERS");
+            testkit::skip(why);
             return None;
         };
         let lines = BufReader::new(driver.stdout.take().expect("a pipe")).lines();

@@ -1,34 +1,28 @@
 #!/usr/bin/env bash
-# Builds the program of a release from the history of this repository, and prints its path: build.sh [COMMIT].
-# tests/upgrade.rs runs it beside today's. It is built once and kept below the target directory.
+# Builds the program of each recorded release from the history of this repository, and prints the directory that holds
+# them as COMMIT/mqraft: the value for MQRAFT_RELEASES. Each is built once and kept below the target directory.
 set -euo pipefail
-cd "$(dirname "$0")/../../../.."
-commit=${1:-e18bac19bfa17d93aac6b9e208945fe39f74931f}
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-home=$target/released/${commit:0:7}
-program=$home/debug/mqraft
+recordings=$(cd "$(dirname "$0")" && pwd)
+cd "$recordings/../../../.."
+home=$(realpath -m "${CARGO_TARGET_DIR:-target}")/released
 
-# A shallow clone has only the newest commits: the one is enough.
-has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
-if [ ! -x "$program" ] && ! has_commit && ! { git fetch --quiet --depth 1 origin "$commit" && has_commit; }; then
-  cat >&2 <<END
-This clone does not have commit $commit, the release that tests/upgrade.rs upgrades from, and cannot fetch it.
-Clone the whole history (git fetch --unshallow; in a CI job, a checkout of full depth), or name a program that
-was built from that commit elsewhere: MQRAFT_RELEASED=/path/to/mqraft
-END
-  exit 1
-fi
-
-if [ ! -x "$program" ]; then
+for recording in "$recordings"/*/; do
+  commit=$(basename "$recording")
+  [ ! -x "$home/$commit/mqraft" ] || continue
+  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "This clone lacks the release $commit. Fetch the whole history: git fetch --unshallow" >&2
+    exit 1
+  fi
   rm -rf "$home/source"
-  mkdir -p "$home/source"
-  git archive "$commit" | tar -x -C "$home/source"
-  # A target directory of its own: in a shared one its program would take the place of today's. Without the
-  # broker of `mqraft demo`, for which no test asks.
+  mkdir -p "$home/source" "$home/$commit"
+  # The releases share their built dependencies. With -m the sources are newer than the last release's build.
+  git archive "$commit" | tar -x -m -C "$home/source"
+  # Without the broker of `mqraft demo`, for which no test asks.
   (
     cd "$home/source"
-    export CARGO_TARGET_DIR=$home CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0
+    export CARGO_TARGET_DIR=$home/build CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0
     cargo build --locked -p mqraft --no-default-features
   ) >&2
-fi
-echo "$program"
+  cp "$home/build/debug/mqraft" "$home/$commit/mqraft"
+done
+echo "$home"

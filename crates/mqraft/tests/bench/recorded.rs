@@ -1,0 +1,126 @@
+//! What released builds have stored: each directory below `released` is named after the commit of a release, and was
+//! recorded as `released/record.sh` does it.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use testkit::wait_for;
+
+use super::{Answer, Bench, PATIENCE, Process};
+
+/// The size of a segment. A recording leaves out the zeros at its end.
+const SEGMENT: u64 = 4 << 20;
+
+/// The commits of all releases, oldest first.
+pub const RELEASES: [&str; 2] = ["e18bac1", "4ff7981"];
+
+/// The releases that have `mqraft init` and `--auto`.
+pub const RELEASES_WITH_INIT: &[&str] = RELEASES.split_at(1).1;
+
+pub fn recording(release: &str) -> PathBuf {
+    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    recordings.join(release)
+}
+
+/// Lays out a recorded directory as its node left it.
+pub fn restore(recorded: &Path, to: &Path) {
+    fs::create_dir(to).expect("create a directory");
+    for file in fs::read_dir(recorded).expect("a recorded directory") {
+        let from = file.expect("a file").path();
+        let name = from.file_name().expect("its name");
+        let copy = to.join(name);
+        if from.is_dir() {
+            restore(&from, &copy);
+            continue;
+        }
+        fs::copy(&from, &copy).expect("copy a file");
+        if name.to_string_lossy().starts_with("wal-") {
+            let segment = File::options().write(true).open(copy);
+            let lengthened = segment.and_then(|segment| segment.set_len(SEGMENT));
+            lengthened.expect("add the zeros");
+        }
+    }
+}
+
+/// Two gateways and a witness that `mqraft init` configured, as they were after a power cut. The gateways run a
+/// program that notes its fencing token.
+pub struct Gateways {
+    pub bench: Bench,
+    recorded: PathBuf,
+}
+
+impl Gateways {
+    pub const MACHINES: [&str; 3] = ["gw-1", "gw-2", "w"];
+
+    const PROGRAM: &str = "exec 9>>running
+flock -n 9 || echo 'it runs twice' >>tokens
+echo $MQRAFT_FENCING_TOKEN >>tokens
+exec sleep 600";
+
+    pub fn restore(release: &str) -> Gateways {
+        let (bench, recorded) = (Bench::start(), recording(release).join("sites"));
+        let url = bench.url();
+        let (_, port) = url.rsplit_once(':').expect("a port");
+        for machine in Gateways::MACHINES {
+            restore(&recorded.join(machine), &bench.path(machine));
+            let config = bench.path(machine).join("mqraft.toml");
+            let text = fs::read_to_string(&config).expect("a configuration");
+            let text = text.replace("@DIR@", &bench.dir.path().display().to_string());
+            fs::write(config, text.replace("@PORT@", port)).expect("a configuration");
+        }
+        fs::write(bench.path("program"), Gateways::PROGRAM).expect("a script");
+        fs::copy(recorded.join("token"), bench.path("tokens")).expect("the last token");
+        Gateways { bench, recorded }
+    }
+
+    /// Starts a machine with this build of `mqraft`, by the command line that was recorded.
+    pub fn start(&self, build: &Path, machine: &str) -> Process {
+        let config = format!("--config {machine}/mqraft.toml");
+        let words = match machine {
+            "w" => format!("witness {config}"),
+            _ => format!("run --node {config} --name collector -- sh program"),
+        };
+        Process::start(self.bench.command_of(build, &words), &self.bench)
+    }
+
+    pub fn ask(&self, words: &str) -> Answer {
+        self.bench
+            .run(&format!("{words} --config gw-1/mqraft.toml"))
+    }
+
+    /// The keys that the cluster had when it was recorded, as `mqraft list` prints them.
+    pub fn recorded_keys(&self) -> String {
+        fs::read_to_string(self.recorded.join("expected.txt")).expect("an answer")
+    }
+
+    /// Waits until all three machines vote and both gateways contend for the program.
+    #[track_caller]
+    pub fn await_whole(&self, machines: &[Process]) {
+        let leases = || {
+            let list: Value = serde_json::from_str(&self.ask("lease list -o json").stdout).ok()?;
+            list["leases"].as_array().map(Vec::len)
+        };
+        let is_whole = || {
+            let status = self.ask("status").stdout;
+            status.contains("3 of 3 voters online") && leases() == Some(2)
+        };
+        assert!(wait_for(2 * PATIENCE, is_whole), "{}", logs(machines));
+    }
+
+    /// Waits until the program has started so often since the power cut. It has never run twice, and each token is
+    /// greater than the one before, the recorded one included.
+    #[track_caller]
+    pub fn await_starts(&self, starts: usize, machines: &[Process]) {
+        let tokens = || fs::read_to_string(self.bench.path("tokens")).expect("tokens");
+        let came = wait_for(2 * PATIENCE, || tokens().lines().count() > starts);
+        let tokens = tokens();
+        let numbers: Result<Vec<u64>, _> = tokens.lines().map(str::parse).collect();
+        let grow = numbers.is_ok_and(|numbers| numbers.is_sorted_by(|one, next| one < next));
+        assert!(came && grow, "tokens:\n{tokens}{}", logs(machines));
+    }
+}
+
+fn logs(machines: &[Process]) -> String {
+    machines.iter().map(Process::log).collect()
+}
