@@ -5,26 +5,25 @@
 # Builds the fuzz targets once, replays fuzz/regressions, then fuzzes each target for SECONDS from
 # the corpus that is checked in. Two targets run at a time (FUZZ_JOBS says otherwise). What is new
 # goes to fuzz/target/corpus, crashes go to fuzz/artifacts; the checkout stays as it is.
+# FUZZ_SEED repeats a seed of libFuzzer.
+# shellcheck disable=SC2016,SC2086  # $limits is a list of flags, which an array could not pass to xargs.
 set -euo pipefail
 cd "$(dirname "$0")"
 
 seconds=${1:-}
 case $seconds in
   check) ;;
-  '' | *[!0-9]*) sed -n '2,7s/^# \{0,1\}//p' run.sh; exit 2 ;;
+  '' | *[!0-9]*) sed -n '2,8s/^# \{0,1\}//p' run.sh; exit 2 ;;
 esac
 shift
 mapfile -t all < <(sed -n '/^\[\[bin\]\]/,/^name/s/^name = "\(.*\)"/\1/p' Cargo.toml)
 targets=("${@:-${all[@]}}")
 jobs=${FUZZ_JOBS:-2}
 # None may hang or swallow the machine.
-limits=(-timeout=10 -rss_limit_mb=1024 -malloc_limit_mb=512 -max_len=4096)
+limits="-timeout=10 -rss_limit_mb=1024 -malloc_limit_mb=512 -max_len=4096"
 
 # libFuzzer is C++.
-if ! command -v c++ >/dev/null; then
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq g++ >/dev/null
-fi
+../scripts/install-debian.sh c++:g++
 if [ "$seconds" = check ]; then
   CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target} cargo check --locked
   exit
@@ -55,7 +54,7 @@ binaries=$target_dir/$host/release
 for target in "${targets[@]}"; do
   mapfile -t pinned < <(find "regressions/$target" -type f 2>/dev/null | sort)
   if [ ${#pinned[@]} -gt 0 ]; then
-    "$binaries/$target" "${limits[@]}" "${pinned[@]}" >"$target_dir/$target.log" 2>&1 || {
+    "$binaries/$target" $limits "${pinned[@]}" >"$target_dir/$target.log" 2>&1 || {
       tail -n 40 "$target_dir/$target.log"
       echo "$target: a bug is back"
       exit 1
@@ -67,7 +66,7 @@ done
 fuzz_one() {
   local target=$1 log=$target_dir/$1.log
   mkdir -p "$target_dir/corpus/$target" "artifacts/$target"
-  if ! "$binaries/$target" "${limits[@]}" -max_total_time="$seconds" -print_final_stats=1 \
+  if ! "$binaries/$target" $limits -max_total_time="$seconds" -seed="${FUZZ_SEED:-0}" -print_final_stats=1 \
     -artifact_prefix="artifacts/$target/" \
     "$target_dir/corpus/$target" "corpus/$target" >"$log" 2>&1; then
     tail -n 60 "$log"
@@ -80,16 +79,9 @@ fuzz_one() {
   echo "$target: $executions executions in $seconds s, $coverage"
 }
 
-failed=0
+# xargs loses no exit code, as `wait -n` does when two jobs end together.
+export -f fuzz_one
+export binaries seconds target_dir limits
 started=$SECONDS
-for target in "${targets[@]}"; do
-  while [ "$(jobs -rp | wc -l)" -ge "$jobs" ]; do
-    wait -n || failed=1
-  done
-  fuzz_one "$target" &
-done
-while [ -n "$(jobs -rp)" ]; do
-  wait -n || failed=1
-done
+printf '%s\n' "${targets[@]}" | xargs -P "$jobs" -n 1 bash -euo pipefail -c 'fuzz_one "$1"' fuzz
 echo "fuzzed ${#targets[@]} targets in $((SECONDS - started)) s"
-exit "$failed"

@@ -16,10 +16,13 @@ await() {
     sleep 0.1
   done
 }
+# `! command` would not trip `set -e`.
+fails() { if "$@"; then return 1; fi; }
 says() { [[ $("${@:2}") == *"$1"* ]]; }
 take_both_keys() { [ "$(mqraft key status | grep -c ', ')" = 3 ]; }
 status_of() { systemctl show --value --property StatusText "$1"; }
 pid_of() { systemctl show --value --property MainPID "$1"; }
+is_restarted() { [ "$(pid_of "$1")" -gt 0 ] && [ "$(pid_of "$1")" != "$2" ]; }
 
 # Images for containers forbid packages to start services.
 rm -f /usr/sbin/policy-rc.d
@@ -30,7 +33,7 @@ dpkg -i /mnt/old.deb
 [ "$(stat -c %U:%a /etc/mqraft)" = mqraft:750 ]
 for unit in mqraft.service mqraft-witness.service mqraft-run@collector.service; do
   systemd-analyze verify "$unit"
-  ! systemctl is-active "$unit"
+  fails systemctl is-active "$unit"
 done
 bash -c 'source /usr/share/bash-completion/completions/mqraft && complete -p mqraft'
 gzip -t /usr/share/man/man1/mqraft-node.1.gz
@@ -66,8 +69,8 @@ echo "ok: a cluster of three, and a program"
 
 node=$(pid_of mqraft) program=$(pid_of mqraft-run@collector)
 dpkg -i /mnt/new.deb
-[ "$(pid_of mqraft)" != "$node" ]
-[ "$(pid_of mqraft-run@collector)" != "$program" ]
+is_restarted mqraft "$node"
+is_restarted mqraft-run@collector "$program"
 await says "3 of 3 voters online" mqraft status
 [ "$(mqraft get door)" = open ]
 await says "program runs" status_of mqraft-run@collector
@@ -76,7 +79,7 @@ echo "ok: upgraded"
 systemctl stop gw-2 gw-3
 dpkg --remove mqraft
 [ ! -e /usr/bin/mqraft ]
-! pgrep -x mqraft
+fails pgrep -x mqraft
 [ -e /etc/mqraft/cluster.key ]
 [ -n "$(ls /var/lib/mqraft)" ]
 echo "ok: removed, and the data is there"

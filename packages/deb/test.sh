@@ -12,11 +12,7 @@ trap 'rm -rf "$folder"' EXIT
 
 if [ "${1:-}" = --install ]; then
   shift
-  if ! type mosquitto systemd-nspawn dpkg-shlibdeps >/dev/null 2>&1; then
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-      mosquitto systemd-container dpkg-dev >/dev/null
-  fi
+  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev
 fi
 
 "$here/build.sh" "$@" --fast --output "$folder/new.deb"
@@ -31,7 +27,9 @@ boot() {
     --register=no --keep-unit --console=pipe /lib/systemd/systemd systemd.run=/mnt/on-machine.sh </dev/null
 }
 export -f boot
-if ! timeout 150 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2>&1; then
+# A machine that shuts down before the last check also ends with 0.
+if ! timeout 150 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2>&1 ||
+  ! grep -q '^ok: purged' "$folder/log"; then
   cat "$folder/boot.log" "$folder/log"
   exit 1
 fi

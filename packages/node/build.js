@@ -1,5 +1,5 @@
 // Builds the native part for this system: `npm install` from git and `npm pack` run it.
-// MQRAFT_PROFILE names another profile of Cargo than `release`.
+// MQRAFT_PROFILE names another profile of Cargo than `release`; MQRAFT_BUILT a folder where Cargo has built it already.
 
 const { spawnSync } = require('node:child_process');
 const fs = require('node:fs');
@@ -23,12 +23,17 @@ function fail(message) {
   process.exit(1);
 }
 
-cargo(['build', '--locked', '--profile', profile, '--package', 'node-package'], { stdio: 'inherit' });
-const { target_directory: target } = JSON.parse(
-  cargo(['metadata', '--format-version', '1', '--no-deps', '--offline'], { maxBuffer: 1 << 26 }),
-);
+/** Builds the library, and returns the folder that holds it. */
+function build() {
+  cargo(['build', '--locked', '--profile', profile, '--package', 'node-package'], { stdio: 'inherit' });
+  const { target_directory: target } = JSON.parse(
+    cargo(['metadata', '--format-version', '1', '--no-deps', '--offline'], { maxBuffer: 1 << 26 }),
+  );
+  return path.join(target, profile === 'dev' ? 'debug' : profile);
+}
+
 const library = { win32: 'raft_over_mqtt_node.dll', darwin: 'libraft_over_mqtt_node.dylib' }[process.platform];
-const built = path.join(target, profile === 'dev' ? 'debug' : profile, library ?? 'libraft_over_mqtt_node.so');
+const built = path.join(process.env.MQRAFT_BUILT ?? build(), library ?? 'libraft_over_mqtt_node.so');
 const native = path.join(__dirname, 'native');
 fs.rmSync(native, { recursive: true, force: true });
 fs.mkdirSync(native);

@@ -50,6 +50,7 @@ mod state;
 mod trace;
 mod world;
 
+use std::num::NonZero;
 use std::ops::Range;
 use std::panic;
 use std::path::PathBuf;
@@ -189,10 +190,11 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--seeds" => {
                 let range = flags.next()?;
                 let (from, to) = range.split_once("..")?;
-                what = Some(What::Seeds(from.parse().ok()?..to.parse().ok()?));
+                let seeds = from.parse().ok()?..to.parse().ok()?;
+                what = Some(What::Seeds(Some(seeds).filter(|seeds| !seeds.is_empty())?));
             }
             "--plan" => what = Some(What::Plan(flags.next()?.into())),
-            "--jobs" => arguments.how.jobs = flags.next()?.parse().ok()?,
+            "--jobs" => arguments.how.jobs = flags.next()?.parse::<NonZero<u64>>().ok()?.get(),
             "--seconds" => arguments.scale.seconds = flags.next()?.parse().ok()?,
             "--trace" => arguments.trace = true,
             "--print" => arguments.print = true,
@@ -224,6 +226,15 @@ mod tests {
         seconds: 15,
         scenario: Scenario::Listed,
     };
+
+    /// A campaign without a seed would pass.
+    #[test]
+    fn arguments_that_would_simulate_nothing_are_refused() {
+        let is_taken = |words: &str| super::parse(words.split(' ').map(str::to_owned)).is_some();
+        assert!(is_taken("--seeds 5..6 --jobs 1"));
+        assert!(!is_taken("--seeds 5..5"));
+        assert!(!is_taken("--seeds 5..6 --jobs 0"));
+    }
 
     #[test]
     fn twenty_short_seeds_hold() {

@@ -2,16 +2,16 @@
 # usage: packages/node/test/run.sh [--install]
 #
 # Builds the npm packages, installs them in an empty folder outside the checkout, and tests them there: programs on real
-# brokers, a flow in a real Node-RED, the types with tsc. Needs Rust, Mosquitto, Node.js with npm, and openssl; `--install` installs the last two
-# from Debian's packages (root).
+# brokers, a flow in a real Node-RED, the types with tsc. Needs Rust, Mosquitto, Node.js with npm, and openssl; `--install`
+# installs all but Rust from Debian's packages (root). MQRAFT_NODE_RED names another version of Node-RED than 4; for
+# MQRAFT_PROFILE and MQRAFT_BUILT see ../build.js.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 
-if [ "${1:-}" = --install ] && ! type node npm openssl >/dev/null 2>&1; then
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends nodejs npm openssl >/dev/null
+if [ "${1:-}" = --install ]; then
+  "$here/../../../scripts/install-debian.sh" mosquitto:mosquitto node:nodejs npm:npm openssl:openssl
 fi
 
 package=$(cd "$here/../../.." && npm pack --silent --pack-destination "$folder")
@@ -19,7 +19,8 @@ nodes=$(cd "$here/../../node-red" && npm pack --silent --pack-destination "$fold
 cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.js "$folder"
 cd "$folder"
 npm init -y >/dev/null
-npm install --no-audit --no-fund --silent "./$package" "./$nodes" node-red@4 typescript@5 @types/node@20 @biomejs/biome@2 express@5
+npm install --no-audit --no-fund --silent "./$package" "./$nodes" "node-red@${MQRAFT_NODE_RED:-4}" \
+  typescript@5 @types/node@20 @biomejs/biome@2 express@5
 (cd "$here/../.." && "$folder/node_modules/.bin/biome" check .)
 node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2022 --lib es2023,esnext.disposable types.ts
 node --test --test-concurrency=1 .

@@ -6,6 +6,7 @@ import sys
 import time
 
 import pytest
+import uvloop
 import raft_over_mqtt
 from conftest import until
 from raft_over_mqtt import (
@@ -74,7 +75,6 @@ def test_state(cluster, tmp_path):
 
 
 def test_uvloop(cluster, tmp_path):
-    uvloop = pytest.importorskip("uvloop")
     uvloop.run(state(cluster, tmp_path))
 
 

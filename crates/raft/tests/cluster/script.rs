@@ -1003,6 +1003,7 @@ fn scripts() {
     let mut paths = scripts_in_order();
     let only = std::env::var("SCRIPT").unwrap_or_default();
     paths.retain(|path| path.to_string_lossy().contains(&only));
+    assert!(!paths.is_empty(), "SCRIPT={only} matches no script");
     let fails = |path: &&PathBuf| {
         let run = || goldenscript::run(&mut Stage::new(), path).expect("the script runs");
         std::panic::catch_unwind(run).is_err()

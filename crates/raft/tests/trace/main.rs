@@ -308,9 +308,10 @@ impl Recorder {
 /// Runs that the judge accepts are written down for the specification to judge.
 #[test]
 fn record() {
-    let traces = std::env::var("TRACES").ok().and_then(|n| n.parse().ok());
+    let number = |name| std::env::var(name).ok().map(|n| n.parse().expect(name));
+    let first = number("TRACE_SEED").unwrap_or(0);
     let dir = std::env::var_os("TRACE_DIR");
-    for seed in 0..traces.unwrap_or(TRACES) {
+    for seed in first..first + number("TRACES").unwrap_or(TRACES) {
         let mut recorder = Recorder::new(seed);
         recorder.run();
         if let Some(dir) = &dir {
