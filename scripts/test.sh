@@ -1,29 +1,20 @@
 #!/usr/bin/env bash
-# usage: scripts/test.sh [--install] [ARGUMENTS OF cargo test…]
+# usage: scripts/test.sh [--install] [ARGUMENTS OF cargo nextest run…]
 #
-# Runs all tests. The last line says which of them could not run here, and why. `--install` first installs the
-# programs that they start (Mosquitto, RabbitMQ, NATS, Chromium, promtool, curl and ip, from Debian's packages; needs
-# root).
+# Runs all tests, or those that the arguments choose. The last line says which of them could not run here, and why.
+# `--install` first installs nextest and, from Debian's packages (needs root), the programs that the tests start.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Packages of servers start them as services unless this file says no (101). Ours is removed afterwards.
-install_programs() (
-  type mosquitto mosquitto_rr rabbitmq-server nats-server chromedriver promtool curl ip >/dev/null 2>&1 && return
-  policy=/usr/sbin/policy-rc.d
-  if [ ! -e "$policy" ]; then
-    trap 'rm -f /usr/sbin/policy-rc.d' EXIT
-    printf '#!/bin/sh\nexit 101\n' >"$policy"
-    chmod +x "$policy"
-  fi
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-    mosquitto mosquitto-clients rabbitmq-server nats-server chromium chromium-driver prometheus curl iproute2 >/dev/null
-)
-
 if [ "${1:-}" = --install ]; then
   shift
-  install_programs
+  scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
+    nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2
+  command -v cargo-nextest >/dev/null || cargo install --locked --debug cargo-nextest
+fi
+if ! command -v cargo-nextest >/dev/null; then
+  echo "The tests run under nextest, which is not installed: cargo install --locked cargo-nextest" >&2
+  exit 2
 fi
 
 # Tests that need what is not here add a line: their name, a tab, and why.
@@ -31,15 +22,16 @@ MQRAFT_SKIPPED=$(mktemp)
 export MQRAFT_SKIPPED
 trap 'rm -f "$MQRAFT_SKIPPED"' EXIT
 
-# Tests wait for clocks and brokers more than they compute.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
-
 result=0
-cargo test --workspace "$@" || result=$?
+cargo nextest run --workspace --locked "$@" || result=$?
+# nextest does not run the examples in the documentation.
+if [ $# = 0 ]; then
+  cargo test --workspace --locked --doc --quiet || result=$?
+fi
 if [ -s "$MQRAFT_SKIPPED" ]; then
   printf '\nTests that could not run here, and why:\n'
   cut -f 2- "$MQRAFT_SKIPPED" | sort | uniq -c | sort -rn
 elif [ "$result" = 0 ]; then
-  printf '\nAll tests were run.\n'
+  printf '\nNo test lacked anything that it needs.\n'
 fi
 exit "$result"

@@ -86,11 +86,74 @@ impl Record {
 /// A run with something in it for every checker.
 pub(crate) const RUN: &str = include_str!("../../plans/what_checkers_are_tried_on.txt");
 
+/// Runs each function as a case of one test, and names those that fail.
+macro_rules! cases {
+    ($($case:ident),* $(,)?) => {
+        let cases: &[(&str, fn())] = &[$((stringify!($case), $case)),*];
+        let failed = cases.iter().filter(|(_, case)| panic::catch_unwind(case).is_err());
+        let failed: Vec<&str> = failed.map(|(name, _)| *name).collect();
+        assert!(failed.is_empty(), "cases that failed: {failed:#?}");
+    };
+}
+
+/// One test, because nextest starts a process for each, and the run that all cases share takes seconds. The compiler
+/// names a case that is missing here as dead code.
+#[test]
+fn each_checker_objects_to_its_violation() {
+    cases![
+        an_unaltered_run_passes,
+        votes_for_others_are_seen,
+        two_leaders_in_one_term,
+        a_second_node_speaks_as_leader,
+        a_leader_without_the_last_commit,
+        a_leader_with_another_entry_where_one_was_committed,
+        an_old_leader_commits_what_its_successor_lacks,
+        a_log_gives_up_what_is_committed,
+        two_logs_differ_in_an_entry,
+        two_logs_differ_in_what_is_before_an_entry,
+        a_commit_of_what_no_log_took,
+        a_state_machine_applies_in_another_order,
+        a_state_machine_applies_a_write_twice,
+        a_commit_that_leaves_a_gap,
+        a_commit_that_too_few_disks_hold,
+        a_commit_that_a_later_leader_may_lack,
+        a_commit_index_goes_back,
+        a_disk_forgets_a_vote,
+        a_voter_votes_for_two,
+        two_claims_overlap,
+        a_fencing_token_repeats,
+        a_fencing_token_goes_back,
+        two_formations_have_leaders,
+        a_claim_without_a_session,
+        a_claim_before_its_epoch_is_committed,
+        a_claim_without_a_vote,
+        a_claim_beyond_the_lease,
+        a_claim_before_older_leases_end,
+        a_release_of_an_older_epoch_is_relied_upon,
+        a_released_epoch_is_claimed_again,
+        a_node_takes_over_late,
+        a_node_takes_over_with_another_log,
+        a_node_takes_over_that_nobody_asked,
+        a_leader_of_too_few_votes,
+        a_change_begins_while_another_is_uncommitted,
+        a_change_begins_before_a_commit_of_its_term,
+        voters_change_without_a_joint_step,
+        a_change_rests_on_voters_that_are_gone,
+        a_joint_configuration_is_left_for_a_third,
+        a_commit_that_half_of_a_joint_quorum_holds,
+        a_leader_hands_over_too_soon,
+        a_leader_goes_on_without_a_quorum,
+        a_node_counts_other_voters,
+        a_node_campaigns_without_asking_first,
+        a_will_of_another_session_is_obeyed,
+        a_will_is_obeyed_under_the_next_leader,
+    ];
+}
+
 fn other_key() -> NodeKey {
     NodeKey::from_bytes([7; 16])
 }
 
-#[test]
 fn an_unaltered_run_passes() {
     let run = Record::of_a_run();
     assert_eq!(run.judged(), None);
@@ -101,14 +164,12 @@ fn an_unaltered_run_passes() {
 }
 
 /// Answers to one node are judged as well as what is for all: frames for one name its key.
-#[test]
 fn votes_for_others_are_seen() {
     let run = Record::of_a_run();
     let given = |f: &Fact| matches!(f, Fact::Votes { key, candidate, .. } if key != candidate);
     assert!(!run.places(given).is_empty());
 }
 
-#[test]
 fn two_leaders_in_one_term() {
     let mut run = Record::of_a_run();
     let at = run.place("a leader", |f| matches!(f, Fact::Leads { .. }));
@@ -122,7 +183,6 @@ fn two_leaders_in_one_term() {
     run.is_objected_to_by(Checker::OneLeaderPerTerm);
 }
 
-#[test]
 fn a_second_node_speaks_as_leader() {
     let mut run = Record::of_a_run();
     let at = run.place("a leader speaks", |f| {
@@ -137,7 +197,6 @@ fn a_second_node_speaks_as_leader() {
     run.is_objected_to_by(Checker::OneLeaderPerTerm);
 }
 
-#[test]
 fn a_leader_without_the_last_commit() {
     let mut run = Record::of_a_run();
     let at = *run
@@ -151,7 +210,6 @@ fn a_leader_without_the_last_commit() {
     run.is_objected_to_by(Checker::LeaderCompleteness);
 }
 
-#[test]
 fn a_leader_with_another_entry_where_one_was_committed() {
     let mut run = Record::of_a_run();
     let at = *run
@@ -167,7 +225,6 @@ fn a_leader_with_another_entry_where_one_was_committed() {
 }
 
 /// A deposed leader counts to a majority after its successor was elected without the entry.
-#[test]
 fn an_old_leader_commits_what_its_successor_lacks() {
     let mut run = Record::of_a_run();
     let elected = *run
@@ -190,7 +247,6 @@ fn an_old_leader_commits_what_its_successor_lacks() {
     run.is_objected_to_by(Checker::LeaderCompleteness);
 }
 
-#[test]
 fn a_log_gives_up_what_is_committed() {
     let mut run = Record::of_a_run();
     // The last that takes something right behind what had been committed by then.
@@ -219,7 +275,6 @@ fn a_log_gives_up_what_is_committed() {
     run.is_objected_to_by(Checker::LeaderCompleteness);
 }
 
-#[test]
 fn two_logs_differ_in_an_entry() {
     let mut run = Record::of_a_run();
     let command = |f: &Fact| matches!(f, Fact::Took { entries, .. } if matches!(entries[0].payload, raft::Payload::Command(_)));
@@ -234,7 +289,6 @@ fn two_logs_differ_in_an_entry() {
     run.is_objected_to_by(Checker::LogMatching);
 }
 
-#[test]
 fn two_logs_differ_in_what_is_before_an_entry() {
     let mut run = Record::of_a_run();
     let at = run.place(
@@ -251,7 +305,6 @@ fn two_logs_differ_in_what_is_before_an_entry() {
     run.is_objected_to_by(Checker::LogMatching);
 }
 
-#[test]
 fn a_commit_of_what_no_log_took() {
     let mut run = Record::of_a_run();
     let command = |f: &Fact| matches!(f, Fact::Committed { entries, .. } if matches!(entries[0].payload, raft::Payload::Command(_)));
@@ -264,7 +317,6 @@ fn a_commit_of_what_no_log_took() {
 }
 
 /// Two applied entries change places: the checksum of the state no longer fits.
-#[test]
 fn a_state_machine_applies_in_another_order() {
     let mut run = Record::of_a_run();
     let at = run.place("an applied entry", |f| matches!(f, Fact::Applied { .. }));
@@ -275,7 +327,6 @@ fn a_state_machine_applies_in_another_order() {
     run.is_objected_to_by(Checker::StateMachineSafety);
 }
 
-#[test]
 fn a_state_machine_applies_a_write_twice() {
     let mut run = Record::of_a_run();
     let at = *run
@@ -291,7 +342,6 @@ fn a_state_machine_applies_a_write_twice() {
     run.is_objected_to_by(Checker::StateMachineSafety);
 }
 
-#[test]
 fn a_commit_that_leaves_a_gap() {
     let mut run = Record::of_a_run();
     let single = |f: &Fact| matches!(f, Fact::Committed { entries, .. } if entries.len() == 1);
@@ -312,7 +362,6 @@ fn a_commit_that_leaves_a_gap() {
     run.is_objected_to_by(Checker::StateMachineSafety);
 }
 
-#[test]
 fn a_commit_that_too_few_disks_hold() {
     let mut run = Record::of_a_run();
     let at = run.place("a commit", |f| matches!(f, Fact::OnDisks { .. }));
@@ -330,7 +379,6 @@ fn a_commit_that_too_few_disks_hold() {
 }
 
 /// What a majority holds, but a later election would not be decided by (Raft figure 8).
-#[test]
 fn a_commit_that_a_later_leader_may_lack() {
     let mut run = Record::of_a_run();
     let at = run.place(
@@ -356,7 +404,6 @@ fn a_commit_that_a_later_leader_may_lack() {
     run.is_objected_to_by(Checker::CommitDurability);
 }
 
-#[test]
 fn a_commit_index_goes_back() {
     let mut run = Record::of_a_run();
     let at = run.place(
@@ -372,7 +419,6 @@ fn a_commit_index_goes_back() {
     run.is_objected_to_by(Checker::Monotonicity);
 }
 
-#[test]
 fn a_disk_forgets_a_vote() {
     let mut run = Record::of_a_run();
     let at = run.place(
@@ -388,7 +434,6 @@ fn a_disk_forgets_a_vote() {
     run.is_objected_to_by(Checker::OneVotePerTerm);
 }
 
-#[test]
 fn a_voter_votes_for_two() {
     let mut run = Record::of_a_run();
     let at = run.place("a vote", |f| matches!(f, Fact::Votes { .. }));
@@ -402,7 +447,6 @@ fn a_voter_votes_for_two() {
 }
 
 /// The successor's claim begins a moment before its predecessor's ends.
-#[test]
 fn two_claims_overlap() {
     let mut run = Record::of_a_run();
     let (before, after) = hand_over(&run);
@@ -415,7 +459,6 @@ fn two_claims_overlap() {
     run.is_objected_to_by(Checker::ExclusiveLeadership);
 }
 
-#[test]
 fn a_fencing_token_repeats() {
     let mut run = Record::of_a_run();
     let (before, after) = hand_over(&run);
@@ -430,7 +473,6 @@ fn a_fencing_token_repeats() {
     run.is_objected_to_by(Checker::FencingTokens);
 }
 
-#[test]
 fn a_fencing_token_goes_back() {
     let mut run = Record::of_a_run();
     let (before, after) = hand_over(&run);
@@ -446,7 +488,6 @@ fn a_fencing_token_goes_back() {
     run.is_objected_to_by(Checker::FencingTokens);
 }
 
-#[test]
 fn two_formations_have_leaders() {
     let mut run = Record::of_a_run();
     let at = run.place("a formation", |f| matches!(f, Fact::Formed(_)));
@@ -468,31 +509,26 @@ fn altered_claim(alter: impl Fn(&mut Promise)) -> Record {
     run
 }
 
-#[test]
 fn a_claim_without_a_session() {
     let run = altered_claim(|promise| promise.connected = false);
     run.is_objected_to_by(Checker::LeaseConditions);
 }
 
-#[test]
 fn a_claim_before_its_epoch_is_committed() {
     let run = altered_claim(|promise| promise.committed.term.0 -= 1);
     run.is_objected_to_by(Checker::LeaseConditions);
 }
 
-#[test]
 fn a_claim_without_a_vote() {
     let run = altered_claim(|promise| promise.votes = false);
     run.is_objected_to_by(Checker::LeaseConditions);
 }
 
-#[test]
 fn a_claim_beyond_the_lease() {
     let run = altered_claim(|promise| promise.ahead = promise.lease + Duration::from_micros(1));
     run.is_objected_to_by(Checker::LeaseConditions);
 }
 
-#[test]
 fn a_claim_before_older_leases_end() {
     let mut run = Record::of_a_run();
     let given: BTreeSet<(NodeKey, Term)> = run
@@ -538,7 +574,6 @@ fn released(run: &Record) -> (usize, usize) {
 }
 
 /// What was released is another epoch than the newest in the log of the node that relies on it.
-#[test]
 fn a_release_of_an_older_epoch_is_relied_upon() {
     let mut run = Record::of_a_run();
     let (_, claim) = released(&run);
@@ -554,7 +589,6 @@ fn a_release_of_an_older_epoch_is_relied_upon() {
     run.is_objected_to_by(Checker::LeaseWait);
 }
 
-#[test]
 fn a_released_epoch_is_claimed_again() {
     let mut run = Record::of_a_run();
     let (hand, _) = released(&run);
@@ -597,19 +631,16 @@ fn altered_take_over(alter: impl Fn(&mut Stood)) -> Record {
     run
 }
 
-#[test]
 fn a_node_takes_over_late() {
     let run = altered_take_over(|stood| stood.now = stood.now + stood.timeout);
     run.is_objected_to_by(Checker::TakeOver);
 }
 
-#[test]
 fn a_node_takes_over_with_another_log() {
     let run = altered_take_over(|stood| stood.last.index.0 += 1);
     run.is_objected_to_by(Checker::TakeOver);
 }
 
-#[test]
 fn a_node_takes_over_that_nobody_asked() {
     let mut run = Record::of_a_run();
     run.0
@@ -618,7 +649,6 @@ fn a_node_takes_over_that_nobody_asked() {
 }
 
 /// Fewer votes than a quorum, in any set that counts, elect no leader.
-#[test]
 fn a_leader_of_too_few_votes() {
     let mut run = Record::of_a_run();
     let at = run.place("a leader", |f| matches!(f, Fact::Leads { .. }));
@@ -642,25 +672,21 @@ fn altered_proposal(alter: impl Fn(&mut Proposal)) -> Record {
     run
 }
 
-#[test]
 fn a_change_begins_while_another_is_uncommitted() {
     let run = altered_proposal(|proposal| proposal.before.0 = proposal.commit + 1);
     run.is_objected_to_by(Checker::MemberChanges);
 }
 
-#[test]
 fn a_change_begins_before_a_commit_of_its_term() {
     let run = altered_proposal(|proposal| proposal.committed.0 -= 1);
     run.is_objected_to_by(Checker::MemberChanges);
 }
 
-#[test]
 fn voters_change_without_a_joint_step() {
     let run = altered_proposal(|proposal| proposal.next.outgoing.clear());
     run.is_objected_to_by(Checker::MemberChanges);
 }
 
-#[test]
 fn a_change_rests_on_voters_that_are_gone() {
     let run = altered_proposal(|proposal| {
         proposal.unheard = 2 * proposal.timeout + Duration::from_micros(1);
@@ -669,7 +695,6 @@ fn a_change_rests_on_voters_that_are_gone() {
 }
 
 /// One that is joint is followed by its new voters alone.
-#[test]
 fn a_joint_configuration_is_left_for_a_third() {
     let mut run = Record::of_a_run();
     let leaves = |f: &Fact| matches!(f, Fact::Proposes(p) if p.before.1.is_joint());
@@ -682,7 +707,6 @@ fn a_joint_configuration_is_left_for_a_third() {
 }
 
 /// A commit that the new voters alone hold, where the old ones count too.
-#[test]
 fn a_commit_that_half_of_a_joint_quorum_holds() {
     let mut run = Record::of_a_run();
     let joint =
@@ -703,7 +727,6 @@ fn a_commit_that_half_of_a_joint_quorum_holds() {
     run.is_objected_to_by(Checker::CommitDurability);
 }
 
-#[test]
 fn a_leader_hands_over_too_soon() {
     let plan = "troubled 40.000000\nhold 0.500000\ntenure 2.000000\nat 12.000000 metrics swing 9";
     let mut run = World::lived(plan).judges.remove(0).record;
@@ -716,7 +739,6 @@ fn a_leader_hands_over_too_soon() {
     run.is_objected_to_by(Checker::HandOverPace);
 }
 
-#[test]
 fn a_leader_goes_on_without_a_quorum() {
     let mut run = Record::of_a_run();
     let at = run.place("a leader", |f| matches!(f, Fact::LeadsOn { .. }));
@@ -727,7 +749,6 @@ fn a_leader_goes_on_without_a_quorum() {
     run.is_objected_to_by(Checker::CheckQuorum);
 }
 
-#[test]
 fn a_node_counts_other_voters() {
     let mut run = Record::of_a_run();
     let at = run.place("a configuration", |f| matches!(f, Fact::Configured { .. }));
@@ -738,7 +759,6 @@ fn a_node_counts_other_voters() {
     run.is_objected_to_by(Checker::Configuration);
 }
 
-#[test]
 fn a_node_campaigns_without_asking_first() {
     let mut run = Record::of_a_run();
     run.0
@@ -747,7 +767,6 @@ fn a_node_campaigns_without_asking_first() {
 }
 
 /// Leaders' sessions end, and the others campaign at once: were those other sessions, they may not.
-#[test]
 fn a_will_of_another_session_is_obeyed() {
     let mut run = Record::of_a_run();
     for line in &mut run.0 {
@@ -759,7 +778,6 @@ fn a_will_of_another_session_is_obeyed() {
 }
 
 /// A node that was told of a leader's end, and has voted for its successor since, asks first again.
-#[test]
 fn a_will_is_obeyed_under_the_next_leader() {
     let mut run = Record::of_a_run();
     let votes = run.places(|f| matches!(f, Fact::Votes { key, candidate, .. } if key != candidate));
