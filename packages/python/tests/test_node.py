@@ -6,8 +6,8 @@ import sys
 import time
 
 import pytest
-import uvloop
 import raft_over_mqtt
+import uvloop
 from conftest import until
 from raft_over_mqtt import (
     BrokerError,
