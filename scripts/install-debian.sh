@@ -10,6 +10,10 @@ for wanted in "$@"; do
 done
 [ ${#missing[@]} -gt 0 ] || exit 0
 
+# apt refuses to run twice at once.
+exec 9>/run/mqraft-install.lock
+flock 9
+
 # Packages of servers start them as services unless this file says no (101). Ours is removed afterwards.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
