@@ -62,7 +62,7 @@ flags() {
   local help command
   help=$("$program" "$@" --help)
   [ $# = 0 ] || echo "$*"
-  sed -nE "s/^ {2,6}(-., )?(--[a-z0-9-]+).*/$* \2/p" <<<"$help" | sed -e '/--help$/d' -e '/--version$/d'
+  sed -nE "s/^( {6}|  -., )(--[a-z0-9-]+).*/${*:+$* }\2/p" <<<"$help" | sed -e '/--help$/d' -e '/--version$/d'
   sed -nE '/^Commands:/,/^$/s/^  ([a-z-]+).*/\1/p' <<<"$help" | while read -r command; do
     [ "$command" = help ] || flags "$@" "$command"
   done
