@@ -33,7 +33,7 @@ pub(crate) fn interrupted() -> Result<impl Future<Output = Signal>, Failure> {
 pub(crate) fn ignores_hang_up() -> bool {
     static IGNORED: OnceLock<bool> = OnceLock::new();
     *IGNORED.get_or_init(|| {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let status = read_own("status").unwrap_or_default();
         is_first_signal_ignored(&status)
     })
 }
@@ -67,8 +67,14 @@ impl Terminal {
     }
 
     fn stat() -> Option<(bool, bool)> {
-        terminal_of(&std::fs::read_to_string("/proc/self/stat").ok()?)
+        terminal_of(&read_own("stat")?)
     }
+}
+
+/// A file of `/proc/self`. The name of the process in it need not be UTF-8.
+fn read_own(file: &str) -> Option<String> {
+    let bytes = std::fs::read(format!("/proc/self/{file}")).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Whether a process has a terminal, and whether its group is in the foreground there: the fifth field is its

@@ -275,6 +275,24 @@ fn what_left_the_group_is_told_to_end_before_it_is_killed() {
     assert_eq!(fs::read_to_string(watchdog.path("end")).unwrap(), "ended\n");
 }
 
+/// Linux keeps 15 bytes of a name, here seven letters and a half.
+#[test]
+fn a_process_whose_name_is_not_utf8_is_ended_too() {
+    let script = "setsid sh -c 'printf измеритель > /proc/$$/comm; echo $$ > stray
+                      while true; do sleep 0.05; done' &
+                  wait";
+    let mut watchdog = Watchdog::start(script, LONG, LONG);
+    watchdog.expect_started();
+    let stray = watchdog.pid_in("stray");
+    let name = fs::read(format!("/proc/{stray}/comm")).expect("it runs");
+    assert!(String::from_utf8(name).is_err());
+    watchdog.stop(Signal::TERM, LONG);
+    assert_eq!(watchdog.report(), Report::Exited(128 + 15));
+    assert_eq!(watchdog.report(), Report::Gone);
+    let outlived = kill_process(stray, Signal::KILL).is_ok();
+    assert!(!outlived);
+}
+
 #[test]
 fn signals_reach_the_whole_group() {
     // None that `nohup` has ignored: a shell cannot trap it any more.

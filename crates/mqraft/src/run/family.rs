@@ -6,18 +6,21 @@
 //! of a child is not given to another process before its parent has reaped it.
 
 use std::fs;
-use std::io;
+use std::io::{self, ErrorKind};
 
+use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitIdStatus, getpid, kill_process, set_child_subreaper,
     waitid,
 };
 
-/// A child of this process.
+/// A process as `/proc` shows it. Parent and group are `None` where they are outside our PID
+/// namespace or hidden from us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Child {
+pub(crate) struct Process {
     pub(crate) pid: Pid,
-    pub(crate) group: Pid,
+    parent: Option<Pid>,
+    pub(crate) group: Option<Pid>,
 }
 
 /// Makes every orphan below this process its child.
@@ -33,34 +36,16 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
 /// each descendant stands below one.
 ///
 /// # Errors
-/// When `/proc` is not there.
-pub(crate) fn children() -> io::Result<Vec<Child>> {
-    let own = getpid();
-    let mut children = Vec::new();
-    for entry in fs::read_dir("/proc")? {
-        let name = entry?.file_name();
-        let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
-            continue;
-        };
-        // One that is gone before it is read has been reaped, so it was none of ours.
-        let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else {
-            continue;
-        };
-        if let (Some(pid), Some((parent, group))) = (Pid::from_raw(pid), parent_and_group(&stat))
-            && parent == own
-        {
-            children.push(Child { pid, group });
-        }
-    }
+/// When `/proc` cannot be read, so that a child could be missing.
+pub(crate) fn children() -> io::Result<Vec<Process>> {
+    let mut children = processes()?;
+    children.retain(Process::is_child);
     Ok(children)
 }
 
-/// The fourth and fifth field; the second is the program's name, in which anything may stand.
-fn parent_and_group(stat: &str) -> Option<(Pid, Pid)> {
-    let (_, rest) = stat.rsplit_once(')')?;
-    let mut fields = rest.split_ascii_whitespace().skip(1);
-    let mut pid = || Pid::from_raw(fields.next()?.parse().ok()?);
-    Some((pid()?, pid()?))
+/// Signals a child. The child may have ended, and one that has become another user may refuse.
+pub(crate) fn signal(child: Process, signal: Signal) {
+    let _ = kill_process(child.pid, signal);
 }
 
 /// How a child ended, once it has; it is not reaped.
@@ -82,11 +67,6 @@ pub(crate) fn reap(pid: Pid) -> bool {
     matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_)))
 }
 
-/// Signals a child. It may have ended, and one that has become another user may refuse.
-pub(crate) fn signal(child: Child, signal: Signal) {
-    let _ = kill_process(child.pid, signal);
-}
-
 /// As a shell says it: the exit code, or 128 and the number of the signal.
 fn code(status: &WaitIdStatus) -> u8 {
     let code = match status.terminating_signal() {
@@ -96,16 +76,93 @@ fn code(status: &WaitIdStatus) -> u8 {
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
+/// Every process that we can see.
+fn processes() -> io::Result<Vec<Process>> {
+    let mut processes = Vec::new();
+    for entry in fs::read_dir("/proc")? {
+        if let Some(pid) = entry?.file_name().to_str().and_then(parse_pid) {
+            processes.extend(Process::read(pid)?);
+        }
+    }
+    // With `hidepid`, /proc leaves out even a child that may not be traced, such as ssh-agent. The
+    // kernel's list of children has that one, but not every kernel keeps such a list.
+    let own = getpid();
+    let listed = fs::read_to_string(format!("/proc/self/task/{own}/children")).unwrap_or_default();
+    for pid in listed.split_ascii_whitespace().filter_map(parse_pid) {
+        if processes.iter().all(|process| process.pid != pid) {
+            processes.push(Process {
+                pid,
+                parent: Some(own),
+                group: None,
+            });
+        }
+    }
+    Ok(processes)
+}
+
+impl Process {
+    fn is_child(&self) -> bool {
+        self.parent == Some(getpid())
+    }
+
+    /// `None` for a process that has been reaped or is hidden.
+    fn read(pid: Pid) -> io::Result<Option<Process>> {
+        let is_absent = |error: &io::Error| {
+            matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::PermissionDenied
+            ) || Errno::from_io_error(error) == Some(Errno::SRCH)
+        };
+        match fs::read(format!("/proc/{pid}/stat")) {
+            Ok(stat) => Ok(Process::parse(pid, &stat)),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The second field is the name, in parentheses: any bytes, cut off after 15 of them.
+    fn parse(pid: Pid, stat: &[u8]) -> Option<Process> {
+        let stat = String::from_utf8_lossy(stat);
+        let (_, after_name) = stat.rsplit_once(')')?;
+        let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
+        let [_state, parent, group, ..] = fields[..] else {
+            return None;
+        };
+        Some(Process {
+            pid,
+            parent: parse_pid(parent),
+            group: parse_pid(group),
+        })
+    }
+}
+
+fn parse_pid(text: &str) -> Option<Pid> {
+    Pid::from_raw(text.parse().ok().filter(|number| *number > 0)?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const REST: &[u8] = b" 43 0 -1 4194304 90 0 0 0 0 0 0 0 20 0 1 0 777 5586944";
+
+    fn parse(start: &[u8]) -> Process {
+        Process::parse(getpid(), &[start, REST].concat()).expect("a whole line")
+    }
+
     #[test]
     fn the_parent_stands_behind_any_name() {
-        let pid = |raw| Pid::from_raw(raw).unwrap();
-        let stat = "7 (a) S 1 (b) R 41 42 43 0 -1";
-        assert_eq!(parent_and_group(stat), Some((pid(41), pid(42))));
-        assert_eq!(parent_and_group("7 (init) S 0 0 0"), None);
-        assert_eq!(parent_and_group(""), None);
+        for name in [&b"sleep"[..], b"a) S 1 (b", b"\xd0\xba\xd0", b"a\nb", b""] {
+            let process = parse(&[b"7 (", name, b") R 41 42"].concat());
+            assert_eq!(process.parent, Pid::from_raw(41), "{name:?}");
+            assert_eq!(process.group, Pid::from_raw(42), "{name:?}");
+        }
+        assert_eq!(Process::parse(getpid(), b""), None);
+    }
+
+    #[test]
+    fn a_child_is_found_whose_group_is_in_another_namespace() {
+        let process = parse(b"7 (sleep) Z 1 0");
+        assert_eq!((process.parent, process.group), (Pid::from_raw(1), None));
     }
 }

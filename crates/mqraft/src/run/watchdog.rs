@@ -230,9 +230,9 @@ impl Watchdog {
 
     /// Passes the signal of a stop on to a child outside the group, once: also to one that is adopted later,
     /// when what started it has ended.
-    fn tell(&mut self, child: family::Child) {
+    fn tell(&mut self, child: family::Process) {
         if let Some((signal, told)) = &mut self.told
-            && child.group != self.leader
+            && child.group != Some(self.leader)
             && !told.contains(&child.pid)
         {
             told.push(child.pid);
@@ -261,7 +261,7 @@ impl Watchdog {
     }
 
     /// Our children but for the command.
-    fn others(&self) -> io::Result<Vec<family::Child>> {
+    fn others(&self) -> io::Result<Vec<family::Process>> {
         let mut children = family::children()?;
         children.retain(|child| child.pid != self.leader);
         Ok(children)
@@ -283,7 +283,7 @@ impl Watchdog {
     }
 
     /// Whether the child has ended; its pid may then be given to another.
-    fn reap(&mut self, child: family::Child) -> bool {
+    fn reap(&mut self, child: family::Process) -> bool {
         let has_ended = family::reap(child.pid);
         if let Some((_, told)) = &mut self.told
             && has_ended
