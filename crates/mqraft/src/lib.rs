@@ -77,7 +77,7 @@ pub fn main() -> ExitCode {
     // These two are no more than a step between mqraft and what it runs.
     #[cfg(target_os = "linux")]
     match &command {
-        Command::Watchdog { command } => return run::watchdog::run(command),
+        Command::Watchdog(args) => return run::watchdog::run(args.clone()),
         Command::Exec { parent, command } => return run::watchdog::exec(*parent, command),
         _ => {}
     }

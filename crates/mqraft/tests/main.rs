@@ -24,6 +24,7 @@ mod operations;
 mod quiet;
 mod released;
 mod run;
+mod run_demotion;
 mod run_node;
 mod service;
 mod sessions;

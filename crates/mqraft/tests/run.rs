@@ -64,6 +64,7 @@ impl Watchdog {
             dir,
         };
         watchdog.limits(term, kill);
+        watchdog.order(5, 0, 0);
         watchdog
     }
 
@@ -231,6 +232,27 @@ fn when_the_watchdog_dies_the_program_does() {
     watchdog.pid_in("own");
     watchdog.child.kill().expect("it runs");
     assert!(wait_for(PATIENCE, || is_dead(program)));
+}
+
+/// As in a shutdown, or under a service manager that signals every process of the service.
+#[test]
+fn a_signal_to_the_watchdog_leaves_the_program_its_grace() {
+    let script = "trap 'exit 4' TERM; echo $$ > own; while true; do sleep 0.05; done";
+    let mut watchdog = Watchdog::start(script, LONG, LONG);
+    watchdog.expect_started();
+    watchdog.pid_in("own");
+    for signal in [
+        Signal::TERM,
+        Signal::HUP,
+        Signal::INT,
+        Signal::QUIT,
+        Signal::USR1,
+        Signal::USR2,
+    ] {
+        kill_process(Pid::from_child(&watchdog.child), signal).expect("it runs");
+    }
+    watchdog.stop(Signal::TERM, LONG);
+    assert_eq!(watchdog.report(), Report::Exited(4));
 }
 
 /// Paused between the order to start and the start, for instance.
@@ -701,7 +723,7 @@ pub(crate) fn election_of(url: &str) -> Vec<String> {
 }
 
 /// Ends every lease.
-fn revoke_all(url: &str) {
+pub(crate) fn revoke_all(url: &str) {
     asked(url, async |kv| {
         for lease in kv.leases().await.expect("a list") {
             kv.revoke(lease).await.expect("it lives");
@@ -755,7 +777,7 @@ fn mqraft_takes_over_from_a_dead_watchdog() {
 }
 
 /// The child of a process.
-fn watchdog_of(parent: u32) -> Pid {
+pub(crate) fn watchdog_of(parent: u32) -> Pid {
     let children = format!("/proc/{parent}/task/{parent}/children");
     let mut pid = None;
     let _ = wait_for(PATIENCE, || {

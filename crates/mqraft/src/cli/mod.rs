@@ -36,6 +36,8 @@ pub(crate) use member::MemberCommand;
 #[cfg(feature = "http")]
 pub(crate) use node::HttpArgs;
 pub(crate) use node::{InitArgs, NodeArgs};
+#[cfg(target_os = "linux")]
+pub(crate) use program::WatchdogArgs;
 pub(crate) use program::{LockArgs, Part, Program, RunArgs};
 pub(crate) use snapshot::SnapshotCommand;
 pub(crate) use state::StateCommand;
@@ -301,10 +303,7 @@ pub(crate) enum Command {
     /// Between `run` or `lock` and the program.
     #[cfg(target_os = "linux")]
     #[command(name = WATCHDOG, hide = true)]
-    Watchdog {
-        #[arg(last = true, required = true)]
-        command: Vec<OsString>,
-    },
+    Watchdog(WatchdogArgs),
     /// Between the watchdog and the program.
     #[cfg(target_os = "linux")]
     #[command(name = EXEC, hide = true)]

@@ -17,14 +17,15 @@ pub(crate) struct RunArgs {
     /// Takes part in the cluster as a node, with the settings in the environment and in --config.
     #[arg(long)]
     pub(crate) node: bool,
-    /// Shell command that runs here after the program was stopped because this site lost or gave up
-    /// the election; its time is limited by --grace.
+    /// Shell command that runs here after the program and before another site may start, when this
+    /// site gives up the election, cannot renew it or is killed; its time is limited by --grace.
     #[arg(long, value_name = "CMD")]
     pub(crate) on_demote: Option<OsString>,
     /// Time for the program to end after SIGTERM, before it is killed.
     #[arg(long, value_name = "TIME", default_value = "5s")]
     pub(crate) grace: Span,
-    /// How long the others wait at most for a site that disappeared [default: 14.5s with a grace of 5s]
+    /// How long the others wait at most for a site that disappeared [default: 14.5s with a grace of 5s,
+    /// 22s with --on-demote]
     #[arg(long, value_name = "TIME")]
     pub(crate) ttl: Option<Span>,
     /// Ends when the program ends, with its exit code; otherwise the program is started again.
@@ -55,6 +56,21 @@ pub(crate) struct LockArgs {
     pub(crate) ttl: Option<Span>,
     /// The program and its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// What `run` and `lock` tell their watchdog on its command line.
+#[cfg(target_os = "linux")]
+#[derive(Args, Clone)]
+pub(crate) struct WatchdogArgs {
+    /// The command for the demotion.
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) on_demote: Option<OsString>,
+    /// How long the demotion may take, in microseconds.
+    #[arg(long, default_value_t = 0)]
+    pub(crate) grace_us: u64,
+    /// The program and its arguments.
+    #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
 }
 

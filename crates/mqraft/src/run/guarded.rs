@@ -5,21 +5,20 @@
 //! it as well, so that a watchdog that is itself stopped delays nothing. If the watchdog dies, its
 //! orphans become children of this process, which must be a subreaper, and are killed here.
 
-use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use super::family;
 use super::order::{Order, RECORD, Report};
 use super::timing::Limits;
 use super::watchdog::OWN_PROGRAM;
+use super::{Settings, family};
 use crate::cli::WATCHDOG;
 use crate::service::VARIABLES;
 
@@ -40,8 +39,14 @@ pub(crate) enum Event {
     Exited(u8),
     /// The watchdog ends it: the claim was not prolonged in time.
     Overdue,
-    /// Nothing of it is left. The last event.
+    /// Nothing of it is left.
     Gone,
+    /// The demotion has begun, so this watchdog starts the command no more.
+    Demoting,
+    /// The demotion is over, with this exit code.
+    Demoted(u8),
+    /// The watchdog has died or did not answer, and all that ran below it is dead. The last event.
+    WatchdogLost,
 }
 
 /// A command under a watchdog. Dropped, it is killed.
@@ -51,20 +56,22 @@ pub(crate) struct Guarded {
     received: Vec<u8>,
     watchdog: Child,
     group: Option<Pid>,
-    /// When the watchdog has had its time to kill.
+    /// How long the demotion may take.
+    grace: Duration,
+    /// When the watchdog has had its time to kill or to demote.
     give_up_at: Option<Instant>,
     /// Children of this process that were there before.
     strangers: Vec<Pid>,
 }
 
 impl Guarded {
-    /// Starts `command` with `env` beside our own environment, and nothing on stdin. It ends as the
-    /// limits say, whatever becomes of this process; if it is too late already, it does not start.
+    /// Starts a watchdog, which waits for [`Order::Start`]. The command gets `env` beside our own
+    /// environment, and ends as the limits say, whatever becomes of this process.
     ///
     /// # Errors
     /// When the watchdog cannot be started.
     pub(crate) fn spawn(
-        command: &[OsString],
+        settings: &Settings,
         env: &[(&str, String)],
         limits: Limits,
     ) -> io::Result<Guarded> {
@@ -75,10 +82,14 @@ impl Guarded {
         for variable in VARIABLES {
             watchdog.env_remove(variable);
         }
+        watchdog.arg0("mqraft").arg(WATCHDOG);
+        if let Some(line) = &settings.on_demote {
+            let grace_us = format!("--grace-us={}", settings.grace.as_micros());
+            watchdog.arg(grace_us).arg("--on-demote").arg(line);
+        }
         let watchdog = watchdog
-            .arg0("mqraft")
-            .args([WATCHDOG, "--"])
-            .args(command)
+            .arg("--")
+            .args(&settings.command)
             .envs(env.iter().map(|(name, value)| (name, value)))
             // A group of its own: what the terminal sends is for mqraft to pass on.
             .process_group(0)
@@ -89,6 +100,7 @@ impl Guarded {
             received: Vec::new(),
             watchdog,
             group: None,
+            grace: settings.grace,
             give_up_at: None,
             strangers: strangers.into_iter().map(|child| child.pid).collect(),
         };
@@ -106,41 +118,87 @@ impl Guarded {
         if sent.is_some_and(|sent| !sent.is_ok_and(|count| count == RECORD)) {
             self.control = None;
         }
-        if order == Order::Kill {
-            // The leader is not reaped before the watchdog has ended: the group is still ours.
-            if let Some(group) = self.group {
-                let _ = kill_process_group(group, Signal::KILL);
+        match order {
+            Order::Start => self.wake_watchdog(),
+            Order::Demote => {
+                self.wake_watchdog();
+                self.expect_report_within(self.grace);
             }
-            self.give_up_at
-                .get_or_insert_with(|| Instant::now() + PATIENCE);
+            Order::Kill => {
+                self.kill_group();
+                self.expect_report_within(Duration::ZERO);
+            }
+            Order::KillDemotion => self.expect_report_within(Duration::ZERO),
+            _ => {}
         }
     }
 
-    /// What happens next. Safe to cancel; not to be called after [`Event::Gone`].
+    /// What happens next. Safe to cancel; not to be called after [`Event::WatchdogLost`].
     pub(crate) async fn next(&mut self) -> Event {
         while self.control.is_some() {
-            if let Some(report) = self.take_report() {
-                match report {
-                    Some(Report::Started(group)) => {
-                        self.group = Some(group);
-                        return Event::Started(group);
-                    }
-                    Some(Report::Exited(code)) => return Event::Exited(code),
-                    Some(Report::Overdue) => return Event::Overdue,
-                    Some(Report::Gone) => {
-                        self.group = None;
-                        self.control = None;
-                        let _ = self.watchdog.wait().await;
-                        return Event::Gone;
-                    }
-                    None => self.control = None,
-                }
-                continue;
+            match self.take_report() {
+                Some(Some(report)) => return self.on_report(report),
+                Some(None) => self.control = None,
+                None => self.read().await,
             }
-            self.read().await;
         }
         self.take_over().await;
-        Event::Gone
+        Event::WatchdogLost
+    }
+
+    /// Ends a watchdog that has nothing left to do.
+    pub(crate) async fn close(mut self) {
+        self.control = None;
+        let ended = tokio::time::timeout(PATIENCE, self.watchdog.wait()).await;
+        if ended.is_err() {
+            let _ = self.watchdog.kill().await;
+        }
+    }
+
+    fn on_report(&mut self, report: Report) -> Event {
+        match report {
+            Report::Started(group) => {
+                self.group = Some(group);
+                Event::Started(group)
+            }
+            Report::Exited(code) => Event::Exited(code),
+            Report::Overdue => Event::Overdue,
+            Report::Gone => {
+                self.group = None;
+                self.give_up_at = None;
+                Event::Gone
+            }
+            Report::Demoting => {
+                self.give_up_at = None;
+                self.expect_report_within(self.grace);
+                Event::Demoting
+            }
+            Report::Demoted(code) => Event::Demoted(code),
+        }
+    }
+
+    fn expect_report_within(&mut self, span: Duration) {
+        let at = Instant::now() + span + PATIENCE;
+        self.give_up_at = Some(self.give_up_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// A watchdog that was stopped between two runs would hold up the next one.
+    fn wake_watchdog(&self) {
+        if let Some(pid) = self.watchdog_pid() {
+            let _ = kill_process(pid, Signal::CONT);
+        }
+    }
+
+    /// `None` once the watchdog is reaped.
+    fn watchdog_pid(&self) -> Option<Pid> {
+        Pid::from_raw(self.watchdog.id()?.try_into().ok()?)
+    }
+
+    /// The leader is not reaped before we have read `Gone`: the group is still ours.
+    fn kill_group(&self) {
+        if let Some(group) = self.group {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
     }
 
     /// A whole record, if there is one; `Some(None)` if it is none that we know.
@@ -159,6 +217,7 @@ impl Guarded {
             }
         };
         tokio::select! {
+            biased;
             readable = control.readable() => {
                 let mut buffer = [0; 8 * RECORD];
                 match readable.and_then(|()| control.try_read(&mut buffer)) {
@@ -175,9 +234,8 @@ impl Guarded {
     /// Without a watchdog: its end first, since only then are its orphans ours.
     async fn take_over(&mut self) {
         tracing::warn!("watchdog ended or does not answer: killing the program");
-        if let Some(group) = self.group {
-            let _ = kill_process_group(group, Signal::KILL);
-        }
+        self.kill_group();
+        self.group = None;
         let _ = self.watchdog.start_kill();
         let _ = self.watchdog.wait().await;
         loop {
@@ -188,7 +246,6 @@ impl Guarded {
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        self.group = None;
     }
 
     /// How many there were.

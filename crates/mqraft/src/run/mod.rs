@@ -2,11 +2,12 @@
 //! when a lock is held.
 //!
 //! ```text
-//!  claim.rs ── Granted, Renewed, Lost ──▶ supervisor.rs ── Spawn, Limits, Stop ──▶ guarded.rs
-//!  signals ─────────────────────────────▶   (decides)                                  │ order.rs
-//!                    Exited, Gone ◀──────────────────────────────────────────── watchdog.rs
-//!                                                                                      │
-//!                                                                                   command
+//!  claim.rs ── Granted, Renewed, Lost ──▶ supervisor ── Spawn, Limits, Stop, Demote ──▶ promotion.rs
+//!  signals ─────────────────────────────▶  (decides)                                     guarded.rs
+//!                                              ▲                                             │ order.rs
+//!                                              └───────── Exited, Gone, Demoted ───────── watchdog
+//!                                                                                            │
+//!                                                                                         command
 //! ```
 //!
 //! The claim is asked of the cluster: through a connection of its own or, where this process is a node,
@@ -18,6 +19,7 @@ mod family;
 mod guarded;
 mod order;
 mod program;
+mod promotion;
 mod supervisor;
 mod timing;
 pub(crate) mod watchdog;
@@ -41,9 +43,10 @@ use crate::service;
 use crate::settings::{Connection, NodeSettings};
 pub(crate) use claim::Wanted;
 use claim::{Access, Claim, Cluster, Contact, Present};
-use guarded::{Event, Guarded};
+use guarded::Event;
 use order::Order;
-use program::must_exist;
+use program::{must_exist, shell_line_fault};
+use promotion::Promotion;
 pub(crate) use supervisor::Repeat;
 use supervisor::{Grant, Input, Output, Rules, Supervisor};
 use timing::{Limits, Moment, Timing};
@@ -52,6 +55,7 @@ use timing::{Limits, Moment, Timing};
 const USUAL_DRIFT_PPM: u32 = 1_000;
 
 /// What to run, and how.
+#[derive(Clone)]
 pub(crate) struct Settings {
     /// What the program is to have before it runs.
     pub(crate) claim: Wanted,
@@ -67,6 +71,26 @@ pub(crate) struct Settings {
     pub(crate) key_file: Option<PathBuf>,
     /// The end of stdin is as good as SIGTERM.
     pub(crate) until_stdin_closes: bool,
+}
+
+impl Settings {
+    fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
+        match self.on_demote {
+            Some(_) => Timing::with_demotion(self.grace, self.ttl, drift_ppm),
+            None => Timing::new(self.grace, self.ttl, drift_ppm),
+        }
+    }
+
+    /// Warns of what `--on-demote` lacks. The program can run all the same, so nothing is refused.
+    fn check_demotion(&self, timing: Timing) {
+        let Some(line) = &self.on_demote else { return };
+        if let Some(why) = shell_line_fault(line) {
+            tracing::warn!("--on-demote will fail, correct the command: {why}");
+        }
+        if let Some(warning) = timing.too_short_to_demote(USUAL_DRIFT_PPM) {
+            tracing::warn!("{warning}");
+        }
+    }
 }
 
 impl Program {
@@ -118,11 +142,12 @@ pub(crate) enum Site {
 /// Runs the program when the claim is ours, as often as it is to be repeated and until a signal ends it.
 /// The exit code is then the program's.
 pub(crate) async fn run(settings: Settings, site: Site) -> Result<ExitCode, Failure> {
-    Timing::new(settings.grace, settings.ttl, USUAL_DRIFT_PPM)?;
+    let timing = settings.timing(USUAL_DRIFT_PPM)?;
     must_exist(&settings.command)?;
     family::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
     let terminal = Terminal::at_start();
     let signals = signals(settings.until_stdin_closes)?;
+    settings.check_demotion(timing);
     let node = match site {
         Site::Client(connection) => {
             service::ready(None);
@@ -159,7 +184,7 @@ async fn supervise(
             return Ok(ExitCode::from(settings.repeat.code_of_nothing(signal?)));
         }
     };
-    let timing = Timing::new(settings.grace, settings.ttl, contact.drift_ppm)?;
+    let timing = settings.timing(contact.drift_ppm)?;
     let claim = Claim::contend(&contact, &access, &settings, timing.ttl);
     tracing::info!("waiting for {}", settings.claim.called(&settings.name));
     let rules = Rules {
@@ -176,9 +201,7 @@ async fn supervise(
         signals,
         terminal,
         claim: Some(claim),
-        program: None,
-        started: false,
-        demotion: None,
+        promotion: None,
         pending: VecDeque::new(),
         told: String::new(),
     };
@@ -195,10 +218,7 @@ struct Runner {
     signals: mpsc::Receiver<Signal>,
     terminal: Terminal,
     claim: Option<Claim>,
-    program: Option<Guarded>,
-    /// The program was, since it was told to.
-    started: bool,
-    demotion: Option<Guarded>,
+    promotion: Option<Promotion>,
     /// What came of carrying out an output.
     pending: VecDeque<Input>,
     /// What the service manager was told last.
@@ -213,6 +233,9 @@ impl Runner {
                 Some(input) => input,
                 None => self.next().await?,
             };
+            if let Some(promotion) = self.promotion.take_if(|promotion| promotion.is_over()) {
+                promotion.close().await;
+            }
             let outputs = self.supervisor.step(input, Moment::now());
             self.tell();
             for output in outputs {
@@ -257,8 +280,7 @@ impl Runner {
                 }
             }
             input = next_of_claim(&mut self.claim) => self.heard(input?),
-            event = next_of(&mut self.program) => self.program_did(event),
-            event = next_of(&mut self.demotion) => self.demotion_did(event),
+            event = next_of(&mut self.promotion) => self.on_event(event),
             () = is_due(&mut self.key_file) => {
                 self.look_for_keys(false).await;
                 Input::Tick
@@ -316,52 +338,11 @@ impl Runner {
         input
     }
 
-    fn program_did(&mut self, event: Event) -> Input {
-        match event {
-            Event::Started(group) => {
-                tracing::info!("program started, process group {group}");
-                self.started = true;
-                Input::Tick
-            }
-            Event::Exited(code) => {
-                let is_repeated = self.settings.repeat == Repeat::Always;
-                match code != 0 && is_repeated && !self.supervisor.stops_program() {
-                    true => tracing::warn!(
-                        "program ended by itself with exit code {code}; it will be started again"
-                    ),
-                    false => tracing::info!("program ended with exit code {code}"),
-                }
-                Input::Exited(code)
-            }
-            Event::Overdue => {
-                tracing::warn!(
-                    "program stopped by the watchdog: the claim was not renewed in time"
-                );
-                Input::Overdue
-            }
-            Event::Gone => {
-                self.program = None;
-                match self.started {
-                    true => Input::Gone,
-                    false => Input::NotStarted,
-                }
-            }
-        }
-    }
-
-    fn demotion_did(&mut self, event: Event) -> Input {
-        match event {
-            Event::Started(_) | Event::Overdue => Input::Tick,
-            Event::Exited(0) => Input::Tick,
-            Event::Exited(code) => {
-                tracing::warn!("--on-demote command ended with exit code {code}");
-                Input::Tick
-            }
-            Event::Gone => {
-                self.demotion = None;
-                Input::DemotionOver
-            }
-        }
+    fn on_event(&mut self, event: Event) -> Input {
+        let is_stopping = self.supervisor.stops_program();
+        let promotion = self.promotion.as_mut();
+        let input = promotion.and_then(|promotion| promotion.on_event(event, is_stopping));
+        input.unwrap_or(Input::Tick)
     }
 
     async fn carry_out(&mut self, output: Output) {
@@ -371,7 +352,8 @@ impl Runner {
             Output::Signal(signal) => self.order(Order::Signal(signal)),
             Output::Stop { signal, kill_at } => self.order(Order::Stop { signal, kill_at }),
             Output::Kill => self.order(Order::Kill),
-            Output::Demote { grant, kill_at } => self.demote(grant, kill_at),
+            Output::Demote => self.demote(),
+            Output::KillDemotion => self.order(Order::KillDemotion),
             Output::Release => self.give_up().await,
             Output::Exit(_) => unreachable!("the loop ends with it"),
         }
@@ -384,50 +366,23 @@ impl Runner {
     }
 
     fn spawn(&mut self, grant: Grant, limits: Limits) {
-        self.started = false;
-        // It is started all the same, and ends with 126 or 127: so a lock is released, and a demotion is not skipped.
-        if let Err(failure) = must_exist(&self.settings.command) {
-            tracing::error!("{}", failure.message);
-        }
-        match Guarded::spawn(&self.settings.command, &self.environment(grant), limits) {
-            Ok(program) => self.program = Some(program),
-            Err(error) => {
-                tracing::error!("cannot start the watchdog: {error}");
-                self.pending.push_back(Input::NotStarted);
-            }
-        }
+        let new = || Promotion::new(&self.settings, grant, limits);
+        let failed = self.promotion.get_or_insert_with(new).start();
+        self.pending.extend(failed);
     }
 
-    /// By a shell, with its time as the only limit.
-    fn demote(&mut self, grant: Grant, kill_at: Moment) {
-        let line = self.settings.on_demote.clone().unwrap_or_default();
-        let command = ["sh".into(), "-c".into(), line];
-        let limits = Limits {
-            term_at: kill_at,
-            kill_at,
-        };
-        match Guarded::spawn(&command, &self.environment(grant), limits) {
-            Ok(demotion) => self.demotion = Some(demotion),
-            Err(error) => {
-                tracing::error!("cannot run the --on-demote command: {error}");
-                self.pending.push_back(Input::DemotionOver);
-            }
-        }
+    fn demote(&mut self) {
+        let promotion = self
+            .promotion
+            .as_mut()
+            .expect("kept while a demotion is owed");
+        self.pending.extend(promotion.demote());
     }
 
     fn order(&mut self, order: Order) {
-        if let Some(guarded) = self.program.as_mut().or(self.demotion.as_mut()) {
-            guarded.order(order);
+        if let Some(promotion) = &mut self.promotion {
+            promotion.order(order);
         }
-    }
-
-    fn environment(&self, grant: Grant) -> [(&'static str, String); 4] {
-        [
-            ("MQRAFT_NAME", self.settings.name.clone()),
-            ("MQRAFT_NODE", self.settings.node.clone()),
-            ("MQRAFT_TERM", grant.term.to_string()),
-            ("MQRAFT_FENCING_TOKEN", grant.token.to_string()),
-        ]
     }
 }
 
@@ -445,9 +400,9 @@ async fn is_due(key_file: &mut Option<FollowedKeyFile>) {
     }
 }
 
-async fn next_of(guarded: &mut Option<Guarded>) -> Event {
-    match guarded {
-        Some(guarded) => guarded.next().await,
+async fn next_of(promotion: &mut Option<Promotion>) -> Event {
+    match promotion {
+        Some(promotion) => promotion.next().await,
         None => std::future::pending().await,
     }
 }

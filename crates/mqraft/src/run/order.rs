@@ -2,19 +2,22 @@
 //!
 //! ```text
 //!  mqraft                       watchdog                      command
-//!    │── Limits ────────────────────▶│                            │
+//!    │── Limits, Start ─────────────▶│                            │
 //!    │                               │── fork, exec ─────────────▶│
 //!    │◀───────────────── Started ────│                            │
 //!    │── Limits, each renewal ──────▶│                            │
 //!    │── Signal, Stop, Kill ────────▶│── signals to the group ───▶│
 //!    │◀────────────────── Exited ────│◀─────────────────── exit ──│
 //!    │◀──────────────────── Gone ────│  no descendant is left
+//!    │── Start again, or Demote ────▶│
+//!    │◀──────────────── Demoting ────│── runs `--on-demote`, also unasked
+//!    │◀───────────────── Demoted ────│
 //!    │── closes ────────────────────▶│  ends
 //! ```
 //!
-//! Whichever side closes first has died: the watchdog then kills, mqraft then takes over. The
-//! command's own pid stays taken from `Started` until the end of the watchdog, which does not reap
-//! it before: so a signal to its group never meets a stranger.
+//! Whichever side closes first has died: the watchdog then kills and demotes, mqraft then takes over.
+//! The command's own pid stays taken from `Started` until the next `Start` or the end of the watchdog, which
+//! does not reap it before: so a signal to its group never meets a stranger.
 
 use rustix::process::{Pid, Signal};
 
@@ -26,14 +29,20 @@ pub(crate) const RECORD: usize = 17;
 /// What mqraft tells the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// When the group has to end, as far as the claim goes. The first one starts the command.
+    /// When the group has to end, as far as the claim goes. Always the first order.
     Limits(Limits),
+    /// Starts the command, unless the demotion has begun.
+    Start,
     /// Passes a signal on.
     Signal(Signal),
     /// Ends the group: this signal now, SIGKILL then.
     Stop { signal: Signal, kill_at: Moment },
     /// Kills the group now.
     Kill,
+    /// Runs the command for the demotion; only after `Gone`.
+    Demote,
+    /// Kills the command for the demotion now.
+    KillDemotion,
 }
 
 /// What the watchdog tells mqraft.
@@ -48,6 +57,10 @@ pub(crate) enum Report {
     Overdue,
     /// Nothing of the command is left, or it never started.
     Gone,
+    /// The demotion has begun: on order, or because the claim is about to end.
+    Demoting,
+    /// Nothing is left of the command for the demotion, which had this exit code.
+    Demoted(u8),
 }
 
 impl Order {
@@ -57,6 +70,9 @@ impl Order {
             Order::Signal(signal) => record(2, number(signal), 0),
             Order::Stop { signal, kill_at } => record(3, number(signal), kill_at.0),
             Order::Kill => record(4, 0, 0),
+            Order::Start => record(5, 0, 0),
+            Order::Demote => record(6, 0, 0),
+            Order::KillDemotion => record(7, 0, 0),
         }
     }
 
@@ -74,6 +90,9 @@ impl Order {
                 kill_at: Moment(b),
             },
             4 => Order::Kill,
+            5 => Order::Start,
+            6 => Order::Demote,
+            7 => Order::KillDemotion,
             _ => return None,
         })
     }
@@ -86,6 +105,8 @@ impl Report {
             Report::Exited(code) => record(2, code.into(), 0),
             Report::Overdue => record(3, 0, 0),
             Report::Gone => record(4, 0, 0),
+            Report::Demoting => record(5, 0, 0),
+            Report::Demoted(code) => record(6, code.into(), 0),
         }
     }
 
@@ -97,6 +118,8 @@ impl Report {
             2 => Report::Exited(u8::try_from(a).ok()?),
             3 => Report::Overdue,
             4 => Report::Gone,
+            5 => Report::Demoting,
+            6 => Report::Demoted(u8::try_from(a).ok()?),
             _ => return None,
         })
     }
@@ -147,6 +170,9 @@ mod tests {
             Order::Signal(Signal::HUP),
             stop,
             Order::Kill,
+            Order::Start,
+            Order::Demote,
+            Order::KillDemotion,
         ] {
             assert_eq!(Order::from_record(&order.to_record()), Some(order));
         }
@@ -156,6 +182,8 @@ mod tests {
             Report::Exited(143),
             Report::Overdue,
             Report::Gone,
+            Report::Demoting,
+            Report::Demoted(1),
         ] {
             assert_eq!(Report::from_record(&report.to_record()), Some(report));
         }

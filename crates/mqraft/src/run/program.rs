@@ -1,9 +1,10 @@
-//! Whether the system can start a program.
+//! Whether the system can start a program, and the command for the demotion.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
 
 use crate::exit::Failure;
 
@@ -25,6 +26,45 @@ pub(super) fn must_exist(command: &[OsString]) -> Result<(), Failure> {
     .map_or(Ok(()), |why| {
         Err(Failure::usage(format!("{}: {why}", program.display())))
     })
+}
+
+/// Why `sh -c` cannot run a line, as far as that shows without running it: no shell, a syntax error, or a
+/// first word that is no command.
+pub(super) fn shell_line_fault(line: &OsStr) -> Option<String> {
+    let missing = |program: &str| Some(must_exist(&[program.into()]).err()?.message);
+    if let Some(why) = missing("sh") {
+        return Some(why);
+    }
+    let parsed = shell(&["-n".as_ref(), "-c".as_ref(), line])?;
+    if !parsed.status.success() {
+        return Some(String::from_utf8_lossy(&parsed.stderr).trim().to_owned());
+    }
+    let word = first_word(line.to_str()?)?;
+    let is_builtin = || {
+        let found = shell(&["-c", "command -v -- \"$0\"", word].map(OsStr::new));
+        found.is_none_or(|found| found.status.success())
+    };
+    missing(word).filter(|_| word.contains('/') || !is_builtin())
+}
+
+fn shell(arguments: &[&OsStr]) -> Option<Output> {
+    Command::new("sh")
+        .args(arguments)
+        .stdin(Stdio::null())
+        .output()
+        .ok()
+}
+
+/// The first word of a shell line, if the shell would take it literally.
+fn first_word(line: &str) -> Option<&str> {
+    let word = line
+        .split([' ', '\t', '\n', ';'])
+        .find(|word| !word.is_empty())?;
+    let unquoted = ['\'', '"']
+        .into_iter()
+        .find_map(|quote| word.strip_prefix(quote)?.strip_suffix(quote));
+    let is_literal = |letter: char| letter.is_alphanumeric() || "/._-+".contains(letter);
+    Some(unquoted.unwrap_or(word)).filter(|word| word.chars().all(is_literal))
 }
 
 /// Why the system does not start a script: what stands behind `#!`.
@@ -68,6 +108,25 @@ fn is_executable(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_line_is_faulted_only_where_it_cannot_run() {
+        for (line, runs) in [
+            ("rm -f /run/address", true),
+            ("'/bin/sh' script", true),
+            ("cd /; no-such-program", true),
+            ("if true; then exit; fi", true),
+            ("NAME=value $TOOL", true),
+            ("", true),
+            ("no-such-program now", false),
+            ("'/no/such/program'; true", false),
+            ("/etc/passwd", false),
+            ("echo 'open", false),
+        ] {
+            let fault = shell_line_fault(line.as_ref());
+            assert_eq!(fault.is_none(), runs, "{line}: {fault:?}");
+        }
+    }
 
     #[test]
     fn windows_line_ends_are_refused_only_where_they_stop_a_script() {

@@ -6,6 +6,8 @@
 //!      └──────────────────── time to live, less the drift ──────┘
 //! ```
 //!
+//! With `--on-demote`, the time for that command stands between SIGKILL and the margin.
+//!
 //! All of it is counted back from the end of the claim, on the clock that goes on while the machine
 //! sleeps. What is left before SIGTERM decides how long the cluster may be out of reach without
 //! any harm to the program.
@@ -92,6 +94,8 @@ pub(crate) struct Limits {
 pub(crate) struct Timing {
     pub(crate) grace: Duration,
     pub(crate) ttl: Duration,
+    /// What is kept free for `--on-demote` after the program.
+    pub(crate) demotion: Duration,
 }
 
 impl Timing {
@@ -116,12 +120,46 @@ impl Timing {
                 least.as_millis()
             )));
         }
-        Ok(Timing { grace, ttl })
+        Ok(Timing {
+            grace,
+            ttl,
+            demotion: Duration::ZERO,
+        })
+    }
+
+    /// As [`Timing::new`], with a second grace for `--on-demote`. A time to live that is too short for
+    /// both leaves the program its grace, and the demotion the rest.
+    pub(crate) fn with_demotion(
+        grace: Duration,
+        ttl: Option<Duration>,
+        drift_ppm: u32,
+    ) -> Result<Timing, Failure> {
+        let (least, enough) = (least_ttl(grace, drift_ppm), least_ttl(2 * grace, drift_ppm));
+        let timing = Timing::new(grace, ttl.or(Some(enough + SPARE)), drift_ppm)?;
+        let demotion = match timing.ttl < enough {
+            true => grace.mul_f64((timing.ttl - least).div_duration_f64(enough - least)),
+            false => grace,
+        };
+        Ok(Timing { demotion, ..timing })
+    }
+
+    /// The warning for a time to live within which `--on-demote` may not be able to end.
+    pub(crate) fn too_short_to_demote(&self, drift_ppm: u32) -> Option<String> {
+        let Timing { grace, ttl, .. } = self;
+        (self.demotion < *grace).then(|| {
+            format!(
+                "--ttl {ttl:?} leaves --on-demote only {}ms of its {grace:?} after a program that needs \
+                 its whole grace, so it may still run when another site starts: set --ttl {}ms or more, \
+                 or a shorter --grace",
+                self.demotion.as_millis(),
+                least_ttl(2 * *grace, drift_ppm).as_millis()
+            )
+        })
     }
 
     /// When a process group has to end whose claim ends at `until`.
     pub(crate) fn limits(&self, until: Moment) -> Limits {
-        let kill_at = until - KILL_MARGIN;
+        let kill_at = until - KILL_MARGIN - self.demotion;
         Limits {
             term_at: kill_at - self.grace,
             kill_at,
@@ -187,6 +225,30 @@ mod tests {
             Timing::new(secs(5), None, DRIFT).unwrap().ttl,
             Duration::from_millis(14_532)
         );
+    }
+
+    #[test]
+    fn the_demotion_has_a_grace_of_its_own_as_far_as_the_ttl_allows() {
+        let until = Moment(100_000_000);
+        for (ttl_ms, kept_ms) in [
+            (None, 5_000),
+            (Some(18_055), 5_000),
+            (Some(15_000), 2_969),
+            (Some(10_532), 0),
+        ] {
+            let ttl = ttl_ms.map(Duration::from_millis);
+            let timing = Timing::with_demotion(secs(5), ttl, DRIFT).unwrap();
+            let limits = timing.limits(until);
+            assert_eq!(limits.kill_at.since(limits.term_at), secs(5));
+            let kept = until.since(limits.kill_at) - KILL_MARGIN;
+            assert_eq!(kept.as_millis(), kept_ms, "{ttl:?}");
+            let warning = timing.too_short_to_demote(DRIFT).unwrap_or_default();
+            assert_eq!(
+                warning.contains("--ttl 18055ms"),
+                kept_ms < 5_000,
+                "{warning}"
+            );
+        }
     }
 
     #[test]

@@ -6,6 +6,8 @@
 //! - nothing is started but under a claim that is live and long enough to stop it in time;
 //! - what runs is told to end and killed before the claim ends, as [`Limits`] say, and killed at once
 //!   when the claim is known to be lost;
+//! - the demotion begins as soon as nothing of the program is left and the claim is ending, lost or to be
+//!   given up;
 //! - the claim is given up only when nothing of the program is left and the command for the demotion
 //!   is through: the next holder may start the moment after.
 //!
@@ -61,6 +63,8 @@ pub(crate) enum Input {
     Gone,
     /// The program could not be started: too late, or the machine did not let us.
     NotStarted,
+    /// The watchdog has begun the demotion, on order or by its own clock, and starts no program any more.
+    Demoting,
     /// Nothing of the command for the demotion is left.
     DemotionOver,
     /// A signal for the program; SIGINT, SIGTERM and SIGQUIT end us too.
@@ -82,10 +86,12 @@ pub(crate) enum Output {
     Signal(Signal),
     /// End the program: this signal now, SIGKILL then.
     Stop { signal: Signal, kill_at: Moment },
-    /// Kill whatever runs.
+    /// Kill the program.
     Kill,
-    /// Run the command for the demotion; it is killed then.
-    Demote { grant: Grant, kill_at: Moment },
+    /// Run the command for the demotion, for the grace at most.
+    Demote,
+    /// Kill the command for the demotion.
+    KillDemotion,
     /// Give the claim up.
     Release,
     /// End with this exit code. The last output.
@@ -205,7 +211,11 @@ impl Supervisor {
                 limits.map(|limits| limits.kill_at),
                 program.stop.as_ref().map(|stop| stop.kill_at),
             ],
-            (None, _) => [claim, claim.map(|_| self.start_at), None],
+            (None, limits) => [
+                claim,
+                claim.map(|_| self.start_at),
+                limits.map(|limits| limits.term_at),
+            ],
         };
         times.into_iter().flatten().filter(|at| *at > now).min()
     }
@@ -256,6 +266,7 @@ impl Supervisor {
             Input::Overdue => self.overdue(now),
             Input::Gone => self.gone(now),
             Input::NotStarted => self.not_started(now),
+            Input::Demoting => self.demotion_begun(),
             Input::DemotionOver => self.demoting = false,
             Input::Signal(signal) if !ends_us(signal) => {
                 if self.program.is_some() {
@@ -277,7 +288,10 @@ impl Supervisor {
     }
 
     fn tell_limits(&self, outputs: &mut Vec<Output>) {
-        if let (Some(_), Some(limits)) = (&self.program, self.limits()) {
+        let owes_demotion = self.rules.on_demote && self.promoted.is_some();
+        if let Some(limits) = self.limits()
+            && (self.program.is_some() || owes_demotion)
+        {
             outputs.push(Output::Limits(limits));
         }
     }
@@ -334,8 +348,14 @@ impl Supervisor {
 
     fn not_started(&mut self, now: Moment) {
         self.program = None;
-        self.promoted = None;
         self.wait_before_next(now);
+    }
+
+    /// An order to start the program may have crossed the report: then the program was not started.
+    fn demotion_begun(&mut self) {
+        self.program = None;
+        self.promoted = None;
+        self.demoting = true;
     }
 
     fn end(&mut self, signal: Signal, now: Moment, outputs: &mut Vec<Output>) {
@@ -368,7 +388,7 @@ impl Supervisor {
                     outputs.push(Output::Kill);
                 }
             }
-            None if self.demoting => outputs.push(Output::Kill),
+            None if self.demoting => outputs.push(Output::KillDemotion),
             None => {}
         }
     }
@@ -389,13 +409,17 @@ impl Supervisor {
 
     /// Nothing of the program is left: what now?
     fn decide(&mut self, now: Moment, outputs: &mut Vec<Output>) {
-        let live = self.claim.filter(|claim| now < claim.until);
+        // A claim without the time to stop a program is as good as over.
+        let timing = self.rules.timing;
+        let live = self
+            .claim
+            .filter(|claim| now < timing.limits(claim.until).term_at);
         let token = live.map(|claim| claim.token);
         if let Some(grant) = self.promoted
             && (self.ending.is_some() || token != Some(grant.token))
         {
             self.promoted = None;
-            self.demote(grant, now, outputs);
+            self.demote(outputs);
         }
         if self.demoting {
             return;
@@ -411,18 +435,17 @@ impl Supervisor {
         }
     }
 
-    fn demote(&mut self, grant: Grant, now: Moment, outputs: &mut Vec<Output>) {
+    fn demote(&mut self, outputs: &mut Vec<Output>) {
         if self.rules.on_demote {
             self.demoting = true;
-            let kill_at = now + self.rules.timing.grace;
-            outputs.push(Output::Demote { grant, kill_at });
+            outputs.push(Output::Demote);
         }
     }
 
-    /// Starts the program if it is time, and if there is any before it would have to end again.
+    /// Starts the program, unless it has to wait after its last end.
     fn start(&mut self, grant: Grant, now: Moment, outputs: &mut Vec<Output>) {
         let limits = self.rules.timing.limits(grant.until);
-        if now < self.start_at || now >= limits.term_at {
+        if now < self.start_at {
             return;
         }
         self.promoted = Some(grant);

@@ -257,13 +257,10 @@ fn the_first_sigterm_kills_nothing_whatever_ends_already() {
     });
     supervisor.step(Input::Exited(3), at(100));
     let demotion = supervisor.step(Input::Gone, at(100));
-    assert!(
-        matches!(demotion[..], [Output::Demote { .. }]),
-        "{demotion:?}"
-    );
+    assert_eq!(demotion, [Output::Demote]);
     assert_eq!(supervisor.step(Input::Signal(Signal::TERM), at(200)), []);
     let again = supervisor.step(Input::Signal(Signal::TERM), at(300));
-    assert_eq!(again, [Output::Kill]);
+    assert_eq!(again, [Output::KillDemotion]);
     let ended = supervisor.step(Input::DemotionOver, at(400));
     assert_eq!(ended, [Output::Release, Output::Exit(3)]);
 
@@ -314,11 +311,7 @@ fn the_demotion_comes_after_the_program_and_before_the_release() {
     });
     supervisor.step(Input::Signal(Signal::TERM), at(0));
     supervisor.step(Input::Exited(0), at(100));
-    let demote = Output::Demote {
-        grant: grant(7, 12_000),
-        kill_at: at(5_100),
-    };
-    assert_eq!(supervisor.step(Input::Gone, at(100)), [demote]);
+    assert_eq!(supervisor.step(Input::Gone, at(100)), [Output::Demote]);
     assert_eq!(supervisor.step(Input::Tick, at(200)), []);
     assert_eq!(
         supervisor.step(Input::DemotionOver, at(300)),
@@ -326,19 +319,16 @@ fn the_demotion_comes_after_the_program_and_before_the_release() {
     );
 }
 
-/// A short outage that stopped the program is none for the claim; its end is.
 #[test]
-fn the_demotion_comes_when_the_claim_has_ended() {
+fn the_demotion_follows_a_program_that_was_stopped_for_want_of_a_renewal() {
     let mut supervisor = running(Rules {
         on_demote: true,
         ..rules()
     });
     supervisor.step(Input::Tick, at(6_000));
     supervisor.step(Input::Exited(143), at(6_100));
-    assert_eq!(supervisor.step(Input::Gone, at(6_100)), []);
-    assert_eq!(supervisor.deadline(at(6_100)), Some(at(12_000)));
-    let over = supervisor.step(Input::Tick, at(12_000));
-    assert!(matches!(over[..], [Output::Demote { .. }]), "{over:?}");
+    assert_eq!(supervisor.step(Input::Gone, at(6_100)), [Output::Demote]);
+    assert_eq!(supervisor.step(Input::Demoting, at(6_100)), []);
     // Nothing starts meanwhile, and nothing is demoted twice.
     assert_eq!(
         supervisor.step(Input::Granted(grant(8, 30_000)), at(12_100)),
@@ -346,6 +336,30 @@ fn the_demotion_comes_when_the_claim_has_ended() {
     );
     let started = supervisor.step(Input::DemotionOver, at(12_200));
     assert_eq!(started, [spawn(grant(8, 30_000), 30_000)]);
+}
+
+#[test]
+fn a_demotion_is_owed_between_two_runs_and_after_a_start_that_failed() {
+    let mut supervisor = running(Rules {
+        on_demote: true,
+        ..rules()
+    });
+    assert_eq!(supervisor.step(Input::NotStarted, at(0)), []);
+    let renewed = supervisor.step(Input::Renewed { until: at(13_000) }, at(50));
+    assert_eq!(renewed, [Output::Limits(limits(13_000))]);
+    assert_eq!(supervisor.step(Input::Tick, at(7_000)), [Output::Demote]);
+}
+
+/// The watchdog had not heard of the last renewal when it began, and ignores the order to start.
+#[test]
+fn a_start_that_crosses_a_demotion_is_repeated_after_it() {
+    let mut supervisor = running(Rules {
+        on_demote: true,
+        ..rules()
+    });
+    assert_eq!(supervisor.step(Input::Demoting, at(10)), []);
+    let again = supervisor.step(Input::DemotionOver, at(20));
+    assert_eq!(again, [spawn(grant(7, 12_000), 12_000)]);
 }
 
 // Every interleaving.
@@ -612,10 +626,11 @@ impl World {
             }
             Output::Kill => self.kill(),
             Output::Signal(_) => {}
-            Output::Demote { kill_at, .. } => {
+            Output::KillDemotion => assert!(self.group.is_none()),
+            Output::Demote => {
                 assert!(self.group.is_none(), "demoted while it runs");
                 assert!(self.demotion_ends_at.is_none(), "demoted twice at once");
-                self.demotion_ends_at = Some(kill_at);
+                self.demotion_ends_at = Some(self.now + self.grace);
             }
             Output::Release => {
                 assert!(self.group.is_none(), "released while it runs");
@@ -652,7 +667,10 @@ proptest! {
         on_demote: bool,
     ) {
         let grace = Duration::from_millis(grace * 100);
-        let timing = Timing::new(grace, None, 0).unwrap();
+        let timing = match on_demote {
+            true => Timing::with_demotion(grace, None, 0).unwrap(),
+            false => Timing::new(grace, None, 0).unwrap(),
+        };
         let mut world = World::new(Rules { timing, repeat, on_demote });
         for act in &acts {
             world.act(act);

@@ -1,0 +1,211 @@
+//! A promotion: the time from the first start of the program under a claim to the end of `--on-demote`.
+//!
+//! [`Promotion`] carries out what the supervisor decides about processes, and turns the watchdog's
+//! events into the supervisor's inputs. As long as a demotion is owed, a watchdog is kept that would run it
+//! if mqraft died: between two runs of the program, and in place of a watchdog that was killed.
+
+use std::io;
+
+use super::Settings;
+use super::guarded::{Event, Guarded};
+use super::order::Order;
+use super::program::must_exist;
+use super::supervisor::{Grant, Input, Repeat};
+use super::timing::Limits;
+
+pub(super) struct Promotion {
+    settings: Settings,
+    grant: Grant,
+    limits: Limits,
+    watchdog: Option<Guarded>,
+    stage: Stage,
+    /// Whether a lost watchdog gets a successor at once. One for each start of the program, so that
+    /// watchdogs that cannot run at all make no endless loop.
+    may_replace: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The program does not run.
+    Idle,
+    /// The watchdog was told to start the program.
+    Starting,
+    Running,
+    Demoting,
+    Over,
+}
+
+impl Promotion {
+    pub(super) fn new(settings: &Settings, grant: Grant, limits: Limits) -> Promotion {
+        Promotion {
+            settings: settings.clone(),
+            grant,
+            limits,
+            watchdog: None,
+            stage: Stage::Idle,
+            may_replace: false,
+        }
+    }
+
+    /// Whether no process is left and no demotion is owed.
+    pub(super) fn is_over(&self) -> bool {
+        self.stage == Stage::Over
+    }
+
+    /// Starts the program. Returns an input where that fails at once.
+    pub(super) fn start(&mut self) -> Option<Input> {
+        // A missing program is started all the same, and ends with 126 or 127: so a lock is released.
+        if let Err(failure) = must_exist(&self.settings.command) {
+            tracing::error!("{}", failure.message);
+        }
+        self.stage = Stage::Starting;
+        self.may_replace = true;
+        let error = self.ensure_watchdog().err();
+        self.order(Order::Start);
+        error.and_then(|error| {
+            tracing::error!("cannot start the watchdog: {error}");
+            self.program_gone()
+        })
+    }
+
+    /// Runs `--on-demote`. Returns an input where that fails at once.
+    pub(super) fn demote(&mut self) -> Option<Input> {
+        self.stage = Stage::Demoting;
+        let error = self.ensure_watchdog().err();
+        self.order(Order::Demote);
+        error.map(|error| {
+            tracing::error!("cannot run the --on-demote command: {error}");
+            self.demotion_over()
+        })
+    }
+
+    /// Tells the watchdog, if there is one.
+    pub(super) fn order(&mut self, order: Order) {
+        match order {
+            Order::Limits(limits) => self.limits = limits,
+            Order::KillDemotion => self.may_replace = false,
+            _ => {}
+        }
+        if let Some(watchdog) = &mut self.watchdog {
+            watchdog.order(order);
+        }
+    }
+
+    /// What the watchdog reports next. Safe to cancel.
+    pub(super) async fn next(&mut self) -> Event {
+        match &mut self.watchdog {
+            Some(watchdog) => watchdog.next().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Logs an event, and returns what it means to the supervisor. `is_stopping`: the program was told to end.
+    pub(super) fn on_event(&mut self, event: Event, is_stopping: bool) -> Option<Input> {
+        match event {
+            Event::Started(pid) => {
+                tracing::info!("program started, process group {pid}");
+                self.stage = Stage::Running;
+                None
+            }
+            Event::Exited(code) => {
+                self.log_exit(code, is_stopping);
+                Some(Input::Exited(code))
+            }
+            Event::Overdue => {
+                tracing::warn!(
+                    "program stopped by the watchdog: the claim was not renewed in time"
+                );
+                Some(Input::Overdue)
+            }
+            Event::Gone => {
+                if self.stage == Stage::Starting {
+                    tracing::warn!("the watchdog could not start the program; trying again");
+                }
+                self.program_gone()
+            }
+            Event::Demoting => {
+                tracing::info!("running the --on-demote command");
+                self.stage = Stage::Demoting;
+                Some(Input::Demoting)
+            }
+            Event::Demoted(code) => {
+                if code != 0 {
+                    tracing::warn!("--on-demote command ended with exit code {code}");
+                }
+                Some(self.demotion_over())
+            }
+            Event::WatchdogLost => self.watchdog_lost(),
+        }
+    }
+
+    /// Waits for the end of the watchdog, whose work is done.
+    pub(super) async fn close(self) {
+        if let Some(watchdog) = self.watchdog {
+            watchdog.close().await;
+        }
+    }
+
+    fn log_exit(&self, code: u8, is_stopping: bool) {
+        match code != 0 && self.settings.repeat == Repeat::Always && !is_stopping {
+            true => tracing::warn!(
+                "program ended by itself with exit code {code}; it will be started again"
+            ),
+            false => tracing::info!("program ended with exit code {code}"),
+        }
+    }
+
+    fn program_gone(&mut self) -> Option<Input> {
+        let input = match self.stage {
+            Stage::Starting => Input::NotStarted,
+            Stage::Running => Input::Gone,
+            Stage::Idle | Stage::Demoting | Stage::Over => return None,
+        };
+        self.stage = match self.settings.on_demote {
+            Some(_) => Stage::Idle,
+            None => Stage::Over,
+        };
+        Some(input)
+    }
+
+    fn demotion_over(&mut self) -> Input {
+        self.stage = Stage::Over;
+        Input::DemotionOver
+    }
+
+    fn watchdog_lost(&mut self) -> Option<Input> {
+        self.watchdog = None;
+        let may_replace = std::mem::take(&mut self.may_replace);
+        match self.stage {
+            Stage::Demoting if may_replace => self.demote(),
+            Stage::Demoting => {
+                tracing::error!("the --on-demote command was killed with its watchdog");
+                Some(self.demotion_over())
+            }
+            _ => {
+                let input = self.program_gone();
+                if may_replace && !self.is_over() {
+                    // The next start or the demotion tries again, and logs a failure.
+                    let _ = self.ensure_watchdog();
+                }
+                input
+            }
+        }
+    }
+
+    fn ensure_watchdog(&mut self) -> io::Result<()> {
+        if self.watchdog.is_none() {
+            let watchdog = Guarded::spawn(&self.settings, &self.environment(), self.limits)?;
+            self.watchdog = Some(watchdog);
+        }
+        Ok(())
+    }
+
+    fn environment(&self) -> [(&'static str, String); 4] {
+        [
+            ("MQRAFT_NAME", self.settings.name.clone()),
+            ("MQRAFT_NODE", self.settings.node.clone()),
+            ("MQRAFT_TERM", self.grant.term.to_string()),
+            ("MQRAFT_FENCING_TOKEN", self.grant.token.to_string()),
+        ]
+    }
+}

@@ -1,0 +1,47 @@
+//! The exec stage: a process that asks for the parent-death signal, and then becomes the command.
+
+use std::ffi::{OsStr, OsString};
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+
+use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
+
+use super::say;
+use crate::cli::EXEC;
+
+/// This program, even if its file has been replaced meanwhile.
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+
+/// What a shell answers for a command that cannot be run, and for one that is not there.
+pub(super) const CANNOT_RUN: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// What starts `command` by way of the exec stage.
+pub(super) fn stage(command: &[OsString]) -> Command {
+    let parent = getpid().to_string();
+    let mut stage = Command::new(OWN_PROGRAM);
+    stage
+        .arg0("mqraft")
+        .args([EXEC, &parent, "--"].map(OsStr::new))
+        .args(command);
+    stage
+}
+
+/// Becomes `command`, which dies if its parent, the watchdog, does. Returns only on failure.
+pub(crate) fn exec(parent: i32, command: &[OsString]) -> ExitCode {
+    let bound = set_parent_process_death_signal(Some(Signal::KILL));
+    // The watchdog may have died before the signal was asked for.
+    if bound.is_err() || getppid() != Pid::from_raw(parent) {
+        return ExitCode::from(CANNOT_RUN);
+    }
+    let [program, arguments @ ..] = command else {
+        return ExitCode::from(NOT_FOUND);
+    };
+    let error = Command::new(program).args(arguments).exec();
+    say(&format!("cannot run {}: {error}", program.display()));
+    ExitCode::from(match error.kind() {
+        ErrorKind::NotFound => NOT_FOUND,
+        _ => CANNOT_RUN,
+    })
+}

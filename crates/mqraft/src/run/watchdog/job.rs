@@ -1,0 +1,185 @@
+//! One command and all that it starts: signalling those processes, and knowing when none is left.
+//!
+//! The watchdog runs one job at a time, so each of its children belongs to that job.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
+
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
+
+use super::exec;
+use crate::run::family::{self, Process};
+use crate::run::order::Report;
+use crate::run::timing::{Limits, Moment};
+
+/// How many children are waited for by a pidfd; SIGCHLD tells of the others.
+const MAX_AWAITED: usize = 16;
+
+pub(super) struct Job {
+    /// The first process, and the number of its group. Never reaped here, so that no other process is
+    /// given the number.
+    leader: Pid,
+    /// A dead child that is not of this job, and must not be reaped.
+    foreign: Option<Pid>,
+    exit_code: Option<u8>,
+    stop: Option<Stop>,
+    killed: bool,
+    /// Whether the last look found no child but the leader.
+    alone: bool,
+    awaited: Vec<OwnedFd>,
+}
+
+struct Stop {
+    signal: Signal,
+    kill_at: Moment,
+    /// The children outside the group that have had the signal.
+    told: Vec<Pid>,
+}
+
+impl Job {
+    /// Starts `command` in a process group of its own.
+    pub(super) fn start(command: &[OsString], foreign: Option<Pid>) -> io::Result<Job> {
+        let child = exec::stage(command)
+            .stdin(Stdio::null())
+            .process_group(0)
+            .spawn()?;
+        let leader = Pid::from_child(&child);
+        Ok(Job {
+            leader,
+            foreign,
+            exit_code: None,
+            stop: None,
+            killed: false,
+            alone: false,
+            awaited: Vec::from_iter(pidfd_open(leader, PidfdFlags::empty())),
+        })
+    }
+
+    pub(super) fn leader(&self) -> Pid {
+        self.leader
+    }
+
+    pub(super) fn exit_code(&self) -> Option<u8> {
+        self.exit_code
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stop.is_some()
+    }
+
+    pub(super) fn is_killed(&self) -> bool {
+        self.killed
+    }
+
+    /// Whether no process was left at the last call of [`Job::news`].
+    pub(super) fn is_gone(&self) -> bool {
+        self.exit_code.is_some() && self.alone
+    }
+
+    /// Descriptors that become readable when a child ends.
+    pub(super) fn awaited(&self) -> &[OwnedFd] {
+        &self.awaited
+    }
+
+    /// When the next signal is due: SIGTERM, or after a stop SIGKILL. `None` once the job is killed.
+    pub(super) fn next_limit(&self, limits: Limits) -> Option<Moment> {
+        let next = self.stop.as_ref().map(|stop| stop.kill_at);
+        (!self.killed).then(|| next.unwrap_or(limits.term_at).min(limits.kill_at))
+    }
+
+    /// Signals the process group.
+    pub(super) fn signal(&self, signal: Signal) {
+        // The group may be empty.
+        let _ = kill_process_group(self.leader, signal);
+    }
+
+    /// Asks every process to end.
+    pub(super) fn stop(&mut self, signal: Signal, kill_at: Moment) {
+        let earlier = self.stop.as_ref().map_or(kill_at, |stop| stop.kill_at);
+        self.stop = Some(Stop {
+            signal,
+            kill_at: kill_at.min(earlier),
+            told: Vec::new(),
+        });
+        self.signal(signal);
+        // A stopped process would not see the signal.
+        self.signal(Signal::CONT);
+        self.sweep();
+    }
+
+    pub(super) fn kill(&mut self) {
+        self.killed = true;
+        self.signal(Signal::KILL);
+        // The leader too can leave its group.
+        let _ = kill_process(self.leader, Signal::KILL);
+        self.sweep();
+    }
+
+    /// Reaps the children that have ended. Returns what mqraft has not been told yet.
+    pub(super) fn news(&mut self) -> Option<Report> {
+        let was_running = self.exit_code.is_none();
+        self.exit_code = family::exited(self.leader);
+        if self.exit_code.is_some() || family::any_exited() {
+            self.sweep();
+        }
+        self.exit_code.filter(|_| was_running).map(Report::Exited)
+    }
+
+    /// Reaps dead children, and passes a stop or a kill on to living ones: also to those that were adopted
+    /// since, because their parents have ended.
+    fn sweep(&mut self) {
+        let living = self.living_children();
+        self.alone = living.as_ref().is_ok_and(Vec::is_empty);
+        let living = living.unwrap_or_default();
+        for child in &living {
+            self.end_child(*child);
+        }
+        let leader = self.exit_code.is_none().then_some(self.leader);
+        let pids = living.iter().map(|child| child.pid);
+        let awaited = leader.into_iter().chain(pids).take(MAX_AWAITED);
+        self.awaited = awaited
+            .flat_map(|pid| pidfd_open(pid, PidfdFlags::empty()))
+            .collect();
+    }
+
+    /// The children but for the leader. A child that died during the look may have left orphans that the
+    /// look has missed, so only a look that reaps nothing can find that none is left.
+    fn living_children(&mut self) -> io::Result<Vec<Process>> {
+        loop {
+            let mut children = family::children()?;
+            children.retain(|child| child.pid != self.leader && Some(child.pid) != self.foreign);
+            let count = children.len();
+            children.retain(|child| !self.reap(child.pid));
+            if count == 0 || !children.is_empty() {
+                return Ok(children);
+            }
+        }
+    }
+
+    /// Whether the child has ended; its pid may then be given to another.
+    fn reap(&mut self, child: Pid) -> bool {
+        let has_ended = family::reap(child);
+        if let Some(stop) = &mut self.stop
+            && has_ended
+        {
+            stop.told.retain(|pid| *pid != child);
+        }
+        has_ended
+    }
+
+    fn end_child(&mut self, child: Process) {
+        if self.killed {
+            family::signal(child, Signal::KILL);
+        } else if child.group != Some(self.leader)
+            && let Some(stop) = &mut self.stop
+            && !stop.told.contains(&child.pid)
+        {
+            stop.told.push(child.pid);
+            family::signal(child, stop.signal);
+            family::signal(child, Signal::CONT);
+        }
+    }
+}

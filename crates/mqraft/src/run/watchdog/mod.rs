@@ -1,0 +1,305 @@
+//! The process between mqraft and the program: it ends the program and runs `--on-demote` in time,
+//! whatever becomes of mqraft.
+//!
+//! The watchdog is the program's parent, holds the end of the claim on the clock that goes on while the
+//! machine sleeps, and needs no other process. Where mqraft does not renew, because it is stopped, swapped
+//! out or cut off, the program gets SIGTERM and, its grace later, SIGKILL; where mqraft has died, SIGKILL
+//! at once. The demotion follows as soon as no process of the program is left. A watchdog that owes a
+//! demotion stays between two runs of the program. Until its work is done it waits for nothing but its
+//! file descriptors: no lock, no log, no network.
+//!
+//! ```text
+//!  mqraft ──▶ watchdog ──▶ exec stage = program ──▶ whatever the program starts
+//!    │           │                │
+//!    │           │                └ has the parent-death signal: SIGKILL if the watchdog dies
+//!    │           └ adopts every orphan below it: leaving the process group is no way out
+//!    └ adopts what is left if the watchdog dies, and kills it
+//! ```
+//!
+//! What dies with both mqraft and the watchdog at the same moment is the program alone: what it had
+//! started goes on. A service manager that kills the whole control group covers that.
+//!
+//! This file decides. `job.rs` has the processes of one command, `control.rs` the socket to mqraft,
+//! `alarm.rs` the waiting, `exec.rs` the exec stage.
+
+mod alarm;
+mod control;
+mod exec;
+mod job;
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, Signal};
+
+use super::family;
+use super::order::{Order, Report};
+use super::timing::{Limits, Moment};
+use crate::cli::WatchdogArgs;
+use alarm::Alarm;
+use control::Control;
+use exec::CANNOT_RUN;
+pub(crate) use exec::{OWN_PROGRAM, exec};
+use job::Job;
+
+/// The exit code of a command that SIGTERM has ended.
+const TERMINATED: u8 = 143;
+
+/// Carries out the orders that come over stdin, which is a socket. Returns when mqraft has closed
+/// the socket, nothing of the program is left and the demotion is over.
+pub(crate) fn run(args: WatchdogArgs) -> ExitCode {
+    match Watchdog::new(args) {
+        Ok(watchdog) => {
+            watchdog.watch();
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            say(&format!("cannot watch over the command: {error}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+struct Watchdog {
+    args: WatchdogArgs,
+    control: Control,
+    alarm: Alarm,
+    limits: Limits,
+    phase: Phase,
+    /// The first process of the last run. mqraft may signal its group until it has read `Gone`, so the
+    /// pid stays taken until the next `Start`.
+    unreaped: Option<Pid>,
+    /// For stderr at the very end: a write can block, or stop a process in the background.
+    last_words: Vec<String>,
+}
+
+enum Phase {
+    /// Before the program, or between two runs.
+    Idle,
+    Program(Job),
+    Demotion(Demotion),
+    /// The program is not started again by this watchdog.
+    Demoted,
+}
+
+struct Demotion {
+    job: Job,
+    kill_at: Moment,
+    is_first_try: bool,
+}
+
+impl Watchdog {
+    fn new(args: WatchdogArgs) -> io::Result<Watchdog> {
+        let alarm = Alarm::new()?;
+        family::adopt_orphans()?;
+        let (control, limits) = Control::accept()?;
+        Ok(Watchdog {
+            args,
+            control,
+            alarm,
+            limits,
+            phase: Phase::Idle,
+            unreaped: None,
+            last_words: Vec::new(),
+        })
+    }
+
+    fn watch(mut self) {
+        loop {
+            // Orders first: a renewal that arrived while this process was held up still counts.
+            for order in self.control.orders() {
+                self.obey(order);
+            }
+            self.watch_program();
+            if self.control.is_closed() || Moment::now() >= self.limits.term_at {
+                self.demote();
+            }
+            self.watch_demotion();
+            if self.control.is_closed() && self.job().is_none() {
+                break;
+            }
+            self.wait();
+        }
+        self.release_pid();
+        self.last_words.iter().for_each(|words| say(words));
+    }
+
+    /// An order for another phase has crossed the report of its end, and is ignored.
+    fn obey(&mut self, order: Order) {
+        match (order, &mut self.phase) {
+            (Order::Limits(limits), _) => self.limits = limits,
+            (Order::Start, Phase::Idle) => self.start(),
+            (Order::Signal(signal), Phase::Program(job)) => job.signal(signal),
+            (Order::Stop { signal, kill_at }, Phase::Program(job)) => job.stop(signal, kill_at),
+            (Order::Kill, Phase::Program(job)) => job.kill(),
+            (Order::Demote, _) => self.demote(),
+            (Order::KillDemotion, Phase::Demotion(demotion)) => demotion.job.kill(),
+            _ => {}
+        }
+    }
+
+    fn start(&mut self) {
+        self.release_pid();
+        self.last_words.clear();
+        let is_in_time = !self.control.is_closed() && Moment::now() < self.limits.term_at;
+        let job = match is_in_time {
+            true => Job::start(&self.args.command, None),
+            false => Err(io::Error::other("its claim ends too soon")),
+        };
+        match job {
+            Ok(job) => {
+                self.control.report(Report::Started(job.leader()));
+                self.phase = Phase::Program(job);
+            }
+            Err(error) => {
+                self.control.report(Report::Gone);
+                let words = format!("the command was not started: {error}");
+                self.last_words.push(words);
+            }
+        }
+    }
+
+    fn release_pid(&mut self) {
+        if let Some(pid) = self.unreaped.take() {
+            family::reap(pid);
+        }
+    }
+
+    fn watch_program(&mut self) {
+        self.enforce_limits();
+        let Phase::Program(job) = &mut self.phase else {
+            return;
+        };
+        if let Some(report) = job.news() {
+            self.control.report(report);
+        }
+        if job.is_gone() {
+            self.control.report(Report::Gone);
+            self.unreaped = Some(job.leader());
+            self.phase = Phase::Idle;
+        }
+    }
+
+    fn enforce_limits(&mut self) {
+        let Phase::Program(job) = &mut self.phase else {
+            return;
+        };
+        let now = Moment::now();
+        let Some(due) = job.next_limit(self.limits) else {
+            return;
+        };
+        if now >= due && !job.is_stopping() && !self.control.is_closed() {
+            self.control.report(Report::Overdue);
+            if now < self.limits.kill_at {
+                return job.stop(Signal::TERM, self.limits.kill_at);
+            }
+        }
+        let why = match self.control.is_closed() {
+            true => "mqraft has ended",
+            false if now >= due => "its time is over",
+            false => return,
+        };
+        job.kill();
+        let words = format!("killed the program, process {}: {why}", job.leader());
+        self.last_words.push(words);
+    }
+
+    /// Begins the demotion, if one is owed and nothing of the program is left.
+    fn demote(&mut self) {
+        if self.owes_demotion() {
+            self.control.report(Report::Demoting);
+            let grace = Duration::from_micros(self.args.grace_us);
+            self.start_demotion(Moment::now() + grace, true);
+        }
+    }
+
+    fn owes_demotion(&self) -> bool {
+        matches!(self.phase, Phase::Idle) && self.args.on_demote.is_some()
+    }
+
+    fn start_demotion(&mut self, kill_at: Moment, is_first_try: bool) {
+        let line = self.args.on_demote.clone().unwrap_or_default();
+        match Job::start(&["sh".into(), "-c".into(), line], self.unreaped) {
+            Ok(job) => {
+                self.phase = Phase::Demotion(Demotion {
+                    job,
+                    kill_at,
+                    is_first_try,
+                });
+            }
+            Err(error) => {
+                let words = format!("cannot run the --on-demote command: {error}");
+                self.last_words.push(words);
+                self.end_demotion(CANNOT_RUN);
+            }
+        }
+    }
+
+    fn watch_demotion(&mut self) {
+        let Phase::Demotion(demotion) = &mut self.phase else {
+            return;
+        };
+        let Demotion { job, kill_at, .. } = demotion;
+        if Moment::now() >= *kill_at && !job.is_killed() {
+            job.kill();
+            let words = "killed the --on-demote command: it took longer than --grace";
+            self.last_words.push(words.to_owned());
+        }
+        job.news();
+        let Some(code) = job.exit_code().filter(|_| job.is_gone()) else {
+            return;
+        };
+        family::reap(job.leader());
+        // When mqraft dies, a service manager sends SIGTERM to all that is left, just as the command begins.
+        if code == TERMINATED && demotion.is_first_try && !demotion.job.is_killed() {
+            let kill_at = demotion.kill_at;
+            self.start_demotion(kill_at, false);
+        } else {
+            self.end_demotion(code);
+        }
+    }
+
+    fn end_demotion(&mut self, code: u8) {
+        self.phase = Phase::Demoted;
+        self.control.report(Report::Demoted(code));
+        if code != 0 && self.control.is_closed() {
+            let words = format!("--on-demote command ended with exit code {code}");
+            self.last_words.push(words);
+        }
+    }
+
+    fn job(&self) -> Option<&Job> {
+        match &self.phase {
+            Phase::Program(job) | Phase::Demotion(Demotion { job, .. }) => Some(job),
+            Phase::Idle | Phase::Demoted => None,
+        }
+    }
+
+    /// Until an order, the next limit, or the end of a child.
+    fn wait(&self) {
+        let deadline = match &self.phase {
+            Phase::Program(job) => job.next_limit(self.limits),
+            Phase::Demotion(Demotion { job, kill_at, .. }) => {
+                (!job.is_killed()).then_some(*kill_at)
+            }
+            Phase::Idle | Phase::Demoted => self.owes_demotion().then_some(self.limits.term_at),
+        };
+        let children = self.job().map(Job::awaited);
+        self.alarm.wait(deadline, self.control.socket(), children);
+    }
+}
+
+/// A line on stderr, if that takes it at once: a reader that hangs must not keep this process alive.
+fn say(what: &str) {
+    let stderr = io::stderr();
+    let mut fds = [PollFd::new(&stderr, PollFlags::OUT)];
+    let at_once = Timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    if poll(&mut fds, Some(&at_once)).is_ok_and(|ready| ready > 0) {
+        let _ = (&stderr).write_all(format!("mqraft: {what}\n").as_bytes());
+    }
+}
