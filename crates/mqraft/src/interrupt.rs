@@ -52,6 +52,12 @@ impl Terminal {
         Terminal { is_ours }
     }
 
+    /// Whether this process was started in the foreground of a terminal.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn is_ours(self) -> bool {
+        self.is_ours
+    }
+
     /// Whether the terminal has gone, because its window was closed or its connection lost: this tells the
     /// kernel's SIGHUP from one that a user sent.
     pub(crate) async fn has_gone(self) -> bool {

@@ -26,6 +26,7 @@ mod released;
 mod run;
 mod run_demotion;
 mod run_node;
+mod run_stdin;
 mod service;
 mod sessions;
 mod slow_disk;

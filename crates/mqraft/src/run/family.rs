@@ -2,16 +2,16 @@
 //!
 //! A process that is a *subreaper* becomes the parent of every descendant whose own parent has
 //! died. So a process that leaves the process group, or even the session, of the command is still found:
-//! it becomes a child at the latest when those between are dead. Only children are signalled: the pid
-//! of a child is not given to another process before its parent has reaped it.
+//! it becomes a child at the latest when those between are dead. A child is signalled by its pid,
+//! which is not given to another process before its parent has reaped it; any other descendant by a pidfd.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitIdStatus, getpid, kill_process, set_child_subreaper,
-    waitid,
+    Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitIdStatus, getpid, kill_process, pidfd_open,
+    pidfd_send_signal, set_child_subreaper, waitid,
 };
 
 /// A process as `/proc` shows it. Parent and group are `None` where they are outside our PID
@@ -21,6 +21,8 @@ pub(crate) struct Process {
     pub(crate) pid: Pid,
     parent: Option<Pid>,
     pub(crate) group: Option<Pid>,
+    /// In clock ticks since the boot: tells this process from a later one with the same pid.
+    started: u64,
 }
 
 /// Makes every orphan below this process its child.
@@ -43,9 +45,41 @@ pub(crate) fn children() -> io::Result<Vec<Process>> {
     Ok(children)
 }
 
-/// Signals a child. The child may have ended, and one that has become another user may refuse.
-pub(crate) fn signal(child: Process, signal: Signal) {
-    let _ = kill_process(child.pid, signal);
+/// All descendants, each parent before its children.
+///
+/// # Errors
+/// As [`children`].
+pub(crate) fn descendants() -> io::Result<Vec<Process>> {
+    let (mut found, mut rest): (Vec<_>, Vec<_>) =
+        processes()?.into_iter().partition(Process::is_child);
+    let mut next = 0;
+    while let Some(parent) = found.get(next).map(|process| process.pid) {
+        found.extend(rest.extract_if(.., |process| process.parent == Some(parent)));
+        next += 1;
+    }
+    Ok(found)
+}
+
+/// The group of this process; `None` if it was made outside our PID namespace.
+pub(crate) fn own_group() -> Option<Pid> {
+    Process::read(getpid()).ok()??.group
+}
+
+/// Signals a descendant. The process may have ended, and one that has become another user may refuse.
+pub(crate) fn signal(process: Process, signal: Signal) {
+    if process.is_child() {
+        let _ = kill_process(process.pid, signal);
+        return;
+    }
+    // Opened before the check, a pidfd stands for the process that was checked. Linux has them since 5.3.
+    let pidfd = pidfd_open(process.pid, PidfdFlags::empty());
+    let now = Process::read(process.pid).ok().flatten();
+    if now.is_some_and(|now| now.started == process.started) {
+        let _ = match pidfd {
+            Ok(pidfd) => pidfd_send_signal(pidfd, signal),
+            Err(_) => kill_process(process.pid, signal),
+        };
+    }
 }
 
 /// How a child ended, once it has; it is not reaped.
@@ -94,6 +128,7 @@ fn processes() -> io::Result<Vec<Process>> {
                 pid,
                 parent: Some(own),
                 group: None,
+                started: 0,
             });
         }
     }
@@ -132,6 +167,7 @@ impl Process {
             pid,
             parent: parse_pid(parent),
             group: parse_pid(group),
+            started: fields.get(19)?.parse().ok()?,
         })
     }
 }
@@ -156,6 +192,7 @@ mod tests {
             let process = parse(&[b"7 (", name, b") R 41 42"].concat());
             assert_eq!(process.parent, Pid::from_raw(41), "{name:?}");
             assert_eq!(process.group, Pid::from_raw(42), "{name:?}");
+            assert_eq!(process.started, 777, "{name:?}");
         }
         assert_eq!(Process::parse(getpid(), b""), None);
     }

@@ -5,16 +5,19 @@
 //! it as well, so that a watchdog that is itself stopped delays nothing. If the watchdog dies, its
 //! orphans become children of this process, which must be a subreaper, and are killed here.
 
-use std::io;
-use std::os::fd::OwnedFd;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
+use super::attachment::Attachment;
 use super::order::{Order, RECORD, Report};
 use super::timing::Limits;
 use super::watchdog::OWN_PROGRAM;
@@ -72,11 +75,13 @@ impl Guarded {
     /// When the watchdog cannot be started.
     pub(crate) fn spawn(
         settings: &Settings,
+        attachment: Attachment,
         env: &[(&str, String)],
         limits: Limits,
     ) -> io::Result<Guarded> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
+        send_first_limits(&ours, limits, attachment.has_stdin)?;
         let strangers = family::children()?;
         let mut watchdog = Command::new(OWN_PROGRAM);
         for variable in VARIABLES {
@@ -87,6 +92,11 @@ impl Guarded {
             let grace_us = format!("--grace-us={}", settings.grace.as_micros());
             watchdog.arg(grace_us).arg("--on-demote").arg(line);
         }
+        watchdog.args(
+            attachment
+                .shared_group
+                .map(|group| format!("--group={group}")),
+        );
         let watchdog = watchdog
             .arg("--")
             .args(&settings.command)
@@ -95,7 +105,7 @@ impl Guarded {
             .process_group(0)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .spawn()?;
-        let mut guarded = Guarded {
+        Ok(Guarded {
             control: Some(UnixStream::from_std(ours)?),
             received: Vec::new(),
             watchdog,
@@ -103,9 +113,7 @@ impl Guarded {
             grace: settings.grace,
             give_up_at: None,
             strangers: strangers.into_iter().map(|child| child.pid).collect(),
-        };
-        guarded.order(Order::Limits(limits));
-        Ok(guarded)
+        })
     }
 
     /// Tells the watchdog. A kill is carried out here as well.
@@ -198,6 +206,8 @@ impl Guarded {
     fn kill_group(&self) {
         if let Some(group) = self.group {
             let _ = kill_process_group(group, Signal::KILL);
+            // In a group that is shared with this process, only the leader is reached from here.
+            let _ = kill_process(group, Signal::KILL);
         }
     }
 
@@ -258,4 +268,24 @@ impl Guarded {
         }
         Ok(orphans.len())
     }
+}
+
+/// The watchdog's own stdin is the socket, so ours travels with the first record.
+fn send_first_limits(control: impl AsFd, limits: Limits, with_stdin: bool) -> io::Result<()> {
+    let stdin = io::stdin();
+    let descriptors = [stdin.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut attached = SendAncillaryBuffer::new(&mut space);
+    if with_stdin {
+        let fits = attached.push(SendAncillaryMessage::ScmRights(&descriptors));
+        assert!(fits, "the buffer was made for one descriptor");
+    }
+    let record = Order::Limits(limits).to_record();
+    sendmsg(
+        control,
+        &[IoSlice::new(&record)],
+        &mut attached,
+        SendFlags::empty(),
+    )?;
+    Ok(())
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  claim.rs ── Granted, Renewed, Lost ──▶ supervisor ── Spawn, Limits, Stop, Demote ──▶ promotion.rs
-//!  signals ─────────────────────────────▶  (decides)                                     guarded.rs
+//!  signals.rs ──────────────────────────▶  (decides)                                     guarded.rs
 //!                                              ▲                                             │ order.rs
 //!                                              └───────── Exited, Gone, Demoted ───────── watchdog
 //!                                                                                            │
@@ -14,12 +14,14 @@
 //! through that. `timing.rs` says when what has to happen, `family.rs` finds the processes. This file connects them:
 //! it waits for whatever comes first, asks the supervisor and carries out what it says.
 
+mod attachment;
 mod claim;
 mod family;
 mod guarded;
 mod order;
 mod program;
 mod promotion;
+mod signals;
 mod supervisor;
 mod timing;
 pub(crate) mod watchdog;
@@ -31,22 +33,22 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
 
 use crate::cli::Program;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::{Terminal, ignores_hang_up};
 use crate::key_file::FollowedKeyFile;
-use crate::node::{Running, watch_stdin};
+use crate::node::Running;
 use crate::service;
 use crate::settings::{Connection, NodeSettings};
+use attachment::Attachment;
 pub(crate) use claim::Wanted;
 use claim::{Access, Claim, Cluster, Contact, Present};
 use guarded::Event;
 use order::Order;
 use program::{must_exist, shell_line_fault};
 use promotion::Promotion;
+use signals::{Arrival, Signals};
 pub(crate) use supervisor::Repeat;
 use supervisor::{Grant, Input, Output, Rules, Supervisor};
 use timing::{Limits, Moment, Timing};
@@ -146,7 +148,7 @@ pub(crate) async fn run(settings: Settings, site: Site) -> Result<ExitCode, Fail
     must_exist(&settings.command)?;
     family::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
     let terminal = Terminal::at_start();
-    let signals = signals(settings.until_stdin_closes)?;
+    let signals = Signals::listen(settings.until_stdin_closes).map_err(deaf)?;
     settings.check_demotion(timing);
     let node = match site {
         Site::Client(connection) => {
@@ -170,7 +172,7 @@ pub(crate) async fn run(settings: Settings, site: Site) -> Result<ExitCode, Fail
 async fn supervise(
     settings: Settings,
     access: Access,
-    mut signals: mpsc::Receiver<Signal>,
+    mut signals: Signals,
     terminal: Terminal,
 ) -> Result<ExitCode, Failure> {
     service::status("waiting for the cluster");
@@ -195,6 +197,8 @@ async fn supervise(
     let runner = Runner {
         supervisor: Supervisor::new(rules),
         key_file: settings.key_file.clone().map(FollowedKeyFile::new),
+        attachment: Attachment::choose(&settings, terminal),
+        delivered: None,
         settings,
         cluster: contact.cluster,
         node_ended: None,
@@ -215,7 +219,10 @@ struct Runner {
     cluster: Present,
     /// How the node in this process has stopped by itself.
     node_ended: Option<Result<(), Failure>>,
-    signals: mpsc::Receiver<Signal>,
+    signals: Signals,
+    /// The signal of the present input, if the terminal has sent it to the program's group as well.
+    delivered: Option<Signal>,
+    attachment: Attachment,
     terminal: Terminal,
     claim: Option<Claim>,
     promotion: Option<Promotion>,
@@ -229,6 +236,7 @@ impl Runner {
     async fn run(mut self) -> Result<ExitCode, Failure> {
         self.tell();
         loop {
+            self.delivered = None;
             let input = match self.pending.pop_front() {
                 Some(input) => input,
                 None => self.next().await?,
@@ -264,21 +272,7 @@ impl Runner {
             // First: the claim hears of it too, and would take it for lost.
             biased;
             ended = cluster.stopped(), if self.node_ended.is_none() => self.node_stopped(ended),
-            signal = self.signals.recv() => {
-                let signal = signal.ok_or_else(signals_ended)?;
-                if signal == Signal::HUP {
-                    if self.terminal.has_gone().await {
-                        tracing::info!("the terminal has gone: ending the program");
-                        return Ok(Input::End);
-                    }
-                    self.look_for_keys(true).await;
-                }
-                match signal == Signal::HUP && ignores_hang_up() {
-                    // Under `nohup` the program is not to hear of it either.
-                    true => Input::Tick,
-                    false => Input::Signal(signal),
-                }
-            }
+            arrival = self.signals.next() => self.on_signal(arrival.map_err(deaf)?).await,
             input = next_of_claim(&mut self.claim) => self.heard(input?),
             event = next_of(&mut self.promotion) => self.on_event(event),
             () = is_due(&mut self.key_file) => {
@@ -287,6 +281,34 @@ impl Runner {
             }
             () = timer => Input::Tick,
         })
+    }
+
+    async fn on_signal(&mut self, arrival: Arrival) -> Input {
+        let Arrival {
+            signal,
+            from_terminal,
+        } = arrival;
+        if from_terminal && self.attachment.shared_group.is_some() {
+            self.delivered = Some(signal);
+        }
+        match signal {
+            Signal::CHILD => Input::Tick,
+            Signal::HUP => self.on_hang_up().await,
+            _ => Input::Signal(signal),
+        }
+    }
+
+    async fn on_hang_up(&mut self) -> Input {
+        if self.terminal.has_gone().await {
+            tracing::info!("the terminal has gone: ending the program");
+            return Input::End;
+        }
+        self.look_for_keys(true).await;
+        match ignores_hang_up() {
+            // Under `nohup` the program is not to hear of it either.
+            true => Input::Tick,
+            false => Input::Signal(Signal::HUP),
+        }
     }
 
     /// Without the node the claim is not renewed: until it ends, the program may end by itself.
@@ -349,6 +371,10 @@ impl Runner {
         match output {
             Output::Spawn { grant, limits } => self.spawn(grant, limits),
             Output::Limits(limits) => self.order(Order::Limits(limits)),
+            Output::Signal(signal) if self.delivered == Some(signal) => {}
+            Output::Stop { signal, kill_at } if self.delivered == Some(signal) => {
+                self.order(Order::Interrupted { signal, kill_at });
+            }
             Output::Signal(signal) => self.order(Order::Signal(signal)),
             Output::Stop { signal, kill_at } => self.order(Order::Stop { signal, kill_at }),
             Output::Kill => self.order(Order::Kill),
@@ -366,7 +392,7 @@ impl Runner {
     }
 
     fn spawn(&mut self, grant: Grant, limits: Limits) {
-        let new = || Promotion::new(&self.settings, grant, limits);
+        let new = || Promotion::new(&self.settings, self.attachment, grant, limits);
         let failed = self.promotion.get_or_insert_with(new).start();
         self.pending.extend(failed);
     }
@@ -407,53 +433,14 @@ async fn next_of(promotion: &mut Option<Promotion>) -> Event {
     }
 }
 
-/// The signals that are passed on, as they come.
-fn signals(until_stdin_closes: bool) -> Result<mpsc::Receiver<Signal>, Failure> {
-    let kinds = [
-        (SignalKind::terminate(), Signal::TERM),
-        (SignalKind::interrupt(), Signal::INT),
-        (SignalKind::quit(), Signal::QUIT),
-        (SignalKind::hangup(), Signal::HUP),
-        (SignalKind::user_defined1(), Signal::USR1),
-        (SignalKind::user_defined2(), Signal::USR2),
-        (SignalKind::window_change(), Signal::WINCH),
-    ];
-    ignores_hang_up();
-    let (sender, signals) = mpsc::channel(16);
-    for (kind, number) in kinds {
-        let mut arrivals = listen(kind)?;
-        let sender = sender.clone();
-        tokio::spawn(async move {
-            while arrivals.recv().await.is_some() && sender.send(number).await.is_ok() {}
-        });
-    }
-    if until_stdin_closes {
-        tokio::spawn(async move {
-            let _ = watch_stdin().await;
-            let _ = sender.send(Signal::TERM).await;
-        });
-    }
-    // Where the parent process ignores SIGCHLD, so does this one, and the kernel reaps its children
-    // unasked: a handler makes the default hold again in all that this process starts.
-    drop(listen(SignalKind::child())?);
-    Ok(signals)
-}
-
-fn listen(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Failure> {
-    signal(kind).map_err(|error| stopped("listen to signals", &error))
-}
-
-fn signals_ended() -> Failure {
-    Failure::new(Exit::Stopped, "signals do not arrive any more")
+fn deaf(error: std::io::Error) -> Failure {
+    stopped("listen to signals", &error)
 }
 
 /// Waits for a signal that ends us; nothing runs yet that others would be passed on to.
-async fn told_to_end(
-    signals: &mut mpsc::Receiver<Signal>,
-    terminal: Terminal,
-) -> Result<Signal, Failure> {
+async fn told_to_end(signals: &mut Signals, terminal: Terminal) -> Result<Signal, Failure> {
     loop {
-        let signal = signals.recv().await.ok_or_else(signals_ended)?;
+        let signal = signals.next().await.map_err(deaf)?.signal;
         if signal == Signal::HUP && terminal.has_gone().await {
             return Ok(signal);
         }

@@ -15,6 +15,8 @@
 //!    │── closes ────────────────────▶│  ends
 //! ```
 //!
+//! The first record can carry a descriptor (`SCM_RIGHTS`): the command's stdin.
+//!
 //! Whichever side closes first has died: the watchdog then kills and demotes, mqraft then takes over.
 //! The command's own pid stays taken from `Started` until the next `Start` or the end of the watchdog, which
 //! does not reap it before: so a signal to its group never meets a stranger.
@@ -37,6 +39,8 @@ pub(crate) enum Order {
     Signal(Signal),
     /// Ends the group: this signal now, SIGKILL then.
     Stop { signal: Signal, kill_at: Moment },
+    /// As `Stop`, where a terminal has already sent the signal to the group that is shared with mqraft.
+    Interrupted { signal: Signal, kill_at: Moment },
     /// Kills the group now.
     Kill,
     /// Runs the command for the demotion; only after `Gone`.
@@ -48,7 +52,7 @@ pub(crate) enum Order {
 /// What the watchdog tells mqraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// The command runs as leader of this process group.
+    /// The command runs with this pid, which is also that of its group, if it has its own.
     Started(Pid),
     /// The command has ended, with its exit code, or 128 and the signal's number. Others of its
     /// group may be left.
@@ -73,6 +77,7 @@ impl Order {
             Order::Start => record(5, 0, 0),
             Order::Demote => record(6, 0, 0),
             Order::KillDemotion => record(7, 0, 0),
+            Order::Interrupted { signal, kill_at } => record(8, number(signal), kill_at.0),
         }
     }
 
@@ -93,6 +98,10 @@ impl Order {
             5 => Order::Start,
             6 => Order::Demote,
             7 => Order::KillDemotion,
+            8 => Order::Interrupted {
+                signal: signal(a)?,
+                kill_at: Moment(b),
+            },
             _ => return None,
         })
     }
@@ -169,6 +178,10 @@ mod tests {
             Order::Limits(limits),
             Order::Signal(Signal::HUP),
             stop,
+            Order::Interrupted {
+                signal: Signal::QUIT,
+                kill_at: Moment(9),
+            },
             Order::Kill,
             Order::Start,
             Order::Demote,

@@ -7,6 +7,7 @@
 use std::io;
 
 use super::Settings;
+use super::attachment::Attachment;
 use super::guarded::{Event, Guarded};
 use super::order::Order;
 use super::program::must_exist;
@@ -15,6 +16,7 @@ use super::timing::Limits;
 
 pub(super) struct Promotion {
     settings: Settings,
+    attachment: Attachment,
     grant: Grant,
     limits: Limits,
     watchdog: Option<Guarded>,
@@ -36,9 +38,15 @@ enum Stage {
 }
 
 impl Promotion {
-    pub(super) fn new(settings: &Settings, grant: Grant, limits: Limits) -> Promotion {
+    pub(super) fn new(
+        settings: &Settings,
+        attachment: Attachment,
+        grant: Grant,
+        limits: Limits,
+    ) -> Promotion {
         Promotion {
             settings: settings.clone(),
+            attachment,
             grant,
             limits,
             watchdog: None,
@@ -103,7 +111,10 @@ impl Promotion {
     pub(super) fn on_event(&mut self, event: Event, is_stopping: bool) -> Option<Input> {
         match event {
             Event::Started(pid) => {
-                tracing::info!("program started, process group {pid}");
+                match self.attachment.shared_group {
+                    Some(_) => tracing::info!("program started, process {pid}"),
+                    None => tracing::info!("program started, process group {pid}"),
+                }
                 self.stage = Stage::Running;
                 None
             }
@@ -194,7 +205,12 @@ impl Promotion {
 
     fn ensure_watchdog(&mut self) -> io::Result<()> {
         if self.watchdog.is_none() {
-            let watchdog = Guarded::spawn(&self.settings, &self.environment(), self.limits)?;
+            let watchdog = Guarded::spawn(
+                &self.settings,
+                self.attachment,
+                &self.environment(),
+                self.limits,
+            )?;
             self.watchdog = Some(watchdog);
         }
         Ok(())

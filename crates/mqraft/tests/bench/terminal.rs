@@ -9,18 +9,22 @@ use super::{Bench, Process};
 
 /// Starts the program with a new terminal as its stdin, which lasts as long as what is returned.
 pub fn in_terminal(bench: &Bench, words: &str) -> (Process, OwnedFd) {
+    command_in_terminal(bench, &bench.command(words))
+}
+
+/// The same for any command.
+pub fn command_in_terminal(bench: &Bench, program: &Command) -> (Process, OwnedFd) {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let terminal = openpt(flags).expect("a terminal");
     grantpt(&terminal).expect("its other end is ours");
     unlockpt(&terminal).expect("and open");
     let path = ptsname(&terminal, Vec::new()).expect("it has a name");
-    let program = bench.command(words);
     let mut command = Command::new("sh");
     command
         // Not as under `nohup`, where the tests may run.
         .args([
             "-c",
-            "exec env --default-signal=HUP setsid --ctty \"$@\" < \"$0\"",
+            "exec env --default-signal=HUP,INT,TSTP,TTIN setsid --ctty \"$@\" < \"$0\"",
         ])
         .arg(path.to_str().expect("a path"))
         .arg(program.get_program())

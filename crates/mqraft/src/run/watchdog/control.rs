@@ -1,8 +1,12 @@
 //! The watchdog's end of the socket to mqraft. `order.rs` has the protocol.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::io::{self, ErrorKind, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+
+use rustix::io::retry_on_intr;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use crate::run::order::{Order, RECORD, Report};
 use crate::run::timing::Limits;
@@ -15,11 +19,21 @@ pub(super) struct Control {
 }
 
 impl Control {
-    /// Takes stdin for the socket, and waits for the first limits.
-    pub(super) fn accept() -> io::Result<(Control, Limits)> {
+    /// Takes stdin for the socket, and waits for the first limits, which may come with the program's stdin.
+    pub(super) fn accept() -> io::Result<(Control, Limits, Option<OwnedFd>)> {
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let mut record = [0; RECORD];
-        (&socket).read_exact(&mut record)?;
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut attached = RecvAncillaryBuffer::new(&mut space);
+        let first = retry_on_intr(|| {
+            let parts = &mut [IoSliceMut::new(&mut record)];
+            recvmsg(&socket, parts, &mut attached, RecvFlags::CMSG_CLOEXEC)
+        })?;
+        (&socket).read_exact(&mut record[first.bytes..])?;
+        let stdin = attached.drain().find_map(|message| match message {
+            RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+            _ => None,
+        });
         let Some(Order::Limits(limits)) = Order::from_record(&record) else {
             return Err(ErrorKind::InvalidData.into());
         };
@@ -29,7 +43,7 @@ impl Control {
             received: Vec::new(),
             closed: false,
         };
-        Ok((control, limits))
+        Ok((control, limits, stdin))
     }
 
     /// Whether mqraft has died, or needs this watchdog no longer.

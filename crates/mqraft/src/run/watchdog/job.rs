@@ -18,11 +18,22 @@ use crate::run::timing::{Limits, Moment};
 /// How many children are waited for by a pidfd; SIGCHLD tells of the others.
 const MAX_AWAITED: usize = 16;
 
-pub(super) struct Job {
-    /// The first process, and the number of its group. Never reaped here, so that no other process is
-    /// given the number.
-    leader: Pid,
+/// How a job is started.
+#[derive(Default)]
+pub(super) struct Setup<'a> {
+    /// `None`: `/dev/null`.
+    pub(super) stdin: Option<&'a OwnedFd>,
+    /// A process group to join, whose other members must get no signal from here. `None`: a new group.
+    pub(super) shared_group: Option<Pid>,
     /// A dead child that is not of this job, and must not be reaped.
+    pub(super) foreign: Option<Pid>,
+}
+
+pub(super) struct Job {
+    /// The first process, and the number of its group if it has its own. Never reaped here, so that no
+    /// other process is given the number.
+    leader: Pid,
+    shared_group: Option<Pid>,
     foreign: Option<Pid>,
     exit_code: Option<u8>,
     stop: Option<Stop>,
@@ -40,16 +51,17 @@ struct Stop {
 }
 
 impl Job {
-    /// Starts `command` in a process group of its own.
-    pub(super) fn start(command: &[OsString], foreign: Option<Pid>) -> io::Result<Job> {
+    pub(super) fn start(command: &[OsString], setup: Setup<'_>) -> io::Result<Job> {
+        let stdin = setup.stdin.map(OwnedFd::try_clone).transpose()?;
         let child = exec::stage(command)
-            .stdin(Stdio::null())
-            .process_group(0)
+            .stdin(stdin.map_or_else(Stdio::null, Stdio::from))
+            .process_group(Pid::as_raw(setup.shared_group))
             .spawn()?;
         let leader = Pid::from_child(&child);
         Ok(Job {
             leader,
-            foreign,
+            shared_group: setup.shared_group,
+            foreign: setup.foreign,
             exit_code: None,
             stop: None,
             killed: false,
@@ -90,21 +102,43 @@ impl Job {
         (!self.killed).then(|| next.unwrap_or(limits.term_at).min(limits.kill_at))
     }
 
-    /// Signals the process group.
+    /// Signals the job's process group.
     pub(super) fn signal(&self, signal: Signal) {
-        // The group may be empty.
+        self.signal_own_group(signal);
+        let Some(shared) = self.shared_group else {
+            return;
+        };
+        for process in family::descendants().unwrap_or_default() {
+            if process.group == Some(shared) {
+                family::signal(process, signal);
+            }
+        }
+    }
+
+    /// The group may be empty. Where a group is shared, the leader may still have made its own, as shells do.
+    fn signal_own_group(&self, signal: Signal) {
         let _ = kill_process_group(self.leader, signal);
     }
 
     /// Asks every process to end.
     pub(super) fn stop(&mut self, signal: Signal, kill_at: Moment) {
+        self.signal(signal);
+        self.begin_stop(signal, kill_at);
+    }
+
+    /// Asks those processes to end that the terminal's signal to the shared group has not reached.
+    pub(super) fn interrupted(&mut self, signal: Signal, kill_at: Moment) {
+        self.signal_own_group(signal);
+        self.begin_stop(signal, kill_at);
+    }
+
+    fn begin_stop(&mut self, signal: Signal, kill_at: Moment) {
         let earlier = self.stop.as_ref().map_or(kill_at, |stop| stop.kill_at);
         self.stop = Some(Stop {
             signal,
             kill_at: kill_at.min(earlier),
             told: Vec::new(),
         });
-        self.signal(signal);
         // A stopped process would not see the signal.
         self.signal(Signal::CONT);
         self.sweep();
@@ -170,10 +204,16 @@ impl Job {
         has_ended
     }
 
+    fn is_in_group(&self, process: Process) -> bool {
+        process
+            .group
+            .is_some_and(|group| group == self.leader || Some(group) == self.shared_group)
+    }
+
     fn end_child(&mut self, child: Process) {
         if self.killed {
             family::signal(child, Signal::KILL);
-        } else if child.group != Some(self.leader)
+        } else if !self.is_in_group(child)
             && let Some(stop) = &mut self.stop
             && !stop.told.contains(&child.pid)
         {

@@ -28,6 +28,7 @@ mod exec;
 mod job;
 
 use std::io::{self, Write};
+use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ use alarm::Alarm;
 use control::Control;
 use exec::CANNOT_RUN;
 pub(crate) use exec::{OWN_PROGRAM, exec};
-use job::Job;
+use job::{Job, Setup};
 
 /// The exit code of a command that SIGTERM has ended.
 const TERMINATED: u8 = 143;
@@ -66,6 +67,8 @@ struct Watchdog {
     args: WatchdogArgs,
     control: Control,
     alarm: Alarm,
+    /// For every run of the program; `None`: `/dev/null`.
+    stdin: Option<OwnedFd>,
     limits: Limits,
     phase: Phase,
     /// The first process of the last run. mqraft may signal its group until it has read `Gone`, so the
@@ -94,11 +97,12 @@ impl Watchdog {
     fn new(args: WatchdogArgs) -> io::Result<Watchdog> {
         let alarm = Alarm::new()?;
         family::adopt_orphans()?;
-        let (control, limits) = Control::accept()?;
+        let (control, limits, stdin) = Control::accept()?;
         Ok(Watchdog {
             args,
             control,
             alarm,
+            stdin,
             limits,
             phase: Phase::Idle,
             unreaped: None,
@@ -133,6 +137,9 @@ impl Watchdog {
             (Order::Start, Phase::Idle) => self.start(),
             (Order::Signal(signal), Phase::Program(job)) => job.signal(signal),
             (Order::Stop { signal, kill_at }, Phase::Program(job)) => job.stop(signal, kill_at),
+            (Order::Interrupted { signal, kill_at }, Phase::Program(job)) => {
+                job.interrupted(signal, kill_at)
+            }
             (Order::Kill, Phase::Program(job)) => job.kill(),
             (Order::Demote, _) => self.demote(),
             (Order::KillDemotion, Phase::Demotion(demotion)) => demotion.job.kill(),
@@ -144,8 +151,13 @@ impl Watchdog {
         self.release_pid();
         self.last_words.clear();
         let is_in_time = !self.control.is_closed() && Moment::now() < self.limits.term_at;
+        let setup = Setup {
+            stdin: self.stdin.as_ref(),
+            shared_group: self.args.group.and_then(Pid::from_raw),
+            foreign: None,
+        };
         let job = match is_in_time {
-            true => Job::start(&self.args.command, None),
+            true => Job::start(&self.args.command, setup),
             false => Err(io::Error::other("its claim ends too soon")),
         };
         match job {
@@ -221,7 +233,11 @@ impl Watchdog {
 
     fn start_demotion(&mut self, kill_at: Moment, is_first_try: bool) {
         let line = self.args.on_demote.clone().unwrap_or_default();
-        match Job::start(&["sh".into(), "-c".into(), line], self.unreaped) {
+        let setup = Setup {
+            foreign: self.unreaped,
+            ..Setup::default()
+        };
+        match Job::start(&["sh".into(), "-c".into(), line], setup) {
             Ok(job) => {
                 self.phase = Phase::Demotion(Demotion {
                     job,

@@ -1,0 +1,37 @@
+//! How the program is attached to mqraft's stdin and terminal.
+//!
+//! Only the foreground process group may read a terminal. So where mqraft is a job of a terminal, the
+//! program joins mqraft's group, as under `flock`: prompts, pipelines, Ctrl-Z and `fg` then work with no
+//! help from mqraft. Elsewhere the program gets a group of its own, which one call can signal.
+
+use std::io;
+
+use rustix::process::Pid;
+use rustix::termios::tcgetpgrp;
+
+use super::{Repeat, Settings, family};
+use crate::interrupt::Terminal;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attachment {
+    /// The program reads mqraft's stdin; otherwise `/dev/null`.
+    pub(super) has_stdin: bool,
+    /// mqraft's process group, where the program is to join it.
+    pub(super) shared_group: Option<Pid>,
+}
+
+impl Attachment {
+    pub(super) fn choose(settings: &Settings, terminal: Terminal) -> Attachment {
+        // Fails for all but the controlling terminal: a serial line knows no foreground.
+        let stdin_is_terminal = tcgetpgrp(io::stdin()).is_ok();
+        // A read from the background stops the whole job. A single run can wait for `fg`, but a service
+        // and its node must go on.
+        let may_wait = stdin_is_terminal && settings.repeat != Repeat::Always;
+        let shared_group = family::own_group().filter(|_| terminal.is_ours() || may_wait);
+        let is_readable = !stdin_is_terminal || shared_group.is_some();
+        Attachment {
+            has_stdin: is_readable && !settings.until_stdin_closes,
+            shared_group,
+        }
+    }
+}

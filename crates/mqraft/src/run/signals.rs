@@ -1,0 +1,102 @@
+//! The signals that `run` and `lock` get, and whether a terminal has sent them.
+
+use std::collections::VecDeque;
+use std::io;
+
+use rustix::process::Signal;
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use tokio::net::UnixStream;
+use tokio::sync::oneshot;
+
+use crate::interrupt::ignores_hang_up;
+use crate::node::watch_stdin;
+
+/// What a terminal sends to its whole foreground group.
+const OF_TERMINALS: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
+
+/// Where the parent process ignores SIGCHLD, so does this one, and the kernel reaps its children unasked:
+/// a handler makes the default hold again in all that this process starts.
+const OTHERS: [Signal; 5] = [
+    Signal::TERM,
+    Signal::HUP,
+    Signal::USR1,
+    Signal::USR2,
+    Signal::CHILD,
+];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    pub(super) signal: Signal,
+    /// Every process of mqraft's group has got the signal too.
+    pub(super) from_terminal: bool,
+}
+
+pub(super) struct Signals {
+    delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
+    arrived: VecDeque<Arrival>,
+    stdin_closed: Option<oneshot::Receiver<()>>,
+}
+
+impl Signals {
+    /// With `until_stdin_closes`, the end of stdin counts as SIGTERM.
+    pub(super) fn listen(until_stdin_closes: bool) -> io::Result<Signals> {
+        // Asked now, because a handler changes the answer.
+        ignores_hang_up();
+        let (read, write) = UnixStream::pair()?;
+        let numbers = OF_TERMINALS.into_iter().chain(OTHERS).map(Signal::as_raw);
+        Ok(Signals {
+            delivery: SignalDelivery::with_pipe(read, write.into_std()?, WithRawSiginfo, numbers)?,
+            arrived: VecDeque::new(),
+            stdin_closed: until_stdin_closes.then(watch_stdin),
+        })
+    }
+
+    /// The next signal. Safe to cancel.
+    pub(super) async fn next(&mut self) -> io::Result<Arrival> {
+        loop {
+            let pending = self.delivery.pending();
+            self.arrived
+                .extend(pending.filter_map(|info| Arrival::new(info.si_signo, info.si_code)));
+            if let Some(arrival) = self.arrived.pop_front() {
+                return Ok(arrival);
+            }
+            let wake_ups = self.delivery.get_read();
+            tokio::select! {
+                readable = wake_ups.readable() => {
+                    readable?;
+                    // Only a read that finds nothing makes tokio wait again.
+                    let _ = wake_ups.try_read(&mut [0; 64]);
+                }
+                () = closed(&mut self.stdin_closed) => return Ok(Arrival::plain(Signal::TERM)),
+            }
+        }
+    }
+}
+
+impl Arrival {
+    /// `si_code` is positive where the kernel has sent the signal, and not a process.
+    fn new(number: i32, si_code: i32) -> Option<Arrival> {
+        let signal = Signal::from_named_raw(number)?;
+        Some(Arrival {
+            signal,
+            from_terminal: si_code > 0 && OF_TERMINALS.contains(&signal),
+        })
+    }
+
+    fn plain(signal: Signal) -> Arrival {
+        Arrival {
+            signal,
+            from_terminal: false,
+        }
+    }
+}
+
+/// Returns once, when stdin has ended.
+async fn closed(stdin: &mut Option<oneshot::Receiver<()>>) {
+    match stdin {
+        Some(closed) => drop(closed.await),
+        None => std::future::pending().await,
+    }
+    *stdin = None;
+}
