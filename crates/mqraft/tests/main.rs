@@ -25,6 +25,7 @@ mod quiet;
 mod released;
 mod run;
 mod run_demotion;
+mod run_family;
 mod run_node;
 mod run_stdin;
 mod service;

@@ -101,6 +101,21 @@ pub(crate) fn reap(pid: Pid) -> bool {
     matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_)))
 }
 
+/// Reaps the children that have ended, but for those to `keep`, and returns their pids. As process 1 of a
+/// container, this process inherits the orphans of health checks and of `docker exec`.
+pub(crate) fn reap_orphans(keep: &[Pid]) -> Vec<Pid> {
+    if !any_exited() {
+        return Vec::new();
+    }
+    let children = children()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|child| child.pid);
+    children
+        .filter(|pid| !keep.contains(pid) && reap(*pid))
+        .collect()
+}
+
 /// As a shell says it: the exit code, or 128 and the number of the signal.
 fn code(status: &WaitIdStatus) -> u8 {
     let code = match status.terminating_signal() {

@@ -154,6 +154,13 @@ impl Guarded {
         Event::WatchdogLost
     }
 
+    /// Reaps the dead children of this process, but for the two whose pids may still be signalled.
+    pub(crate) fn reap_orphans(&mut self) {
+        let keep: Vec<Pid> = self.watchdog_pid().into_iter().chain(self.group).collect();
+        let reaped = family::reap_orphans(&keep);
+        self.strangers.retain(|pid| !reaped.contains(pid));
+    }
+
     /// Ends a watchdog that has nothing left to do.
     pub(crate) async fn close(mut self) {
         self.control = None;

@@ -292,10 +292,18 @@ impl Runner {
             self.delivered = Some(signal);
         }
         match signal {
-            Signal::CHILD => Input::Tick,
+            Signal::CHILD => self.reap_orphans(),
             Signal::HUP => self.on_hang_up().await,
             _ => Input::Signal(signal),
         }
+    }
+
+    fn reap_orphans(&mut self) -> Input {
+        match self.promotion.as_mut().and_then(Promotion::watchdog) {
+            Some(watchdog) => watchdog.reap_orphans(),
+            None => drop(family::reap_orphans(&[])),
+        }
+        Input::Tick
     }
 
     async fn on_hang_up(&mut self) -> Input {
@@ -441,6 +449,9 @@ fn deaf(error: std::io::Error) -> Failure {
 async fn told_to_end(signals: &mut Signals, terminal: Terminal) -> Result<Signal, Failure> {
     loop {
         let signal = signals.next().await.map_err(deaf)?.signal;
+        if signal == Signal::CHILD {
+            family::reap_orphans(&[]);
+        }
         if signal == Signal::HUP && terminal.has_gone().await {
             return Ok(signal);
         }

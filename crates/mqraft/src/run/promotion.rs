@@ -99,6 +99,10 @@ impl Promotion {
         }
     }
 
+    pub(super) fn watchdog(&mut self) -> Option<&mut Guarded> {
+        self.watchdog.as_mut()
+    }
+
     /// What the watchdog reports next. Safe to cancel.
     pub(super) async fn next(&mut self) -> Event {
         match &mut self.watchdog {

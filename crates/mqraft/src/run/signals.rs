@@ -47,7 +47,8 @@ impl Signals {
         let numbers = OF_TERMINALS.into_iter().chain(OTHERS).map(Signal::as_raw);
         Ok(Signals {
             delivery: SignalDelivery::with_pipe(read, write.into_std()?, WithRawSiginfo, numbers)?,
-            arrived: VecDeque::new(),
+            // A child that this process has inherited may have ended before there was a handler.
+            arrived: VecDeque::from([Arrival::plain(Signal::CHILD)]),
             stdin_closed: until_stdin_closes.then(watch_stdin),
         })
     }
