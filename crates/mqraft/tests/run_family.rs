@@ -7,7 +7,7 @@ use std::fs;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use testkit::{require_mosquitto, wait_for};
 
-use crate::bench::{Bench, PATIENCE, Process};
+use crate::bench::{Bench, PATIENCE, Process, is_dead};
 
 /// Waits for line `number`, from 0, of a file of pids.
 #[track_caller]
@@ -55,4 +55,60 @@ fn orphans_are_reaped_while_mqraft_waits_and_while_the_program_runs() {
     expect_reaped(pid_in(&bench, "orphans", 2));
     expect_reaped(pid_in(&bench, "orphans", 1));
     assert!(!run.log().contains("program ended"), "{}", run.log());
+}
+
+/// Writes the file `program`, which starts a daemon and ends. As with `daemon(3)`, the child calls `setsid`
+/// when its parent has gone.
+fn write_daemon(bench: &Bench) {
+    let daemon = "trap 'echo reloaded >&2' USR1; trap 'exit 5' TERM; echo $$ >> daemons
+                  while true; do sleep 0.02; done";
+    fs::write(bench.path("daemon"), daemon).expect("a script");
+    let program = "(until grep -q ') Z' /proc/$$/stat; do :; done; exec setsid sh daemon) &";
+    fs::write(bench.path("program"), program).expect("a script");
+}
+
+#[test]
+fn a_daemon_that_forks_is_the_program() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let _node = bench.process(&bench.lone_node("gw-1"));
+    write_daemon(&bench);
+    let mut run = bench.process(&format!(
+        "run --grace 1m {} -- sh program",
+        bench.insecure()
+    ));
+    let first = pid_in(&bench, "daemons", 0);
+    assert!(run.await_log("goes on as a daemon"), "{}", run.log());
+    run.signal(Signal::USR1);
+    assert!(run.await_log("reloaded"), "{}", run.log());
+
+    kill_process(first, Signal::TERM).expect("it runs");
+    assert!(run.await_log("by itself with exit code 5"), "{}", run.log());
+    let second = pid_in(&bench, "daemons", 1);
+    let is_followed = || run.log().matches("goes on as a daemon").count() == 2;
+    assert!(wait_for(PATIENCE, is_followed), "{}", run.log());
+    run.signal(Signal::TERM);
+    assert_eq!(run.exit_code(), Some(5), "{}", run.log());
+    assert!(is_dead(second));
+}
+
+#[test]
+fn a_helper_that_is_left_behind_is_ended_with_a_warning() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let _node = bench.process(&bench.lone_node("gw-1"));
+    let start = |words: &str, program: &str| {
+        let mut command = bench.command(&format!("{words} {} -- sh -c", bench.insecure()));
+        command.arg(program);
+        Process::start(command, &bench)
+    };
+    let run = start("run", "sleep 600 & echo $! >> helpers");
+    pid_in(&bench, "helpers", 1);
+    assert!(is_dead(pid_in(&bench, "helpers", 0)), "before the next run");
+    assert!(run.await_log("in the foreground"), "{}", run.log());
+
+    let mut lock = start("lock job", "setsid sleep 600 & echo $! > agent");
+    assert_eq!(lock.exit_code(), Some(0), "{}", lock.log());
+    assert!(is_dead(pid_in(&bench, "agent", 0)));
+    assert!(lock.log().contains("in the foreground"), "{}", lock.log());
 }

@@ -69,6 +69,9 @@ pub(crate) struct WatchdogArgs {
     /// How long the demotion may take, in microseconds.
     #[arg(long, default_value_t = 0)]
     pub(crate) grace_us: u64,
+    /// A program that puts itself into the background counts as running.
+    #[arg(long)]
+    pub(crate) follow_daemon: bool,
     /// The process group that the program joins, instead of getting its own.
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub(crate) group: Option<i32>,

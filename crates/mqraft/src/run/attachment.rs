@@ -27,7 +27,9 @@ impl Attachment {
         // A read from the background stops the whole job. A single run can wait for `fg`, but a service
         // and its node must go on.
         let may_wait = stdin_is_terminal && settings.repeat != Repeat::Always;
-        let shared_group = family::own_group().filter(|_| terminal.is_ours() || may_wait);
+        let shared_group = family::own()
+            .and_then(|own| own.group)
+            .filter(|_| terminal.is_ours() || may_wait);
         let is_readable = !stdin_is_terminal || shared_group.is_some();
         Attachment {
             has_stdin: is_readable && !settings.until_stdin_closes,

@@ -14,13 +14,14 @@ use rustix::process::{
     pidfd_send_signal, set_child_subreaper, waitid,
 };
 
-/// A process as `/proc` shows it. Parent and group are `None` where they are outside our PID
+/// A process as `/proc` shows it. Parent, group and session are `None` where they are outside our PID
 /// namespace or hidden from us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     parent: Option<Pid>,
     pub(crate) group: Option<Pid>,
+    pub(crate) session: Option<Pid>,
     /// In clock ticks since the boot: tells this process from a later one with the same pid.
     started: u64,
 }
@@ -60,9 +61,9 @@ pub(crate) fn descendants() -> io::Result<Vec<Process>> {
     Ok(found)
 }
 
-/// The group of this process; `None` if it was made outside our PID namespace.
-pub(crate) fn own_group() -> Option<Pid> {
-    Process::read(getpid()).ok()??.group
+/// This process.
+pub(crate) fn own() -> Option<Process> {
+    Process::read(getpid()).ok()?
 }
 
 /// Signals a descendant. The process may have ended, and one that has become another user may refuse.
@@ -95,10 +96,10 @@ pub(crate) fn any_exited() -> bool {
     matches!(waitid(WaitId::All, options), Ok(Some(_)))
 }
 
-/// Reaps a child that has ended; false if it has not.
-pub(crate) fn reap(pid: Pid) -> bool {
+/// Reaps a child and returns its exit code; `None` if the child has not ended.
+pub(crate) fn reap(pid: Pid) -> Option<u8> {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
-    matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_)))
+    Some(code(&waitid(WaitId::Pid(pid), options).ok()??))
 }
 
 /// Reaps the children that have ended, but for those to `keep`, and returns their pids. As process 1 of a
@@ -112,7 +113,7 @@ pub(crate) fn reap_orphans(keep: &[Pid]) -> Vec<Pid> {
         .into_iter()
         .map(|child| child.pid);
     children
-        .filter(|pid| !keep.contains(pid) && reap(*pid))
+        .filter(|pid| !keep.contains(pid) && reap(*pid).is_some())
         .collect()
 }
 
@@ -143,6 +144,7 @@ fn processes() -> io::Result<Vec<Process>> {
                 pid,
                 parent: Some(own),
                 group: None,
+                session: None,
                 started: 0,
             });
         }
@@ -175,13 +177,14 @@ impl Process {
         let stat = String::from_utf8_lossy(stat);
         let (_, after_name) = stat.rsplit_once(')')?;
         let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
-        let [_state, parent, group, ..] = fields[..] else {
+        let [_state, parent, group, session, ..] = fields[..] else {
             return None;
         };
         Some(Process {
             pid,
             parent: parse_pid(parent),
             group: parse_pid(group),
+            session: parse_pid(session),
             started: fields.get(19)?.parse().ok()?,
         })
     }

@@ -21,7 +21,7 @@ use super::attachment::Attachment;
 use super::order::{Order, RECORD, Report};
 use super::timing::Limits;
 use super::watchdog::OWN_PROGRAM;
-use super::{Settings, family};
+use super::{Repeat, Settings, family};
 use crate::cli::WATCHDOG;
 use crate::service::VARIABLES;
 
@@ -37,9 +37,11 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) enum Event {
     /// It runs, as this process group.
     Started(Pid),
-    /// It has ended, with this exit code, or 128 and the number of the signal; others of its group may
-    /// go on.
-    Exited(u8),
+    /// Its first process has ended, and it goes on as a daemon.
+    Detached,
+    /// It has ended, with this exit code, or 128 and the number of the signal; `left_behind` if other
+    /// processes of it still live.
+    Exited { code: u8, left_behind: bool },
     /// The watchdog ends it: the claim was not prolonged in time.
     Overdue,
     /// Nothing of it is left.
@@ -91,6 +93,10 @@ impl Guarded {
         if let Some(line) = &settings.on_demote {
             let grace_us = format!("--grace-us={}", settings.grace.as_micros());
             watchdog.arg(grace_us).arg("--on-demote").arg(line);
+        }
+        // A single run must come to an end, even if it leaves something like ssh's control master behind.
+        if settings.repeat == Repeat::Always {
+            watchdog.arg("--follow-daemon");
         }
         watchdog.args(
             attachment
@@ -176,7 +182,8 @@ impl Guarded {
                 self.group = Some(group);
                 Event::Started(group)
             }
-            Report::Exited(code) => Event::Exited(code),
+            Report::Detached => Event::Detached,
+            Report::Exited { code, left_behind } => Event::Exited { code, left_behind },
             Report::Overdue => Event::Overdue,
             Report::Gone => {
                 self.group = None;

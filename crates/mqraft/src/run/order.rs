@@ -54,9 +54,11 @@ pub(crate) enum Order {
 pub(crate) enum Report {
     /// The command runs with this pid, which is also that of its group, if it has its own.
     Started(Pid),
-    /// The command has ended, with its exit code, or 128 and the signal's number. Others of its
-    /// group may be left.
-    Exited(u8),
+    /// The first process has ended, and the command goes on as a daemon.
+    Detached,
+    /// The command has ended, with its exit code, or 128 and the signal's number; `left_behind` if other
+    /// processes of it still live.
+    Exited { code: u8, left_behind: bool },
     /// The watchdog ends the group by itself: it was not told in time that the claim goes on.
     Overdue,
     /// Nothing of the command is left, or it never started.
@@ -111,24 +113,29 @@ impl Report {
     pub(crate) fn to_record(self) -> [u8; RECORD] {
         match self {
             Report::Started(pid) => record(1, pid.as_raw_nonzero().get().unsigned_abs().into(), 0),
-            Report::Exited(code) => record(2, code.into(), 0),
+            Report::Exited { code, left_behind } => record(2, code.into(), left_behind.into()),
             Report::Overdue => record(3, 0, 0),
             Report::Gone => record(4, 0, 0),
             Report::Demoting => record(5, 0, 0),
             Report::Demoted(code) => record(6, code.into(), 0),
+            Report::Detached => record(7, 0, 0),
         }
     }
 
     /// `None` if the other side is not the one that we know.
     pub(crate) fn from_record(record: &[u8; RECORD]) -> Option<Report> {
-        let (kind, a, _) = parts(record);
+        let (kind, a, b) = parts(record);
         Some(match kind {
             1 => Report::Started(Pid::from_raw(i32::try_from(a).ok()?)?),
-            2 => Report::Exited(u8::try_from(a).ok()?),
+            2 => Report::Exited {
+                code: u8::try_from(a).ok()?,
+                left_behind: b != 0,
+            },
             3 => Report::Overdue,
             4 => Report::Gone,
             5 => Report::Demoting,
             6 => Report::Demoted(u8::try_from(a).ok()?),
+            7 => Report::Detached,
             _ => return None,
         })
     }
@@ -192,7 +199,11 @@ mod tests {
         let pid = Pid::from_raw(4_194_304).unwrap();
         for report in [
             Report::Started(pid),
-            Report::Exited(143),
+            Report::Detached,
+            Report::Exited {
+                code: 143,
+                left_behind: true,
+            },
             Report::Overdue,
             Report::Gone,
             Report::Demoting,

@@ -122,8 +122,19 @@ impl Promotion {
                 self.stage = Stage::Running;
                 None
             }
-            Event::Exited(code) => {
+            Event::Detached => {
+                tracing::info!(
+                    "program has put itself into the background, and goes on as a daemon under the claim"
+                );
+                None
+            }
+            Event::Exited { code, left_behind } => {
                 self.log_exit(code, is_stopping);
+                if left_behind && code == 0 && !is_stopping {
+                    tracing::warn!(
+                        "ending the processes that the program has left behind; if they are to go on, keep the program in the foreground or let it wait for them"
+                    );
+                }
                 Some(Input::Exited(code))
             }
             Event::Overdue => {

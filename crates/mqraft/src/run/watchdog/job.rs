@@ -10,6 +10,7 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
 
+use super::daemon::{Daemon, Left};
 use super::exec;
 use crate::run::family::{self, Process};
 use crate::run::order::Report;
@@ -27,6 +28,8 @@ pub(super) struct Setup<'a> {
     pub(super) shared_group: Option<Pid>,
     /// A dead child that is not of this job, and must not be reaped.
     pub(super) foreign: Option<Pid>,
+    /// The job goes on if its first process leaves a daemon.
+    pub(super) follows_daemon: bool,
 }
 
 pub(super) struct Job {
@@ -35,11 +38,16 @@ pub(super) struct Job {
     leader: Pid,
     shared_group: Option<Pid>,
     foreign: Option<Pid>,
+    leader_code: Option<u8>,
+    daemon: Daemon,
+    /// The exit code of the child that was reaped last: a daemon's, once that has ended.
+    last_code: u8,
+    /// Set once the leader has ended, and its daemon if there is one.
     exit_code: Option<u8>,
     stop: Option<Stop>,
     killed: bool,
-    /// Whether the last look found no child but the leader.
-    alone: bool,
+    /// What the last look found beside the leader.
+    left: Left,
     awaited: Vec<OwnedFd>,
 }
 
@@ -62,10 +70,16 @@ impl Job {
             leader,
             shared_group: setup.shared_group,
             foreign: setup.foreign,
+            leader_code: None,
+            daemon: match setup.follows_daemon {
+                true => Daemon::possible(Moment::now()),
+                false => Daemon::No,
+            },
+            last_code: 0,
             exit_code: None,
             stop: None,
             killed: false,
-            alone: false,
+            left: Left::Attached,
             awaited: Vec::from_iter(pidfd_open(leader, PidfdFlags::empty())),
         })
     }
@@ -88,7 +102,7 @@ impl Job {
 
     /// Whether no process was left at the last call of [`Job::news`].
     pub(super) fn is_gone(&self) -> bool {
-        self.exit_code.is_some() && self.alone
+        self.exit_code.is_some() && self.left == Left::Nothing
     }
 
     /// Descriptors that become readable when a child ends.
@@ -102,8 +116,24 @@ impl Job {
         (!self.killed).then(|| next.unwrap_or(limits.term_at).min(limits.kill_at))
     }
 
-    /// Signals the job's process group.
+    /// When to look at the processes even if none ends.
+    pub(super) fn next_look(&self) -> Option<Moment> {
+        self.daemon.deadline()
+    }
+
+    /// Passes a signal on: to the job's process group, and to its daemon.
     pub(super) fn signal(&self, signal: Signal) {
+        self.signal_group(signal);
+        if self.leader_code.is_some() && self.exit_code.is_none() {
+            for child in family::children().unwrap_or_default() {
+                if !self.is_in_group(child) {
+                    family::signal(child, signal);
+                }
+            }
+        }
+    }
+
+    fn signal_group(&self, signal: Signal) {
         self.signal_own_group(signal);
         let Some(shared) = self.shared_group else {
             return;
@@ -122,7 +152,7 @@ impl Job {
 
     /// Asks every process to end.
     pub(super) fn stop(&mut self, signal: Signal, kill_at: Moment) {
-        self.signal(signal);
+        self.signal_group(signal);
         self.begin_stop(signal, kill_at);
     }
 
@@ -140,13 +170,13 @@ impl Job {
             told: Vec::new(),
         });
         // A stopped process would not see the signal.
-        self.signal(Signal::CONT);
+        self.signal_group(Signal::CONT);
         self.sweep();
     }
 
     pub(super) fn kill(&mut self) {
         self.killed = true;
-        self.signal(Signal::KILL);
+        self.signal_group(Signal::KILL);
         // The leader too can leave its group.
         let _ = kill_process(self.leader, Signal::KILL);
         self.sweep();
@@ -154,24 +184,46 @@ impl Job {
 
     /// Reaps the children that have ended. Returns what mqraft has not been told yet.
     pub(super) fn news(&mut self) -> Option<Report> {
-        let was_running = self.exit_code.is_none();
-        self.exit_code = family::exited(self.leader);
-        if self.exit_code.is_some() || family::any_exited() {
+        self.leader_code = family::exited(self.leader);
+        if self.leader_code.is_some() || family::any_exited() {
             self.sweep();
         }
-        self.exit_code.filter(|_| was_running).map(Report::Exited)
+        let leader_code = self.leader_code.filter(|_| self.exit_code.is_none())?;
+        let was_daemon = self.daemon == Daemon::Running;
+        self.daemon = match (self.is_stopping() || self.killed) && !was_daemon {
+            true => Daemon::No,
+            false => self.daemon.step(leader_code, self.left, Moment::now()),
+        };
+        if self.daemon != Daemon::No {
+            return (self.daemon == Daemon::Running && !was_daemon).then_some(Report::Detached);
+        }
+        let code = if was_daemon {
+            self.last_code
+        } else {
+            leader_code
+        };
+        self.exit_code = Some(code);
+        let left_behind = self.left != Left::Nothing;
+        Some(Report::Exited { code, left_behind })
     }
 
     /// Reaps dead children, and passes a stop or a kill on to living ones: also to those that were adopted
     /// since, because their parents have ended.
     fn sweep(&mut self) {
-        let living = self.living_children();
-        self.alone = living.as_ref().is_ok_and(Vec::is_empty);
-        let living = living.unwrap_or_default();
+        let Ok(living) = self.living_children() else {
+            // Nothing is known to be gone. Without descriptors to wait on, the next look comes soon.
+            self.left = if self.left == Left::Detached {
+                Left::Detached
+            } else {
+                Left::Attached
+            };
+            return self.awaited.clear();
+        };
+        self.left = left_of(&living);
         for child in &living {
             self.end_child(*child);
         }
-        let leader = self.exit_code.is_none().then_some(self.leader);
+        let leader = self.leader_code.is_none().then_some(self.leader);
         let pids = living.iter().map(|child| child.pid);
         let awaited = leader.into_iter().chain(pids).take(MAX_AWAITED);
         self.awaited = awaited
@@ -195,13 +247,14 @@ impl Job {
 
     /// Whether the child has ended; its pid may then be given to another.
     fn reap(&mut self, child: Pid) -> bool {
-        let has_ended = family::reap(child);
-        if let Some(stop) = &mut self.stop
-            && has_ended
-        {
+        let Some(code) = family::reap(child) else {
+            return false;
+        };
+        self.last_code = code;
+        if let Some(stop) = &mut self.stop {
             stop.told.retain(|pid| *pid != child);
         }
-        has_ended
+        true
     }
 
     fn is_in_group(&self, process: Process) -> bool {
@@ -221,5 +274,15 @@ impl Job {
             family::signal(child, stop.signal);
             family::signal(child, Signal::CONT);
         }
+    }
+}
+
+fn left_of(living: &[Process]) -> Left {
+    let session = family::own().and_then(|own| own.session);
+    let is_detached = |child: &Process| child.session.is_some() && child.session != session;
+    match living {
+        [] => Left::Nothing,
+        _ if living.iter().any(is_detached) => Left::Detached,
+        _ => Left::Attached,
     }
 }

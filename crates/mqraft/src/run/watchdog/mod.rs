@@ -20,10 +20,11 @@
 //! started goes on. A service manager that kills the whole control group covers that.
 //!
 //! This file decides. `job.rs` has the processes of one command, `control.rs` the socket to mqraft,
-//! `alarm.rs` the waiting, `exec.rs` the exec stage.
+//! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage.
 
 mod alarm;
 mod control;
+mod daemon;
 mod exec;
 mod job;
 
@@ -155,6 +156,7 @@ impl Watchdog {
             stdin: self.stdin.as_ref(),
             shared_group: self.args.group.and_then(Pid::from_raw),
             foreign: None,
+            follows_daemon: self.args.follow_daemon,
         };
         let job = match is_in_time {
             true => Job::start(&self.args.command, setup),
@@ -296,7 +298,11 @@ impl Watchdog {
     /// Until an order, the next limit, or the end of a child.
     fn wait(&self) {
         let deadline = match &self.phase {
-            Phase::Program(job) => job.next_limit(self.limits),
+            Phase::Program(job) => job
+                .next_limit(self.limits)
+                .into_iter()
+                .chain(job.next_look())
+                .min(),
             Phase::Demotion(Demotion { job, kill_at, .. }) => {
                 (!job.is_killed()).then_some(*kill_at)
             }
