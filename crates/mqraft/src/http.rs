@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 #[cfg(feature = "http")]
-pub(crate) use server::{ForNode, ui};
+pub(crate) use server::{ForNode, Server, ui};
 
 use crate::exit::Failure;
 use crate::settings::Layer;
@@ -68,6 +68,7 @@ mod server {
     use mqraft_http::{Connect, Door, Settings, Source, Token};
     use raft_over_mqtt::{RaftNode, Timeout, WriteAccess, generate_cluster_key, input};
     use tokio::signal::unix::{SignalKind, signal};
+    use tokio::task::JoinSet;
 
     use super::{HttpSettings, USUAL};
     use crate::cli::Format;
@@ -78,6 +79,9 @@ mod server {
 
     /// How long a request through `mqraft ui` may take.
     const TIMEOUT: Duration = Duration::from_secs(10);
+
+    /// How often to try an address that this machine does not have yet.
+    const RETRY: Duration = Duration::from_millis(500);
 
     impl HttpSettings {
         fn token(&self) -> Result<Option<Token>, Failure> {
@@ -99,6 +103,12 @@ mod server {
             let address = self.address;
             Failure::usage(format!("--http: cannot listen on {address}: {why}"))
         }
+    }
+
+    /// The server of a node, which may still wait for its address. Ends when dropped.
+    pub(crate) struct Server {
+        /// Holds the door once that is open, as the result of its task.
+        _opening: JoinSet<Door>,
     }
 
     /// What the server of a node needs of its settings.
@@ -127,7 +137,8 @@ mod server {
             }))
         }
 
-        pub(crate) fn open(self, node: &RaftNode, name: &str) -> Result<Door, Failure> {
+        /// An address from DHCP or a VPN may come after the boot: the node does not wait for it.
+        pub(crate) fn open(self, node: &RaftNode, name: &str) -> Result<Server, Failure> {
             let ForNode {
                 http,
                 access,
@@ -151,10 +162,45 @@ mod server {
                 connect: (!one_session).then_some(connect),
                 keys: Arc::new(move || Some(read_key_file(key_file.as_deref()?).ok()?.ring())),
             };
-            let opened = mqraft_http::open(settings, source);
-            let door = opened.map_err(|error| http.cannot_listen(&error))?;
-            tracing::info!(node = name, "HTTP on http://{}", door.address());
-            Ok(door)
+            let name = name.to_owned();
+            let open = {
+                let name = name.clone();
+                move || {
+                    let door = mqraft_http::open(settings.clone(), source.clone())?;
+                    tracing::info!(node = name, "HTTP on http://{}", door.address());
+                    Ok::<_, io::Error>(door)
+                }
+            };
+            let mut opening = JoinSet::new();
+            match open() {
+                Ok(door) => opening.spawn(std::future::ready(door)),
+                Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+                    let address = http.address.ip();
+                    tracing::warn!(
+                        node = name,
+                        "--http: this machine does not have the address {address}; the server starts when it does. If the address is wrong, correct --http"
+                    );
+                    opening.spawn(retry(open))
+                }
+                Err(error) => return Err(http.cannot_listen(&error)),
+            };
+            Ok(Server { _opening: opening })
+        }
+    }
+
+    /// Tries until `open` succeeds, and logs each new obstacle once.
+    pub(super) async fn retry<T>(mut open: impl FnMut() -> io::Result<T>) -> T {
+        let mut obstacle = ErrorKind::AddrNotAvailable;
+        loop {
+            tokio::time::sleep(RETRY).await;
+            match open() {
+                Ok(opened) => return opened,
+                Err(error) if error.kind() == obstacle => {}
+                Err(error) => {
+                    obstacle = error.kind();
+                    tracing::warn!("--http: cannot listen yet: {error}; retrying");
+                }
+            }
         }
     }
 
@@ -223,6 +269,14 @@ mod tests {
         let settings = HttpSettings::of(text, token_file.map(Path::new));
         let settings = settings.map_err(|failure| failure.message)?;
         Ok(settings.address.to_string())
+    }
+
+    #[tokio::test]
+    async fn an_address_is_tried_until_it_can_be_had() {
+        use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
+        let mut results = [Err(AddrNotAvailable.into()), Err(AddrInUse.into()), Ok(7)].into_iter();
+        let opened = server::retry(|| results.next().expect("no try after a success"));
+        assert_eq!(opened.await, 7);
     }
 
     #[test]

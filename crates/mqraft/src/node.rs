@@ -53,7 +53,7 @@ pub(crate) struct Running {
     pub(crate) node: RaftNode,
     id: String,
     #[cfg(feature = "http")]
-    _http: Option<mqraft_http::Door>,
+    _http: Option<http::Server>,
     /// How long the end may take while the node leads.
     hand_over: Duration,
 }

@@ -230,3 +230,21 @@ fn a_site_whose_session_expired_says_that_its_program_does_not_run() {
     let said = "the session behind the claim expired while the cluster did not answer, so the program does not run here";
     assert!(second.await_log(said), "{}", second.log());
 }
+
+/// No machine has this address: it is reserved for documentation. Nothing is sent to it.
+#[cfg(feature = "http")]
+#[test]
+fn node_and_program_do_not_wait_for_the_address_of_the_dashboard() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    fs::write(bench.path("token"), "0123456789abcdef0123").expect("a file");
+    let words = bench.lone_node("gw-1").replacen("node ", "run ", 1);
+    let http = "--http 203.0.113.77:7373 --http-token-file token";
+    let run = bench.run(&format!("{words} {http} --once -- true"));
+    let log = run.expect_exit(0).stderr;
+    assert!(
+        log.contains("does not have the address 203.0.113.77"),
+        "{log}"
+    );
+    assert!(log.contains("program started"), "{log}");
+}
