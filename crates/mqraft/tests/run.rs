@@ -485,6 +485,45 @@ fn who_no_longer_waits_is_not_waited_for() {
     assert_eq!(elected(), [""; 0]);
 }
 
+#[test]
+fn a_site_that_waits_names_each_holder() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let _node = bench.process(&bench.lone_node("gw-1"));
+    let site =
+        |id: &str| bench.process(&format!("run --id {id} {} -- sleep 600", bench.insecure()));
+    let first = site("cellar");
+    assert!(first.await_log("program started"), "{}", first.log());
+    let second = site("attic");
+    assert!(second.await_log("held by \"cellar\""), "{}", second.log());
+    assert!(wait_for(PATIENCE, || election_of(&bench.url()).len() == 2));
+    let third = site("attic");
+    assert!(third.await_log("held by \"cellar\""), "{}", third.log());
+    first.signal(Signal::TERM);
+    assert!(third.await_log("held by \"attic\""), "{}", third.log());
+    assert!(
+        third
+            .log()
+            .contains("another process with this site's name")
+    );
+    assert!(second.await_log("program started"), "{}", second.log());
+    assert_eq!(second.log().matches("held by").count(), 1, "never itself");
+}
+
+#[test]
+fn a_lock_that_is_waited_for_names_the_lease_of_its_holder() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let _node = bench.process(&bench.lone_node("gw-1"));
+    let lock = format!("lock press --log info {} -- sleep 600", bench.insecure());
+    let holder = bench.process(&lock);
+    assert!(holder.await_log("program started"), "{}", holder.log());
+    let leases = asked(&bench.url(), async |kv| kv.leases().await.expect("a list"));
+    let waiting = bench.process(&lock);
+    let named = format!("held under lease {},", leases[0]);
+    assert!(waiting.await_log(&named), "{}", waiting.log());
+}
+
 /// Two places, and a third that waits or does not; exit codes are the program's, or say that it did not run.
 #[test]
 fn a_lock_runs_as_many_as_it_has_places() {

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::Settings;
+use super::holder::{name_lock_holders, name_winners};
 use super::supervisor::{Grant, Input};
 use super::timing::Moment;
 use crate::exit::{Exit, Failure};
@@ -424,16 +425,18 @@ impl Contender {
         self.session = Some(session.clone());
         let name = &self.name;
         match self.wanted {
-            Wanted::Election => session.campaign(name, self.node.clone()).await.map(Some),
+            Wanted::Election => {
+                let campaign = session.campaign(name, self.node.clone());
+                name_winners(&session, name, &self.node, campaign)
+                    .await
+                    .map(Some)
+            }
             Wanted::Lock { permits, wait } => match wait {
                 true => {
                     let mut held = std::pin::pin!(session.semaphore(name, permits));
                     let held = match tokio::time::timeout(SAY_AFTER, held.as_mut()).await {
                         Ok(held) => held,
-                        Err(_) => {
-                            tracing::warn!("waiting for {}", self.wanted.called(name));
-                            held.await
-                        }
+                        Err(_) => name_lock_holders(&session, name, permits, held).await,
                     };
                     held.map(Some)
                 }

@@ -18,6 +18,7 @@ mod attachment;
 mod claim;
 mod family;
 mod guarded;
+mod holder;
 mod order;
 mod program;
 mod promotion;
