@@ -2,7 +2,7 @@
 //!
 //! It knows `raft-over-mqtt`, which is the library for programs, and nothing below that. `cli` holds
 //! the words, `settings` where their values come from, `exit` how a command ends; a file for each
-//! kind of command does the rest. One thread runs everything but the disk and the HTTP server.
+//! kind of command does the rest. One thread runs everything but the disk, the log and the HTTP server.
 //!
 //! All but the call of [`main`] is a library, since cargo compiles one beside what it depends on.
 
@@ -81,6 +81,7 @@ pub fn main() -> ExitCode {
         Command::Exec { parent, command } => return run::watchdog::exec(*parent, command),
         _ => {}
     }
+    let _flush = log::FlushAtEnd;
     match execute(general, command) {
         Ok(code) => code,
         Err(failure) => end(format, &failure),
@@ -99,6 +100,10 @@ fn execute(general: General, command: Command) -> Result<ExitCode, Failure> {
         Command::Lock { .. } => LevelFilter::WARN,
         _ => LevelFilter::ERROR,
     };
+    // The commands that log as they go are those that must keep their deadlines.
+    if default_level != LevelFilter::ERROR {
+        log::never_block()?;
+    }
     log::use_format(general.log_format);
     log::start(general.log.as_deref(), default_level)?;
     let runtime = tokio::runtime::Builder::new_current_thread()

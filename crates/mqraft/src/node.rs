@@ -355,8 +355,9 @@ async fn report(node: RaftNode) {
     let mut watch = node.watch_status();
     loop {
         let line = status_json(&watch.borrow_and_update()).to_string();
-        // The node goes on without a reader.
-        if let Err(failure) = output::line(&line) {
+        // The node goes on without a reader, and while one hangs: that one gets the newest status next.
+        let printed = tokio::task::spawn_blocking(move || output::line(&line)).await;
+        if let Ok(Err(failure)) = printed {
             if !failure.message.is_empty() {
                 tracing::error!("status output stopped: {}", failure.message);
             }

@@ -102,7 +102,7 @@ pub(crate) fn failure(format: Format, failure: &Failure) {
         Format::Text => log::last_words(message),
         Format::Json => {
             let text = json!({ "error": message, "exit_code": *exit as u8 });
-            let _ = writeln!(io::stderr(), "{text}");
+            log::raw_line(&text.to_string());
         }
     }
 }

@@ -12,6 +12,7 @@ mod docs;
 mod doctor;
 mod every_broker;
 mod full_disk;
+mod full_pipe;
 mod full_state;
 mod http;
 mod init;

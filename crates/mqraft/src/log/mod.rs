@@ -4,9 +4,13 @@
 //! collect logs. Printed, each value stands there once. The journal knows the time by itself, and is told the
 //! level by a number in front.
 
+mod queue;
+
 use std::fmt::{self, Write};
-use std::io::Write as _;
-use std::sync::OnceLock;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::AsFd;
+use std::sync::{Arc, OnceLock};
 
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -20,7 +24,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::cli::LogFormat;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
+use queue::Queue;
 
 /// Where the library logs, with every value in words.
 const IN_WORDS: &str = "raft_over_mqtt::log";
@@ -33,6 +38,57 @@ const LEVELS: &str = "error, warn, info, debug, trace or off";
 
 /// How lines are written, once that is set.
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+/// Set in a process that must not wait for stderr.
+static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+
+/// Stderr, through the queue where there is one. Each write is to be whole lines.
+struct Stderr;
+
+impl io::Write for Stderr {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        match QUEUE.get() {
+            Some(queue) => queue.push(lines),
+            None => io::stderr().write_all(lines)?,
+        }
+        Ok(lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// When dropped, lets the lines that wait reach stderr: also when a panic ends the process.
+pub(crate) struct FlushAtEnd;
+
+impl Drop for FlushAtEnd {
+    fn drop(&mut self) {
+        if let Some(queue) = QUEUE.get() {
+            queue.flush();
+        }
+    }
+}
+
+/// From now on no line waits for stderr. Needs a [`FlushAtEnd`].
+pub(crate) fn never_block() -> Result<(), Failure> {
+    let report = |dropped| {
+        tracing::warn!(
+            "{dropped} lines of the log were dropped because stderr did not take them: check what reads it"
+        );
+    };
+    // A descriptor of its own, because a write to `io::stderr()` that hangs would hold that one's lock.
+    let queue = stderr_file().and_then(|stderr| Queue::start(stderr, report));
+    let queue = queue
+        .map_err(|error| Failure::new(Exit::Stopped, format!("cannot start the log: {error}")))?;
+    let _ = QUEUE.set(queue);
+    Ok(())
+}
+
+/// Writes a line to stderr as it is, after the lines of the log so far.
+pub(crate) fn raw_line(line: &str) {
+    let _ = Stderr.write_all(format!("{line}\n").as_bytes());
+}
 
 /// Begins to log. `Targets` is the filter without regular expressions: a third of the size.
 pub(crate) fn start(filter: Option<&str>, default: LevelFilter) -> Result<(), Failure> {
@@ -51,7 +107,7 @@ pub(crate) fn start(filter: Option<&str>, default: LevelFilter) -> Result<(), Fa
         (None, None) => (Targets::new().with_default(default), None),
     };
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(|| Stderr)
         .with_ansi(false)
         .json()
         .event_format(Lines {
@@ -104,7 +160,7 @@ pub(crate) fn last_words(message: &str) {
         true => tracing::error!("{message}"),
         false => {
             let level = if is_journal() { "<3>" } else { "" };
-            let _ = writeln!(std::io::stderr(), "{level}mqraft: {message}");
+            raw_line(&format!("{level}mqraft: {message}"));
         }
     }
 }
@@ -123,11 +179,13 @@ fn is_journal() -> bool {
 }
 
 fn stderr_stream() -> Option<String> {
-    use std::os::fd::AsFd;
     use std::os::unix::fs::MetadataExt;
-    let stderr = std::io::stderr().as_fd().try_clone_to_owned().ok()?;
-    let stderr = std::fs::File::from(stderr).metadata().ok()?;
+    let stderr = stderr_file().ok()?.metadata().ok()?;
     Some(format!("{}:{}", stderr.dev(), stderr.ino()))
+}
+
+fn stderr_file() -> io::Result<File> {
+    io::stderr().as_fd().try_clone_to_owned().map(File::from)
 }
 
 /// The number of a level in syslog.
