@@ -41,6 +41,31 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
 /// # Errors
 /// When `/proc` cannot be read, so that a child could be missing.
 pub(crate) fn children() -> io::Result<Vec<Process>> {
+    // The kernel's list is quick however many processes there are, and has the children that `hidepid`
+    // hides, such as ssh-agent. Orphans go to the first thread, which also starts all our children.
+    let own = getpid();
+    let Ok(listed) = fs::read_to_string(format!("/proc/self/task/{own}/children")) else {
+        return search_children();
+    };
+    let child = |pid| {
+        let hidden = Process {
+            pid,
+            parent: Some(own),
+            group: None,
+            session: None,
+            started: 0,
+        };
+        Ok(Process::read(pid)?.unwrap_or(hidden))
+    };
+    listed
+        .split_ascii_whitespace()
+        .filter_map(parse_pid)
+        .map(child)
+        .collect()
+}
+
+/// For kernels that keep no list of children.
+fn search_children() -> io::Result<Vec<Process>> {
     let mut children = processes()?;
     children.retain(Process::is_child);
     Ok(children)
@@ -51,8 +76,7 @@ pub(crate) fn children() -> io::Result<Vec<Process>> {
 /// # Errors
 /// As [`children`].
 pub(crate) fn descendants() -> io::Result<Vec<Process>> {
-    let (mut found, mut rest): (Vec<_>, Vec<_>) =
-        processes()?.into_iter().partition(Process::is_child);
+    let (mut found, mut rest) = (children()?, processes()?);
     let mut next = 0;
     while let Some(parent) = found.get(next).map(|process| process.pid) {
         found.extend(rest.extract_if(.., |process| process.parent == Some(parent)));
@@ -134,21 +158,6 @@ fn processes() -> io::Result<Vec<Process>> {
             processes.extend(Process::read(pid)?);
         }
     }
-    // With `hidepid`, /proc leaves out even a child that may not be traced, such as ssh-agent. The
-    // kernel's list of children has that one, but not every kernel keeps such a list.
-    let own = getpid();
-    let listed = fs::read_to_string(format!("/proc/self/task/{own}/children")).unwrap_or_default();
-    for pid in listed.split_ascii_whitespace().filter_map(parse_pid) {
-        if processes.iter().all(|process| process.pid != pid) {
-            processes.push(Process {
-                pid,
-                parent: Some(own),
-                group: None,
-                session: None,
-                started: 0,
-            });
-        }
-    }
     Ok(processes)
 }
 
@@ -213,6 +222,21 @@ mod tests {
             assert_eq!(process.started, 777, "{name:?}");
         }
         assert_eq!(Process::parse(getpid(), b""), None);
+    }
+
+    #[test]
+    fn a_child_is_found_without_the_list_of_the_kernel() {
+        let mut child = std::process::Command::new("true")
+            .spawn()
+            .expect("it starts");
+        let found = search_children().expect("/proc is there");
+        assert!(
+            found
+                .iter()
+                .any(|process| process.pid == Pid::from_child(&child))
+        );
+        assert!(found.iter().all(|process| process.pid != getpid()));
+        child.wait().expect("it ends");
     }
 
     #[test]
