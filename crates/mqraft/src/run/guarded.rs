@@ -65,6 +65,8 @@ pub(crate) struct Guarded {
     grace: Duration,
     /// When the watchdog has had its time to kill or to demote.
     give_up_at: Option<Instant>,
+    /// A take-over is begun anew each time that `next` is cancelled, but logged once.
+    is_taking_over: bool,
     /// Children of this process that were there before.
     strangers: Vec<Pid>,
 }
@@ -118,6 +120,7 @@ impl Guarded {
             group: None,
             grace: settings.grace,
             give_up_at: None,
+            is_taking_over: false,
             strangers: strangers.into_iter().map(|child| child.pid).collect(),
         })
     }
@@ -257,7 +260,9 @@ impl Guarded {
 
     /// Without a watchdog: its end first, since only then are its orphans ours.
     async fn take_over(&mut self) {
-        tracing::warn!("watchdog ended or does not answer: killing the program");
+        if !std::mem::replace(&mut self.is_taking_over, true) {
+            tracing::warn!("watchdog ended or does not answer: killing the program");
+        }
         self.kill_group();
         self.group = None;
         let _ = self.watchdog.start_kill();
