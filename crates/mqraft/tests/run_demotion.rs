@@ -78,7 +78,7 @@ impl Plant {
 fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
     require_mosquitto!();
     let plant = Plant::start();
-    let flags = "--grace 1500ms --ttl 7600ms";
+    let flags = "--grace 1500ms --ttl 11600ms";
     let stubborn = format!("trap '' TERM; {PROGRAM}");
     let first = plant.active_site(flags, &stubborn, HELD_DEMOTION);
     let next = "kill -0 $(cat demotion) || echo b started alone >> notes; exec sleep 600";
@@ -93,8 +93,8 @@ fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
 fn a_site_without_its_cluster_is_demoted_at_once_and_starts_again_under_the_same_claim() {
     require_mosquitto!();
     let plant = Plant::start();
-    // SIGTERM is due 5 s after a renewal, and the claim lasts 7 s longer.
-    let site = plant.active_site("--grace 3s --ttl 12100ms", PROGRAM, DEMOTION);
+    // SIGTERM is due 9 s after a renewal, and the claim lasts 7 s longer.
+    let site = plant.active_site("--grace 3s --ttl 16100ms", PROGRAM, DEMOTION);
     plant.node.signal(Signal::STOP);
     plant.expect_notes(&site, &["a started", "a demoted"]);
     plant.node.signal(Signal::CONT);
@@ -193,7 +193,7 @@ fn what_the_demotion_lacks_is_said_at_the_start_and_refuses_nothing() {
         "run --broker mqtt://127.0.0.1:1 --insecure --ttl 11s --on-demote no-such-tool -- true",
     );
     assert!(site.await_log("waiting for the cluster"), "{}", site.log());
-    for warning in ["no-such-tool: no such program", "set --ttl 18055ms or more"] {
+    for warning in ["no-such-tool: no such program", "set --ttl 22055ms or more"] {
         assert!(site.log().contains(warning), "{}", site.log());
     }
 }

@@ -128,7 +128,7 @@ impl Timing {
     }
 
     /// As [`Timing::new`], with a second grace for `--on-demote`. A time to live that is too short for
-    /// both leaves the program its grace, and the demotion the rest.
+    /// both leaves the program its grace and [`SPARE`] for outages, and the demotion the rest.
     pub(crate) fn with_demotion(
         grace: Duration,
         ttl: Option<Duration>,
@@ -136,8 +136,9 @@ impl Timing {
     ) -> Result<Timing, Failure> {
         let (least, enough) = (least_ttl(grace, drift_ppm), least_ttl(2 * grace, drift_ppm));
         let timing = Timing::new(grace, ttl.or(Some(enough + SPARE)), drift_ppm)?;
-        let demotion = match timing.ttl < enough {
-            true => grace.mul_f64((timing.ttl - least).div_duration_f64(enough - least)),
+        let (room, needed) = (timing.ttl.saturating_sub(least + SPARE), enough - least);
+        let demotion = match room < needed {
+            true => grace.mul_f64(room.div_duration_f64(needed)),
             false => grace,
         };
         Ok(Timing { demotion, ..timing })
@@ -152,7 +153,7 @@ impl Timing {
                  its whole grace, so it may still run when another site starts: set --ttl {}ms or more, \
                  or a shorter --grace",
                 self.demotion.as_millis(),
-                least_ttl(2 * *grace, drift_ppm).as_millis()
+                (least_ttl(2 * *grace, drift_ppm) + SPARE).as_millis()
             )
         })
     }
@@ -232,8 +233,10 @@ mod tests {
         let until = Moment(100_000_000);
         for (ttl_ms, kept_ms) in [
             (None, 5_000),
-            (Some(18_055), 5_000),
-            (Some(15_000), 2_969),
+            (Some(22_055), 5_000),
+            (Some(19_000), 2_969),
+            (Some(15_000), 311),
+            (Some(14_532), 0),
             (Some(10_532), 0),
         ] {
             let ttl = ttl_ms.map(Duration::from_millis);
@@ -244,11 +247,17 @@ mod tests {
             assert_eq!(kept.as_millis(), kept_ms, "{ttl:?}");
             let warning = timing.too_short_to_demote(DRIFT).unwrap_or_default();
             assert_eq!(
-                warning.contains("--ttl 18055ms"),
+                warning.contains("--ttl 22055ms"),
                 kept_ms < 5_000,
                 "{warning}"
             );
         }
+    }
+
+    #[test]
+    fn a_grace_of_zero_needs_no_room_for_the_demotion() {
+        let timing = Timing::with_demotion(secs(0), Some(secs(4)), DRIFT).unwrap();
+        assert_eq!(timing.too_short_to_demote(DRIFT), None);
     }
 
     #[test]
