@@ -127,6 +127,20 @@ fn a_site_that_is_killed_between_two_runs_is_demoted_once() {
     assert_eq!(plant.notes(), ["a demoted"]);
 }
 
+/// What systemd does to a service that hangs.
+#[test]
+fn a_site_is_demoted_after_a_sigabrt_to_its_watchdog() {
+    require_mosquitto!();
+    let plant = Plant::start();
+    let site = plant.active_site(PATIENT, PROGRAM, DEMOTION);
+    // Held up, so that it cannot replace a watchdog that dies.
+    site.signal(Signal::STOP);
+    kill_process(watchdog_of(site.child.id()), Signal::ABORT).expect("it runs");
+    // In place of SIGABRT, which would dump core.
+    site.signal(Signal::KILL);
+    plant.expect_notes(&site, &["a started", "a demoted"]);
+}
+
 /// What systemd does when the main process of a service has died.
 #[test]
 fn a_demotion_is_repeated_after_a_sigterm_to_all_that_is_left() {

@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::consts::{SIGABRT, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 
 use crate::run::timing::Moment;
 
@@ -19,8 +19,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Signals that only wake the watchdog. A service manager or a shutdown sends them to every process,
 /// and the program would die with its watchdog, without any grace. They are caught and not ignored,
-/// because a program inherits what is ignored.
-const CAUGHT: [i32; 7] = [SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+/// because a program inherits what is ignored. SIGABRT is what systemd sends when `WatchdogSec=` is over.
+const CAUGHT: [i32; 8] = [
+    SIGABRT, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2,
+];
 
 pub(super) struct Alarm {
     timer: OwnedFd,
