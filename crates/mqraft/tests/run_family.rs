@@ -79,6 +79,10 @@ fn a_daemon_that_forks_is_the_program() {
     ));
     let first = pid_in(&bench, "daemons", 0);
     assert!(run.await_log("goes on as a daemon"), "{}", run.log());
+    let log = run.log();
+    let named = format!("process {first} \"");
+    let warns = |line: &str| line.contains("WARN") && line.contains(&named);
+    assert!(log.lines().any(warns), "{log}");
     run.signal(Signal::USR1);
     assert!(run.await_log("reloaded"), "{}", run.log());
 

@@ -90,6 +90,12 @@ pub(crate) fn own() -> Option<Process> {
     Process::read(getpid()).ok()?
 }
 
+/// The name of a process, as `ps` shows it.
+pub(crate) fn name(pid: Pid) -> Option<String> {
+    let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
+    Some(String::from_utf8_lossy(&name).trim_end().to_owned())
+}
+
 /// Signals a descendant. The process may have ended, and one that has become another user may refuse.
 pub(crate) fn signal(process: Process, signal: Signal) {
     if process.is_child() {

@@ -37,8 +37,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) enum Event {
     /// It runs, as this process group.
     Started(Pid),
-    /// Its first process has ended, and it goes on as a daemon.
-    Detached,
+    /// Its first process has ended, and it goes on as a daemon, of which this is a process.
+    Detached(Pid),
     /// It has ended, with this exit code, or 128 and the number of the signal; `left_behind` if other
     /// processes of it still live.
     Exited { code: u8, left_behind: bool },
@@ -185,7 +185,7 @@ impl Guarded {
                 self.group = Some(group);
                 Event::Started(group)
             }
-            Report::Detached => Event::Detached,
+            Report::Detached(pid) => Event::Detached(pid),
             Report::Exited { code, left_behind } => Event::Exited { code, left_behind },
             Report::Overdue => Event::Overdue,
             Report::Gone => {

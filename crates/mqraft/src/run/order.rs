@@ -54,8 +54,8 @@ pub(crate) enum Order {
 pub(crate) enum Report {
     /// The command runs with this pid, which is also that of its group, if it has its own.
     Started(Pid),
-    /// The first process has ended, and the command goes on as a daemon.
-    Detached,
+    /// The first process has ended, and the command goes on as a daemon, of which this is a process.
+    Detached(Pid),
     /// The command has ended, with its exit code, or 128 and the signal's number; `left_behind` if other
     /// processes of it still live.
     Exited { code: u8, left_behind: bool },
@@ -112,13 +112,13 @@ impl Order {
 impl Report {
     pub(crate) fn to_record(self) -> [u8; RECORD] {
         match self {
-            Report::Started(pid) => record(1, pid.as_raw_nonzero().get().unsigned_abs().into(), 0),
+            Report::Started(pid) => record(1, pid_number(pid), 0),
             Report::Exited { code, left_behind } => record(2, code.into(), left_behind.into()),
             Report::Overdue => record(3, 0, 0),
             Report::Gone => record(4, 0, 0),
             Report::Demoting => record(5, 0, 0),
             Report::Demoted(code) => record(6, code.into(), 0),
-            Report::Detached => record(7, 0, 0),
+            Report::Detached(pid) => record(7, pid_number(pid), 0),
         }
     }
 
@@ -126,7 +126,7 @@ impl Report {
     pub(crate) fn from_record(record: &[u8; RECORD]) -> Option<Report> {
         let (kind, a, b) = parts(record);
         Some(match kind {
-            1 => Report::Started(Pid::from_raw(i32::try_from(a).ok()?)?),
+            1 => Report::Started(pid(a)?),
             2 => Report::Exited {
                 code: u8::try_from(a).ok()?,
                 left_behind: b != 0,
@@ -135,7 +135,7 @@ impl Report {
             4 => Report::Gone,
             5 => Report::Demoting,
             6 => Report::Demoted(u8::try_from(a).ok()?),
-            7 => Report::Detached,
+            7 => Report::Detached(pid(a)?),
             _ => return None,
         })
     }
@@ -165,6 +165,14 @@ fn number(signal: Signal) -> u64 {
 
 fn signal(number: u64) -> Option<Signal> {
     Signal::from_named_raw(i32::try_from(number).ok()?)
+}
+
+fn pid_number(pid: Pid) -> u64 {
+    pid.as_raw_nonzero().get().unsigned_abs().into()
+}
+
+fn pid(number: u64) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(number).ok()?)
 }
 
 #[cfg(test)]
@@ -199,7 +207,7 @@ mod tests {
         let pid = Pid::from_raw(4_194_304).unwrap();
         for report in [
             Report::Started(pid),
-            Report::Detached,
+            Report::Detached(pid),
             Report::Exited {
                 code: 143,
                 left_behind: true,

@@ -6,13 +6,13 @@
 
 use std::io;
 
-use super::Settings;
 use super::attachment::Attachment;
 use super::guarded::{Event, Guarded};
 use super::order::Order;
 use super::program::must_exist;
 use super::supervisor::{Grant, Input, Repeat};
 use super::timing::Limits;
+use super::{Settings, family};
 
 pub(super) struct Promotion {
     settings: Settings,
@@ -122,9 +122,10 @@ impl Promotion {
                 self.stage = Stage::Running;
                 None
             }
-            Event::Detached => {
-                tracing::info!(
-                    "program has put itself into the background, and goes on as a daemon under the claim"
+            Event::Detached(pid) => {
+                let name = family::name(pid).unwrap_or_default();
+                tracing::warn!(
+                    "program has left process {pid} {name:?}, which goes on as a daemon under the claim: the program is not started again while it runs. If it is only a helper, such as ssh-agent, end it before the program exits; if it is the program, tell it not to fork"
                 );
                 None
             }

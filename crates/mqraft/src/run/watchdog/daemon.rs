@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use crate::run::timing::Moment;
 
-/// How long after its start a program can still put itself into the background.
-const START_UP: Duration = Duration::from_secs(60);
+/// How long after its start a program can still put itself into the background. Short, because a job
+/// that leaves an ssh-agent behind looks the same.
+const START_UP: Duration = Duration::from_secs(5);
 
 /// How long the child may take to call `setsid`: `daemon(3)` ends the parent first.
 const DETACHING: Duration = Duration::from_secs(1);
@@ -88,7 +89,8 @@ mod tests {
             (0, &[(5, Detached), (9, Nothing)], Daemon::No),
             (0, &[(5, Attached), (1_005, Attached)], Daemon::No),
             (0, &[(5, Nothing)], Daemon::No),
-            (0, &[(60_000, Detached)], Daemon::No),
+            (0, &[(4_999, Detached)], Daemon::Running),
+            (0, &[(5_000, Detached)], Daemon::No),
             (1, &[(5, Detached)], Daemon::No),
         ] {
             let step = |daemon: Daemon, (ms, left): &(u64, Left)| {

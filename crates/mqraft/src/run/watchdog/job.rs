@@ -48,6 +48,8 @@ pub(super) struct Job {
     killed: bool,
     /// What the last look found beside the leader.
     left: Left,
+    /// A child in another session, if the last look found one.
+    detached: Option<Pid>,
     awaited: Vec<OwnedFd>,
 }
 
@@ -80,6 +82,7 @@ impl Job {
             stop: None,
             killed: false,
             left: Left::Attached,
+            detached: None,
             awaited: Vec::from_iter(pidfd_open(leader, PidfdFlags::empty())),
         })
     }
@@ -195,7 +198,8 @@ impl Job {
             false => self.daemon.step(leader_code, self.left, Moment::now()),
         };
         if self.daemon != Daemon::No {
-            return (self.daemon == Daemon::Running && !was_daemon).then_some(Report::Detached);
+            let is_new = self.daemon == Daemon::Running && !was_daemon;
+            return self.detached.filter(|_| is_new).map(Report::Detached);
         }
         let code = if was_daemon {
             self.last_code
@@ -219,7 +223,12 @@ impl Job {
             };
             return self.awaited.clear();
         };
-        self.left = left_of(&living);
+        self.detached = find_detached(&living);
+        self.left = match self.detached {
+            Some(_) => Left::Detached,
+            None if living.is_empty() => Left::Nothing,
+            None => Left::Attached,
+        };
         for child in &living {
             self.end_child(*child);
         }
@@ -277,12 +286,8 @@ impl Job {
     }
 }
 
-fn left_of(living: &[Process]) -> Left {
+fn find_detached(living: &[Process]) -> Option<Pid> {
     let session = family::own().and_then(|own| own.session);
-    let is_detached = |child: &Process| child.session.is_some() && child.session != session;
-    match living {
-        [] => Left::Nothing,
-        _ if living.iter().any(is_detached) => Left::Detached,
-        _ => Left::Attached,
-    }
+    let is_detached = |child: &&Process| child.session.is_some() && child.session != session;
+    living.iter().find(is_detached).map(|child| child.pid)
 }
