@@ -5,6 +5,7 @@
 //! it becomes a child at the latest when those between are dead. A child is signalled by its pid,
 //! which is not given to another process before its parent has reaped it; any other descendant by a pidfd.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 
@@ -13,6 +14,10 @@ use rustix::process::{
     Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitIdStatus, getpid, kill_process, pidfd_open,
     pidfd_send_signal, set_child_subreaper, waitid,
 };
+
+/// How often a kill looks for processes that were forked meanwhile. Limited, because a parent that may not
+/// be signalled can fork for ever.
+const KILL_ROUNDS: usize = 4;
 
 /// A process as `/proc` shows it. Parent, group and session are `None` where they are outside our PID
 /// namespace or hidden from us.
@@ -76,7 +81,11 @@ fn search_children() -> io::Result<Vec<Process>> {
 /// # Errors
 /// As [`children`].
 pub(crate) fn descendants() -> io::Result<Vec<Process>> {
-    let (mut found, mut rest) = (children()?, processes()?);
+    with_descendants(&children()?)
+}
+
+fn with_descendants(roots: &[Process]) -> io::Result<Vec<Process>> {
+    let (mut found, mut rest) = (roots.to_vec(), processes()?);
     let mut next = 0;
     while let Some(parent) = found.get(next).map(|process| process.pid) {
         found.extend(rest.extract_if(.., |process| process.parent == Some(parent)));
@@ -110,6 +119,25 @@ pub(crate) fn signal(process: Process, signal: Signal) {
             Ok(pidfd) => pidfd_send_signal(pidfd, signal),
             Err(_) => kill_process(process.pid, signal),
         };
+    }
+}
+
+/// Sends SIGKILL to these children and to all below them. Waiting for orphans is not enough: a process that
+/// hangs in the kernel, or runs as another user, leaves none.
+pub(crate) fn kill_with_descendants(children: &[Process]) {
+    if children.is_empty() {
+        return;
+    }
+    let mut killed = HashSet::new();
+    for _ in 0..KILL_ROUNDS {
+        let mut found = with_descendants(children).unwrap_or_else(|_| children.to_vec());
+        found.retain(|process| killed.insert(process.pid));
+        if found.is_empty() {
+            return;
+        }
+        for process in found {
+            signal(process, Signal::KILL);
+        }
     }
 }
 
@@ -211,6 +239,10 @@ fn parse_pid(text: &str) -> Option<Pid> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
+    use std::time::Duration;
+
     use super::*;
 
     const REST: &[u8] = b" 43 0 -1 4194304 90 0 0 0 0 0 0 0 20 0 1 0 777 5586944";
@@ -232,9 +264,7 @@ mod tests {
 
     #[test]
     fn a_child_is_found_without_the_list_of_the_kernel() {
-        let mut child = std::process::Command::new("true")
-            .spawn()
-            .expect("it starts");
+        let mut child = Command::new("true").spawn().expect("it starts");
         let found = search_children().expect("/proc is there");
         assert!(
             found
@@ -243,6 +273,24 @@ mod tests {
         );
         assert!(found.iter().all(|process| process.pid != getpid()));
         child.wait().expect("it ends");
+    }
+
+    /// The test adopts no orphan, so only the kill itself can reach the worker.
+    #[test]
+    fn a_kill_reaches_a_worker_in_another_session() {
+        let mut shell = Command::new("sh")
+            .args(["-c", "setsid sh -c 'echo ready; exec sleep 60' & wait"])
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let mut lines = BufReader::new(shell.stdout.take().expect("a pipe")).lines();
+        assert_eq!(lines.next().expect("a line").expect("text"), "ready");
+        let child = Process::read(Pid::from_child(&shell)).expect("/proc is there");
+        kill_with_descendants(&[child.expect("it runs")]);
+        shell.wait().expect("it ends");
+        let reader = std::thread::spawn(move || lines.next());
+        let is_closed = || reader.is_finished();
+        assert!(testkit::wait_for(Duration::from_secs(30), is_closed));
     }
 
     #[test]

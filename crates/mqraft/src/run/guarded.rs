@@ -281,8 +281,8 @@ impl Guarded {
     fn kill_orphans(&self) -> io::Result<usize> {
         let mut orphans = family::children()?;
         orphans.retain(|child| !self.strangers.contains(&child.pid));
+        family::kill_with_descendants(&orphans);
         for orphan in &orphans {
-            family::signal(*orphan, Signal::KILL);
             family::reap(orphan.pid);
         }
         Ok(orphans.len())

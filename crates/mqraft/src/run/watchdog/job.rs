@@ -179,9 +179,11 @@ impl Job {
 
     pub(super) fn kill(&mut self) {
         self.killed = true;
-        self.signal_group(Signal::KILL);
+        // First what needs no look at `/proc`.
+        self.signal_own_group(Signal::KILL);
         // The leader too can leave its group.
         let _ = kill_process(self.leader, Signal::KILL);
+        family::kill_with_descendants(&family::children().unwrap_or_default());
         self.sweep();
     }
 
@@ -229,8 +231,9 @@ impl Job {
             None if living.is_empty() => Left::Nothing,
             None => Left::Attached,
         };
-        for child in &living {
-            self.end_child(*child);
+        match self.killed {
+            true => family::kill_with_descendants(&living),
+            false => living.iter().for_each(|child| self.stop_child(*child)),
         }
         let leader = self.leader_code.is_none().then_some(self.leader);
         let pids = living.iter().map(|child| child.pid);
@@ -272,10 +275,8 @@ impl Job {
             .is_some_and(|group| group == self.leader || Some(group) == self.shared_group)
     }
 
-    fn end_child(&mut self, child: Process) {
-        if self.killed {
-            family::signal(child, Signal::KILL);
-        } else if !self.is_in_group(child)
+    fn stop_child(&mut self, child: Process) {
+        if !self.is_in_group(child)
             && let Some(stop) = &mut self.stop
             && !stop.told.contains(&child.pid)
         {
