@@ -134,6 +134,21 @@ fn ctrl_z_and_fg_stop_and_continue_the_program() {
     assert_eq!(shell.stdout(), "read on\n");
 }
 
+/// As under `ssh -t`: mqraft, or a script around it, leads the session.
+#[test]
+fn ctrl_z_leaves_nothing_stopped_where_no_shell_has_job_control() {
+    require_mosquitto!();
+    let (bench, _node) = bench_with("echo ready >&2; read line; echo read $line");
+    for script in ["exec \"$@\"", "\"$@\"; exit $?"] {
+        let shell = shell_around(&bench, script, "lock edit");
+        let (mut shell, terminal) = command_in_terminal(&bench, &shell);
+        expect_log(&shell, "ready");
+        type_in(&terminal, "\x1aon\n");
+        assert_eq!(shell.exit_code(), Some(0), "{script}: {}", shell.log());
+        assert_eq!(shell.stdout(), "read on\n", "{script}");
+    }
+}
+
 #[test]
 fn a_service_in_the_background_is_not_stopped_by_reading() {
     require_mosquitto!();

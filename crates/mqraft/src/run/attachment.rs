@@ -36,4 +36,12 @@ impl Attachment {
             shared_group,
         }
     }
+
+    /// Whether Ctrl-Z would stop the program with no shell to continue it: the shared group is the session
+    /// leader's, as under `ssh -t` or `docker run -it`. The kernel ignores Ctrl-Z for such a group only as long
+    /// as no member has a parent in another group of the session, and the watchdog is such a parent.
+    pub(super) fn lacks_job_control(self) -> bool {
+        let session = family::own().and_then(|own| own.session);
+        self.shared_group.is_some() && self.shared_group == session
+    }
 }

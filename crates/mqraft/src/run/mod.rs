@@ -33,7 +33,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_current_process_group};
 
 use crate::cli::Program;
 use crate::exit::{Exit, Failure};
@@ -188,6 +188,10 @@ async fn supervise(
         }
     };
     let timing = settings.timing(contact.drift_ppm)?;
+    let attachment = Attachment::choose(&settings, terminal);
+    if attachment.lacks_job_control() {
+        signals.catch_ctrl_z().map_err(deaf)?;
+    }
     let claim = Claim::contend(&contact, &access, &settings, timing.ttl);
     tracing::info!("waiting for {}", settings.claim.called(&settings.name));
     let rules = Rules {
@@ -198,7 +202,7 @@ async fn supervise(
     let runner = Runner {
         supervisor: Supervisor::new(rules),
         key_file: settings.key_file.clone().map(FollowedKeyFile::new),
-        attachment: Attachment::choose(&settings, terminal),
+        attachment,
         delivered: None,
         settings,
         cluster: contact.cluster,
@@ -295,6 +299,11 @@ impl Runner {
         match signal {
             Signal::CHILD => self.reap_orphans(),
             Signal::HUP => self.on_hang_up().await,
+            Signal::TSTP => {
+                // Caught only where no shell would do this.
+                let _ = kill_current_process_group(Signal::CONT);
+                Input::Tick
+            }
             _ => Input::Signal(signal),
         }
     }

@@ -53,6 +53,11 @@ impl Signals {
         })
     }
 
+    /// From now on SIGTSTP arrives here, and does not stop this process.
+    pub(super) fn catch_ctrl_z(&self) -> io::Result<()> {
+        self.delivery.handle().add_signal(Signal::TSTP.as_raw())
+    }
+
     /// The next signal. Safe to cancel.
     pub(super) async fn next(&mut self) -> io::Result<Arrival> {
         loop {
