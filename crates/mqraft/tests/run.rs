@@ -809,7 +809,7 @@ fn mqraft_takes_over_from_a_dead_watchdog() {
     // And from one that is stopped, when the end comes.
     kill_process(watchdog_of(run.child.id()), Signal::STOP).expect("it runs");
     run.signal(Signal::TERM);
-    run.signal(Signal::TERM);
+    run.signal(Signal::INT);
     let mut run = run;
     assert_eq!(run.exit_code(), Some(128 + 9), "{}", run.log());
     assert!(strays().into_iter().all(is_dead));

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use signal_hook::iterator::backend::SignalDelivery;
@@ -9,6 +10,8 @@ use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 
+use super::supervisor::ends_us;
+use super::timing::Moment;
 use crate::interrupt::ignores_hang_up;
 use crate::node::watch_stdin;
 
@@ -25,6 +28,10 @@ const OTHERS: [Signal; 5] = [
     Signal::CHILD,
 ];
 
+/// Within this time, the same signal to end counts once: `timeout` signals its child and then its group,
+/// and a second signal would kill the program without its grace.
+const REPEAT_WINDOW: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
     pub(super) signal: Signal,
@@ -35,6 +42,7 @@ pub(super) struct Arrival {
 pub(super) struct Signals {
     delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
     arrived: VecDeque<Arrival>,
+    repeats: Repeats,
     stdin_closed: Option<oneshot::Receiver<()>>,
 }
 
@@ -49,6 +57,7 @@ impl Signals {
             delivery: SignalDelivery::with_pipe(read, write.into_std()?, WithRawSiginfo, numbers)?,
             // A child that this process has inherited may have ended before there was a handler.
             arrived: VecDeque::from([Arrival::plain(Signal::CHILD)]),
+            repeats: Repeats::default(),
             stdin_closed: until_stdin_closes.then(watch_stdin),
         })
     }
@@ -62,8 +71,10 @@ impl Signals {
     pub(super) async fn next(&mut self) -> io::Result<Arrival> {
         loop {
             let pending = self.delivery.pending();
+            let arrivals = pending.filter_map(|info| Arrival::new(info.si_signo, info.si_code));
+            let now = Moment::now();
             self.arrived
-                .extend(pending.filter_map(|info| Arrival::new(info.si_signo, info.si_code)));
+                .extend(arrivals.filter(|arrival| self.repeats.counts(arrival.signal, now)));
             if let Some(arrival) = self.arrived.pop_front() {
                 return Ok(arrival);
             }
@@ -98,6 +109,24 @@ impl Arrival {
     }
 }
 
+/// Tells a second signal to end from the first one sent twice.
+#[derive(Default)]
+struct Repeats {
+    last_counted: Option<(Signal, Moment)>,
+}
+
+impl Repeats {
+    fn counts(&mut self, signal: Signal, now: Moment) -> bool {
+        let is_repeat = self
+            .last_counted
+            .is_some_and(|(last, at)| last == signal && now.since(at) < REPEAT_WINDOW);
+        if ends_us(signal) && !is_repeat {
+            self.last_counted = Some((signal, now));
+        }
+        !is_repeat
+    }
+}
+
 /// Returns once, when stdin has ended.
 async fn closed(stdin: &mut Option<oneshot::Receiver<()>>) {
     match stdin {
@@ -105,4 +134,24 @@ async fn closed(stdin: &mut Option<oneshot::Receiver<()>>) {
         None => std::future::pending().await,
     }
     *stdin = None;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_quick_repeat_of_a_signal_to_end_is_dropped() {
+        let mut repeats = Repeats::default();
+        for (ms, signal, counts) in [
+            (0, Signal::TERM, true),
+            (1, Signal::CHILD, true),
+            (2, Signal::CHILD, true),
+            (99, Signal::TERM, false),
+            (100, Signal::TERM, true),
+            (101, Signal::INT, true),
+        ] {
+            assert_eq!(repeats.counts(signal, Moment(ms * 1_000)), counts, "{ms}");
+        }
+    }
 }
