@@ -175,6 +175,21 @@ fn a_demotion_whose_watchdog_is_killed_is_repeated_before_the_release() {
     assert_eq!(plant.notes()[3..], ["a demoted"]);
 }
 
+/// The first try uses up the grace, because its watchdog is stopped and does not kill it.
+#[test]
+fn a_demotion_gets_no_second_grace_from_a_second_watchdog() {
+    require_mosquitto!();
+    let plant = Plant::start();
+    let mut site = plant.active_site("--grace 3s --ttl 10m", PROGRAM, HELD_DEMOTION);
+    let watchdog = watchdog_of(site.child.id());
+    site.signal(Signal::TERM);
+    plant.expect_notes(&site, &["a started", "a demoting"]);
+    kill_process(watchdog, Signal::STOP).expect("it runs");
+    assert_eq!(site.exit_code(), Some(128 + 15), "{}", site.log());
+    assert_eq!(plant.notes(), ["a started", "a demoting"]);
+    assert!(is_dead(plant.demotion_pid()));
+}
+
 #[test]
 fn a_claim_that_is_taken_away_is_demoted_with_its_own_token() {
     require_mosquitto!();

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::attachment::Attachment;
 use super::order::{Order, RECORD, Report};
-use super::timing::Limits;
+use super::timing::{Limits, Moment};
 use super::watchdog::OWN_PROGRAM;
 use super::{Repeat, Settings, family};
 use crate::cli::WATCHDOG;
@@ -47,7 +47,7 @@ pub(crate) enum Event {
     /// Nothing of it is left.
     Gone,
     /// The demotion has begun, so this watchdog starts the command no more.
-    Demoting,
+    Demoting { kill_at: Moment },
     /// The demotion is over, with this exit code.
     Demoted(u8),
     /// The watchdog has died or did not answer, and all that ran below it is dead. The last event.
@@ -61,8 +61,6 @@ pub(crate) struct Guarded {
     received: Vec<u8>,
     watchdog: Child,
     group: Option<Pid>,
-    /// How long the demotion may take.
-    grace: Duration,
     /// When the watchdog has had its time to kill or to demote.
     give_up_at: Option<Instant>,
     /// A take-over is begun anew each time that `next` is cancelled, but logged once.
@@ -118,7 +116,6 @@ impl Guarded {
             received: Vec::new(),
             watchdog,
             group: None,
-            grace: settings.grace,
             give_up_at: None,
             is_taking_over: false,
             strangers: strangers.into_iter().map(|child| child.pid).collect(),
@@ -137,9 +134,9 @@ impl Guarded {
         }
         match order {
             Order::Start => self.wake_watchdog(),
-            Order::Demote => {
+            Order::Demote { kill_at } => {
                 self.wake_watchdog();
-                self.expect_report_within(self.grace);
+                self.expect_report_within(kill_at.since(Moment::now()));
             }
             Order::Kill => {
                 self.kill_group();
@@ -193,10 +190,10 @@ impl Guarded {
                 self.give_up_at = None;
                 Event::Gone
             }
-            Report::Demoting => {
+            Report::Demoting { kill_at } => {
                 self.give_up_at = None;
-                self.expect_report_within(self.grace);
-                Event::Demoting
+                self.expect_report_within(kill_at.since(Moment::now()));
+                Event::Demoting { kill_at }
             }
             Report::Demoted(code) => Event::Demoted(code),
         }

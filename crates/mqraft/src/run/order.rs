@@ -43,8 +43,8 @@ pub(crate) enum Order {
     Interrupted { signal: Signal, kill_at: Moment },
     /// Kills the group now.
     Kill,
-    /// Runs the command for the demotion; only after `Gone`.
-    Demote,
+    /// Runs the command for the demotion; only after `Gone`. It is killed at `kill_at` at the latest.
+    Demote { kill_at: Moment },
     /// Kills the command for the demotion now.
     KillDemotion,
 }
@@ -64,7 +64,7 @@ pub(crate) enum Report {
     /// Nothing of the command is left, or it never started.
     Gone,
     /// The demotion has begun: on order, or because the claim is about to end.
-    Demoting,
+    Demoting { kill_at: Moment },
     /// Nothing is left of the command for the demotion, which had this exit code.
     Demoted(u8),
 }
@@ -77,7 +77,7 @@ impl Order {
             Order::Stop { signal, kill_at } => record(3, number(signal), kill_at.0),
             Order::Kill => record(4, 0, 0),
             Order::Start => record(5, 0, 0),
-            Order::Demote => record(6, 0, 0),
+            Order::Demote { kill_at } => record(6, kill_at.0, 0),
             Order::KillDemotion => record(7, 0, 0),
             Order::Interrupted { signal, kill_at } => record(8, number(signal), kill_at.0),
         }
@@ -98,7 +98,7 @@ impl Order {
             },
             4 => Order::Kill,
             5 => Order::Start,
-            6 => Order::Demote,
+            6 => Order::Demote { kill_at: Moment(a) },
             7 => Order::KillDemotion,
             8 => Order::Interrupted {
                 signal: signal(a)?,
@@ -116,7 +116,7 @@ impl Report {
             Report::Exited { code, left_behind } => record(2, code.into(), left_behind.into()),
             Report::Overdue => record(3, 0, 0),
             Report::Gone => record(4, 0, 0),
-            Report::Demoting => record(5, 0, 0),
+            Report::Demoting { kill_at } => record(5, kill_at.0, 0),
             Report::Demoted(code) => record(6, code.into(), 0),
             Report::Detached(pid) => record(7, pid_number(pid), 0),
         }
@@ -133,7 +133,7 @@ impl Report {
             },
             3 => Report::Overdue,
             4 => Report::Gone,
-            5 => Report::Demoting,
+            5 => Report::Demoting { kill_at: Moment(a) },
             6 => Report::Demoted(u8::try_from(a).ok()?),
             7 => Report::Detached(pid(a)?),
             _ => return None,
@@ -199,7 +199,7 @@ mod tests {
             },
             Order::Kill,
             Order::Start,
-            Order::Demote,
+            Order::Demote { kill_at: Moment(9) },
             Order::KillDemotion,
         ] {
             assert_eq!(Order::from_record(&order.to_record()), Some(order));
@@ -214,7 +214,7 @@ mod tests {
             },
             Report::Overdue,
             Report::Gone,
-            Report::Demoting,
+            Report::Demoting { kill_at: Moment(9) },
             Report::Demoted(1),
         ] {
             assert_eq!(Report::from_record(&report.to_record()), Some(report));

@@ -11,7 +11,7 @@ use super::guarded::{Event, Guarded};
 use super::order::Order;
 use super::program::must_exist;
 use super::supervisor::{Grant, Input, Repeat};
-use super::timing::Limits;
+use super::timing::{Limits, Moment};
 use super::{Settings, family};
 
 pub(super) struct Promotion {
@@ -33,7 +33,10 @@ enum Stage {
     /// The watchdog was told to start the program.
     Starting,
     Running,
-    Demoting,
+    /// A demotion that is repeated has only the time that the first try has left.
+    Demoting {
+        kill_at: Moment,
+    },
     Over,
 }
 
@@ -78,9 +81,9 @@ impl Promotion {
 
     /// Runs `--on-demote`. Returns an input where that fails at once.
     pub(super) fn demote(&mut self) -> Option<Input> {
-        self.stage = Stage::Demoting;
+        let kill_at = self.enter_demotion(Moment::now() + self.settings.grace);
         let error = self.ensure_watchdog().err();
-        self.order(Order::Demote);
+        self.order(Order::Demote { kill_at });
         error.map(|error| {
             tracing::error!("cannot run the --on-demote command: {error}");
             self.demotion_over()
@@ -150,9 +153,9 @@ impl Promotion {
                 }
                 self.program_gone()
             }
-            Event::Demoting => {
+            Event::Demoting { kill_at } => {
                 tracing::info!("running the --on-demote command");
-                self.stage = Stage::Demoting;
+                self.enter_demotion(kill_at);
                 Some(Input::Demoting)
             }
             Event::Demoted(code) => {
@@ -185,13 +188,23 @@ impl Promotion {
         let input = match self.stage {
             Stage::Starting => Input::NotStarted,
             Stage::Running => Input::Gone,
-            Stage::Idle | Stage::Demoting | Stage::Over => return None,
+            Stage::Idle | Stage::Demoting { .. } | Stage::Over => return None,
         };
         self.stage = match self.settings.on_demote {
             Some(_) => Stage::Idle,
             None => Stage::Over,
         };
         Some(input)
+    }
+
+    /// Returns when the demotion is killed: at `latest`, or earlier if it has begun before.
+    fn enter_demotion(&mut self, latest: Moment) -> Moment {
+        let kill_at = match self.stage {
+            Stage::Demoting { kill_at } => kill_at.min(latest),
+            _ => latest,
+        };
+        self.stage = Stage::Demoting { kill_at };
+        kill_at
     }
 
     fn demotion_over(&mut self) -> Input {
@@ -203,8 +216,8 @@ impl Promotion {
         self.watchdog = None;
         let may_replace = std::mem::take(&mut self.may_replace);
         match self.stage {
-            Stage::Demoting if may_replace => self.demote(),
-            Stage::Demoting => {
+            Stage::Demoting { kill_at } if may_replace && Moment::now() < kill_at => self.demote(),
+            Stage::Demoting { .. } => {
                 tracing::error!("the --on-demote command was killed with its watchdog");
                 Some(self.demotion_over())
             }

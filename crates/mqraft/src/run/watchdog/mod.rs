@@ -119,7 +119,7 @@ impl Watchdog {
             }
             self.watch_program();
             if self.control.is_closed() || Moment::now() >= self.limits.term_at {
-                self.demote();
+                self.demote(Moment::now() + Duration::from_micros(self.args.grace_us));
             }
             self.watch_demotion();
             if self.control.is_closed() && self.job().is_none() {
@@ -142,7 +142,10 @@ impl Watchdog {
                 job.interrupted(signal, kill_at)
             }
             (Order::Kill, Phase::Program(job)) => job.kill(),
-            (Order::Demote, _) => self.demote(),
+            (Order::Demote { kill_at }, Phase::Demotion(demotion)) => {
+                demotion.kill_at = demotion.kill_at.min(kill_at);
+            }
+            (Order::Demote { kill_at }, _) => self.demote(kill_at),
             (Order::KillDemotion, Phase::Demotion(demotion)) => demotion.job.kill(),
             _ => {}
         }
@@ -221,11 +224,10 @@ impl Watchdog {
     }
 
     /// Begins the demotion, if one is owed and nothing of the program is left.
-    fn demote(&mut self) {
+    fn demote(&mut self, kill_at: Moment) {
         if self.owes_demotion() {
-            self.control.report(Report::Demoting);
-            let grace = Duration::from_micros(self.args.grace_us);
-            self.start_demotion(Moment::now() + grace, true);
+            self.control.report(Report::Demoting { kill_at });
+            self.start_demotion(kill_at, true);
         }
     }
 
