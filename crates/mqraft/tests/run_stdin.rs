@@ -91,6 +91,7 @@ fn ctrl_c_reaches_the_program_once_and_ends_mqraft() {
     let (mut run, terminal) = in_terminal(&bench, &words);
     type_in(&terminal, "hello\n");
     expect_log(&run, "read hello");
+    expect_log(&run, "program started");
     // Held up, so that a second SIGINT could not merge with the first.
     run.signal(Signal::STOP);
     type_in(&terminal, "\x03");

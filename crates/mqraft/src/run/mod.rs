@@ -293,7 +293,9 @@ impl Runner {
             signal,
             from_terminal,
         } = arrival;
-        if from_terminal && self.attachment.shared_group.is_some() {
+        // A program that is still being started may have joined the group after the signal.
+        let is_running = self.promotion.as_ref().is_some_and(Promotion::is_running);
+        if from_terminal && is_running && self.attachment.shared_group.is_some() {
             self.delivered = Some(signal);
         }
         match signal {

@@ -63,6 +63,11 @@ impl Promotion {
         self.stage == Stage::Over
     }
 
+    /// Whether the watchdog has reported the start of the program, and not yet that it is gone.
+    pub(super) fn is_running(&self) -> bool {
+        self.stage == Stage::Running
+    }
+
     /// Starts the program. Returns an input where that fails at once.
     pub(super) fn start(&mut self) -> Option<Input> {
         // A missing program is started all the same, and ends with 126 or 127: so a lock is released.
