@@ -113,8 +113,8 @@ fn an_empty_cluster_ends_where_it_meets_another() {
     ));
     let nodes = [here, moved];
     await_members(&bench, (2, 1), &nodes);
-    let log = nodes[1].log();
-    assert!(log.contains("joining the cluster of a"), "{log}");
+    let is_told = nodes[1].await_log("joining the cluster of a");
+    assert!(is_told, "{}", nodes[1].log());
 }
 
 /// The only voter loses its disk: the other node has all that is left, so the log says how to go on from that, and

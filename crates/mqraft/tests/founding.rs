@@ -235,6 +235,19 @@ impl Founding {
     /// No two were the only leader at once, from this time of the day on.
     #[track_caller]
     fn assert_exclusive(&self, from: u64) {
+        // The line that ends a claim may not be written yet. It has its own time, so a real overlap stays.
+        let is_exclusive = wait_for(FOUNDED, || self.overlap(from).is_none());
+        assert!(
+            is_exclusive,
+            "seed {}: {:?}\n{}",
+            self.seed,
+            self.overlap(from),
+            self.logs()
+        );
+    }
+
+    /// The first two claims that overlap, in words.
+    fn overlap(&self, from: u64) -> Option<String> {
         let mut claims = Vec::new();
         for site in &self.sites {
             for life in &site.lives {
@@ -244,10 +257,8 @@ impl Founding {
         }
         claims.retain(|(since, until, _)| since < until);
         claims.sort_unstable();
-        for pair in claims.windows(2) {
-            let is_over = pair[0].1 <= pair[1].0;
-            assert!(is_over, "seed {}: {pair:?}\n{}", self.seed, self.logs());
-        }
+        let pair = claims.windows(2).find(|pair| pair[0].1 > pair[1].0)?;
+        Some(format!("{pair:?}"))
     }
 
     fn tell(&self, what: &str) {
@@ -305,13 +316,14 @@ fn clusters_that_meet_become_one() {
             assert_eq!(founding.bench.run(&get).expect_exit(0).stdout, "open");
         }
         let joined = "joining the cluster of";
-        let moved = founding
-            .sites
-            .iter()
-            .filter(|site| site.log().contains(joined));
-        let moved = moved.count();
+        let mut moved = 0;
+        let is_told = wait_for(FOUNDED, || {
+            let sites = founding.sites.iter();
+            moved = sites.filter(|site| site.log().contains(joined)).count();
+            moved > 0
+        });
         assert!(
-            moved > 0,
+            is_told,
             "seed {seed}: the log tells it\n{}",
             founding.logs()
         );

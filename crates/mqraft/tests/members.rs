@@ -166,9 +166,13 @@ fn the_better_metric_leads_in_the_end() {
     assert!(wait_for(PATIENCE, || bench.await_leader() == "gw-2"));
     nodes.push(bench.process(&bench.node("gw-1", &flags(5))));
     assert!(wait_for(PATIENCE, || bench.await_leader() == "gw-1"));
-    let log = nodes.iter().find(|node| node.is_called("gw-2"));
-    let log = log.expect("gw-2").log();
-    assert!(log.contains("transferring leadership"), "{log}");
+    let former = nodes.iter().find(|node| node.is_called("gw-2"));
+    let former = former.expect("gw-2");
+    assert!(
+        former.await_log("transferring leadership"),
+        "{}",
+        former.log()
+    );
 }
 
 /// The autopilot gives the vote of a voter that stays silent to an observer, and leaves a voter alone
@@ -187,8 +191,8 @@ fn the_autopilot_keeps_three_voters() {
     nodes.remove(at.expect("gw-3")).kill();
     let replaced = || members(&bench) == ["gw-1", "gw-2", "spare"];
     assert!(wait_for(PATIENCE, replaced), "{:?}", members(&bench));
-    let told = nodes.iter().any(|node| node.log().contains("autopilot"));
-    assert!(told, "it says what it does");
+    let told = || nodes.iter().any(|node| node.log().contains("autopilot"));
+    assert!(wait_for(PATIENCE, told), "it says what it does");
     // A removed node learns it when it is back.
     let mut late = bench.process(&bench.node("gw-3", &flags));
     assert_eq!(late.exit_code(), Some(7), "{}", late.log());

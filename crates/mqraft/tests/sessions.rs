@@ -102,8 +102,9 @@ fn sessions_of_nodes_that_keep_their_leader() -> Vec<usize> {
     assert!(answer.contains(r#""value":"open""#), "{answer}");
     assert_eq!(mirrored(&mut bench, "door"), "open\n");
 
-    let leads = |node: &&mut Process| node.log().contains("became leader");
-    let leader = nodes.iter_mut().find(leads).expect("a leader");
+    let leads = |node: &Process| node.log().contains("became leader");
+    assert!(wait_for(PATIENCE, || nodes.iter().any(leads)));
+    let leader = nodes.iter_mut().find(|node| leads(node)).expect("a leader");
     leader.kill();
     put(&bench, "door/2");
     let answer = ask(&mut bench, r#"{"op":"get","key":"door/2"}"#);
@@ -138,10 +139,10 @@ fn sessions_that_the_broker_ends_at_once_fill_no_log() {
         "{}",
         node.log()
     );
-    let log = node.log();
     let of_sessions = |line: &&str| line.contains("connected to") || line.contains("(0x96)");
-    let lines: Vec<&str> = log.lines().filter(of_sessions).collect();
-    assert!((2..=3).contains(&lines.len()), "{log}");
+    let lines = || node.log().lines().filter(of_sessions).count();
+    assert!(wait_for(PATIENCE, || lines() >= 2), "{}", node.log());
+    assert!(lines() <= 3, "{}", node.log());
 }
 
 /// A page asks other nodes in a session of its own, where the broker allows that.

@@ -305,9 +305,9 @@ fn a_program_moves_between_released_gateways_and_todays() {
         for build in [todays_program(), &released] {
             for (number, machine) in Gateways::MACHINES.into_iter().enumerate() {
                 let old = &mut machines[number];
-                starts += usize::from(old.log().contains("program started"));
                 old.signal(Signal::TERM);
                 old.exit_code();
+                starts += usize::from(old.log().contains("program started"));
                 machines[number] = gateways.start(build, machine);
                 gateways.await_starts(starts, &machines);
                 gateways.await_whole(&machines);

@@ -75,11 +75,7 @@ fn nothing_acknowledged_is_lost() {
     let written = writer.stop();
     assert_holds(&bench, 0..written);
     // It led for as long as it took to hand over, and claimed nothing.
-    assert!(
-        nodes[2].log().contains("became leader"),
-        "{}",
-        nodes[2].log()
-    );
+    assert!(nodes[2].await_log("became leader"), "{}", nodes[2].log());
     assert_never_led(&nodes[2]);
 }
 

@@ -236,10 +236,15 @@ impl Cluster {
 
     // What must hold.
 
-    /// Waits until a node answers that it leads.
+    /// Waits until a node answers that it leads, and has logged it.
     pub(crate) fn wait_for_leader(&self, deadline: Duration) -> bool {
         testkit::wait_for(deadline, || {
-            self.statuses().iter().any(|s| s.role == "leader")
+            self.leader().is_some_and(|number| {
+                let name = &self.nodes[number].name;
+                self.statuses()
+                    .iter()
+                    .any(|s| s.node == *name && s.role == "leader")
+            })
         })
     }
 
