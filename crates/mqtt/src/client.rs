@@ -576,6 +576,7 @@ impl Runner {
     async fn drive(&mut self, mut session: Session) -> Ended {
         let since = Instant::now();
         self.link.set_max_outgoing(session.limit.max());
+        session.report_round_trip(&self.link);
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);
         let epoch = self.last_epoch;
         self.link.inbound.push_over(Event::Connected { epoch });

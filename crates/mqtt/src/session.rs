@@ -93,6 +93,10 @@ impl From<DisconnectReason> for OpenError {
     }
 }
 
+/// An attempt may take so many times as long as its connection did, which is a round trip at least: CONNECT and
+/// SUBSCRIBE take one each.
+const OPENING_DIALS: u32 = 5;
+
 /// What every attempt to open a session needs.
 pub(crate) struct Attempt<'a> {
     pub(crate) options: &'a Options,
@@ -111,19 +115,23 @@ impl Attempt<'_> {
         let mut progress = Opening {
             doing: "connecting",
             address: None,
+            limit: self.patience,
         };
         let addresses = self.look_up().await?;
-        let opening = Session::open(self, setup, addresses, &mut progress);
-        let result = timeout(self.patience, opening).await;
-        let Opening { doing, address } = progress;
-        let result = result.unwrap_or_else(|_| {
+        let result = self.open_in_time(setup, addresses, &mut progress).await;
+        let Opening {
+            doing,
+            address,
+            limit,
+        } = progress;
+        let result = result.unwrap_or_else(|| {
             Err(OpenError {
                 objection: match doing {
                     WAITING_FOR_CONNACK => Objection::Silent,
                     _ => Objection::None,
                 },
                 reason: DisconnectReason::ConnectTimeout {
-                    timeout: self.patience,
+                    timeout: limit,
                     doing,
                 },
             })
@@ -132,6 +140,30 @@ impl Attempt<'_> {
             self.avoided.set(address);
         }
         result
+    }
+
+    /// `None` if the time ran out. The time that the connection took tells how slow the link is.
+    async fn open_in_time(
+        &self,
+        setup: &SessionSetup,
+        addresses: Vec<SocketAddr>,
+        progress: &mut Opening,
+    ) -> Option<Result<Session, OpenError>> {
+        if let Err(error) = setup.validate() {
+            return Some(Err(error.into()));
+        }
+        let started = Instant::now();
+        let dialing = dial(self.options, self.secrets.tls.as_ref(), addresses);
+        let (address, stream) = match timeout(self.patience, dialing).await.ok()? {
+            Ok(dialed) => dialed,
+            Err(error) => return Some(Err(error.into())),
+        };
+        progress.address = Some(address);
+        let dialed_in = started.elapsed();
+        progress.limit = self.patience.max(OPENING_DIALS * dialed_in);
+        let left = progress.limit.saturating_sub(dialed_in);
+        let opening = Session::open(self, setup, stream, progress);
+        timeout(left, opening).await.ok()
     }
 
     async fn look_up(&self) -> Result<Vec<SocketAddr>, DisconnectReason> {
@@ -149,6 +181,8 @@ struct Opening {
     doing: &'static str,
     /// The broker's address that was reached.
     address: Option<SocketAddr>,
+    /// How long the whole attempt may take.
+    limit: Duration,
 }
 
 pub(crate) struct Session {
@@ -206,20 +240,17 @@ impl Session {
     async fn open(
         attempt: &Attempt<'_>,
         setup: &SessionSetup,
-        addresses: Vec<SocketAddr>,
+        stream: Box<dyn ByteStream>,
         progress: &mut Opening,
     ) -> Result<Self, OpenError> {
         let Attempt {
             options,
-            secrets,
             features,
             epoch,
             limit,
             ..
         } = *attempt;
-        setup.validate()?;
-        let (address, stream) = dial(options, secrets.tls.as_ref(), addresses).await?;
-        progress.address = Some(address);
+
         let (reader, writer) = tokio::io::split(stream);
         let mut session = Self {
             epoch,
@@ -255,7 +286,9 @@ impl Session {
         options.check_limit(accepted.max_packet)?;
         progress.doing = "waiting for SUBACK";
         for filters in setup.subscriptions.chunks(MAX_FILTERS) {
+            let asked_at = Instant::now();
             let subscribed = session.subscribe(filters, &options.no_local).await;
+            session.round_trip = Some(asked_at.elapsed());
             subscribed.map_err(DisconnectReason::at_subscribe)?;
         }
         Ok(session)
@@ -482,10 +515,14 @@ impl Session {
         }
     }
 
-    fn deliver(&mut self, link: &Link) {
+    pub(crate) fn report_round_trip(&mut self, link: &Link) {
         if let Some(round_trip) = self.round_trip.take() {
             link.set_round_trip(round_trip);
         }
+    }
+
+    fn deliver(&mut self, link: &Link) {
+        self.report_round_trip(link);
         while let Some(event) = self.undelivered.pop_front() {
             if let Err(event) = link.offer(event) {
                 self.undelivered.push_front(event);
