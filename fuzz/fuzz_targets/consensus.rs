@@ -109,6 +109,7 @@ impl Node {
                 | Effect::ChangeRefused { .. }
                 | Effect::TransferRefused { .. }
                 | Effect::ProposalRefused { .. }
+                | Effect::MeasureRoundTrip
                 | Effect::StatusChanged
                 | Effect::Rejected { .. } => {}
             }

@@ -71,6 +71,7 @@ pub enum Input {
     },
     /// How long something took to the broker and back. δ is twice what that takes at worst, but no less
     /// than [`crate::Options::rank_delay`] and no more than an eighth of the election timeout.
+    /// See also [`crate::Options::follows_link`].
     RoundTrip(Duration),
     /// This node's place among the live voters, best metric first: decides when it campaigns,
     /// never whether.
@@ -97,6 +98,8 @@ pub enum Effect {
         /// What to say.
         message: Message,
     },
+    /// Send something to the broker and back, then say [`Input::RoundTrip`].
+    MeasureRoundTrip,
     /// These entries are committed: hand them to the state machine.
     Apply(Vec<Entry>),
     /// Replace the state machine's state by this.

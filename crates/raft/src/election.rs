@@ -105,7 +105,7 @@ impl Raft {
     pub(crate) fn schedule_election(&mut self) {
         self.election.started_at = None;
         self.election.without_pre_vote = false;
-        let wait = self.options.election_timeout + self.ranked_delay();
+        let wait = self.election_timeout() + self.ranked_delay();
         self.election.campaign_at = self.now + wait;
     }
 
@@ -120,7 +120,7 @@ impl Raft {
     fn ranked_delay(&mut self) -> Duration {
         let delta = self.rank_delay();
         let after_all_others = match self.is_witness() {
-            true => self.options.election_timeout,
+            true => self.campaign_timeout(),
             false => Duration::ZERO,
         };
         after_all_others + delta.saturating_mul(self.rank()) + self.rng.below(delta / 2)
@@ -138,13 +138,13 @@ impl Raft {
 
     /// How long a campaign may take before the next.
     fn campaign_duration(&mut self) -> Duration {
-        let timeout = self.options.election_timeout;
+        let (timeout, least) = (self.campaign_timeout(), 2 * self.slow_commit_time());
         let Some(unranked) = self.election.failed.checked_sub(RANKED_ATTEMPTS) else {
             let attempt = 4 * self.rank_delay() + self.ranked_delay();
-            return attempt.min(timeout);
+            return attempt.max(least).min(timeout);
         };
         let answered = self.answer_time().saturating_mul(1 << unranked.min(16));
-        let wait = answered.min(timeout);
+        let wait = answered.max(least).min(timeout);
         wait + self.rng.below(wait)
     }
 
@@ -152,7 +152,7 @@ impl Raft {
     /// says nothing of that; what was measured of the broker does.
     fn answer_time(&self) -> Duration {
         let answered = self.rank_delay().saturating_mul(ANSWER_TIME);
-        answered.min(self.options.election_timeout)
+        answered.min(self.election_timeout())
     }
 
     pub(crate) fn election_deadline(&self) -> Option<Time> {
@@ -191,7 +191,7 @@ impl Raft {
 
     fn leader_lapses_at(&self) -> Time {
         let heard_at = self.following.heard_at.unwrap_or_default();
-        heard_at + self.options.election_timeout
+        heard_at + self.election_timeout()
     }
 
     /// When a node without a vote names the leader no longer: heartbeats are as rare as the cluster's lease allows,
@@ -199,7 +199,7 @@ impl Raft {
     fn leader_forgotten_at(&self) -> Time {
         let heard_at = self.following.heard_at.unwrap_or_default();
         let lease = self.configuration().settings.lease();
-        heard_at + self.options.election_timeout.max(lease)
+        heard_at + self.election_timeout().max(lease)
     }
 
     /// What time brings to a node without leadership.
@@ -224,6 +224,14 @@ impl Raft {
     }
 
     fn on_election_timeout(&mut self) {
+        if self.options.follows_link && self.is_storing_own_vote() {
+            // Another campaign would wait for the same disk.
+            self.election.campaign_at = self.now + self.campaign_timeout();
+            return;
+        }
+        if self.following.heard_at.is_some() {
+            self.probe_link();
+        }
         if matches!(self.state, State::Candidate(_)) {
             self.election.failed = self.election.failed.saturating_add(1);
         }
@@ -241,6 +249,10 @@ impl Raft {
         } else {
             self.campaign_for_pre_votes();
         }
+    }
+
+    fn is_storing_own_vote(&self) -> bool {
+        matches!(&self.state, State::Candidate(candidacy) if candidacy.asked == 0)
     }
 
     // A hint that the leader's session ended.
@@ -285,10 +297,14 @@ impl Raft {
     /// comes too late, or was made for another state of things, is inert.
     pub(crate) fn on_timeout_now(&mut self, from: NodeKey, request: TimeoutNow) {
         // Below T by as much as the clocks of two nodes may differ in rate.
-        let patience = self.options.election_timeout - self.options.election_timeout / 8;
+        let timeout = self.election_timeout();
+        let patience = timeout - timeout / 8;
         let follows = matches!(self.state, State::Follower);
         let is_from_leader = follows && self.following.live_leader() == Some(from);
         let in_time = request.clock <= self.now && self.now < request.clock + patience;
+        if is_from_leader && !in_time {
+            self.probe_link();
+        }
         if !is_from_leader || !in_time || request.last != self.log.last() {
             return;
         }
@@ -315,7 +331,7 @@ impl Raft {
             released,
         });
         // A slow disk is no failed campaign: the time for the answers begins with the request.
-        self.election.campaign_at = self.now + self.options.election_timeout;
+        self.election.campaign_at = self.now + self.campaign_timeout();
     }
 
     /// Our own vote is on disk: now it counts, and now the others may be asked. A request that
@@ -332,6 +348,7 @@ impl Raft {
             return;
         }
         candidacy.granted.insert(me);
+        self.time_campaign();
         self.election.campaign_at = self.now + self.campaign_duration();
         self.ask();
         self.count_votes();
@@ -341,7 +358,7 @@ impl Raft {
     /// often.
     fn ask(&mut self) {
         let (now, last) = (self.now, self.log.last());
-        let (first_wait, longest) = (2 * self.rank_delay(), self.options.election_timeout);
+        let (first_wait, longest) = (2 * self.rank_delay(), self.election_timeout());
         let State::Candidate(candidacy) = &mut self.state else {
             return;
         };
@@ -379,6 +396,7 @@ impl Raft {
     }
 
     pub(crate) fn on_vote(&mut self, from: NodeKey, vote: Vote) {
+        self.time_vote(from);
         let counts = self.configuration().is_voter(from);
         let State::Candidate(candidacy) = &mut self.state else {
             return;
@@ -456,6 +474,8 @@ impl Raft {
             self.set_hard_state(hard_state);
         }
         self.schedule_election();
+        // The candidate hears of the vote only once the disk has it.
+        self.election.campaign_at = self.election.campaign_at + self.slow_commit_time();
         // A vote must reach the disk before the network: forgetting it could elect two leaders
         // in one term (Raft §5.2).
         self.send_when_durable(to, Body::Vote(Vote { granted: true }));

@@ -323,7 +323,7 @@ impl Raft {
     fn patience(&mut self, times: u32) -> Duration {
         let base = 4 * self.rank_delay();
         let wait = base.saturating_mul(1 << times.min(10));
-        let wait = wait.min(self.options.election_timeout);
+        let wait = wait.min(self.election_timeout());
         wait + self.rng.below(wait / 4)
     }
 

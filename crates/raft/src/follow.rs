@@ -183,7 +183,9 @@ impl Raft {
             following.round = round;
             following.sessions = sessions;
             following.ended = following.ended.that_are_in(&sessions);
-            following.heard_at = Some(self.now);
+            if let Some(before) = following.heard_at.replace(self.now) {
+                self.probe_if_silent(before);
+            }
             self.election_succeeded();
         }
         true

@@ -509,6 +509,7 @@ impl Raft {
             progress.owes.take_if(|(owed, _)| *owed <= round);
             if round != leadership.repeated {
                 leadership.round_trip.sample(now.since(sent_at));
+                self.time_answer(from, sent_at);
             }
             self.count_quorum();
             self.answer_reads();
@@ -587,6 +588,9 @@ impl Raft {
     // Time.
 
     pub(crate) fn lead(&mut self) {
+        if let State::Leader(leadership) = &self.state {
+            self.probe_if_silent(self.quorum_confirmed_at(leadership));
+        }
         if self.has_lost_quorum() {
             return self.become_follower();
         }
@@ -618,7 +622,8 @@ impl Raft {
     }
 
     pub(crate) fn leader_deadline(&self, leadership: &Leadership) -> Time {
-        let quorum_ends = self.quorum_confirmed_at(leadership) + self.options.election_timeout;
+        let confirmed_at = self.quorum_confirmed_at(leadership);
+        let quorum_ends = confirmed_at + self.quorum_timeout();
         let waits = self.must_let_leases_end(leadership);
         let optional = [
             leadership.probe_at,
@@ -626,6 +631,7 @@ impl Raft {
             leadership.streams.deadline(),
             leadership.transfer.as_ref().map(Transfer::deadline),
             waits.then_some(leadership.exclusive_from),
+            self.probe_due_at(confirmed_at),
         ];
         let required = [leadership.heartbeat_at, quorum_ends];
         let earliest = required
@@ -664,6 +670,7 @@ impl Raft {
         overdue
             .max(4 * self.options.min_probe)
             .min(self.heartbeat_interval())
+            .max(2 * self.slow_commit_time())
     }
 
     fn schedule_commit_notice(&mut self) {
@@ -679,7 +686,7 @@ impl Raft {
         let State::Leader(leadership) = &self.state else {
             return false;
         };
-        self.now >= self.quorum_confirmed_at(leadership) + self.options.election_timeout
+        self.now >= self.quorum_confirmed_at(leadership) + self.quorum_timeout()
     }
 
     /// When the newest round that a quorum has confirmed was sent; at least the election itself.
@@ -712,7 +719,7 @@ impl Raft {
     /// Whether a member answers: no round that it was asked to answer has waited for an election timeout, the
     /// time for which it follows no other leader.
     pub(crate) fn is_heard(&self, leadership: &Leadership, key: NodeKey) -> bool {
-        let lately = |at: Time| self.now < at + self.options.election_timeout;
+        let lately = |at: Time| self.now < at + self.answer_timeout(key);
         let answers = |progress: &Progress| {
             progress.confirmed.is_some() && progress.owes.is_none_or(|(_, at)| lately(at))
         };
@@ -739,8 +746,7 @@ impl Raft {
 
     /// Whether a majority of every set that counts in `configuration` was heard lately.
     pub(crate) fn is_live(&self, leadership: &Leadership, configuration: &Configuration) -> bool {
-        let span = self.options.election_timeout;
-        configuration.has_quorum(|key| self.has_answered(leadership, key, span))
+        configuration.has_quorum(|key| self.has_answered(leadership, key, self.answer_timeout(key)))
     }
 }
 

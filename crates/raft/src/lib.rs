@@ -39,6 +39,7 @@ mod lead;
 mod lease;
 mod log;
 pub mod message;
+mod pace;
 mod raft;
 mod reads;
 mod reconfigure;
@@ -58,5 +59,6 @@ pub use id::{
     ReadId, RequestNumber, Round, SessionId, StreamId, Term, Time,
 };
 pub use message::Message;
+pub use pace::Measured;
 pub use raft::{Follower, Lease, Options, Raft, Role};
 pub use sessions::Sessions;

@@ -15,8 +15,8 @@ use crate::id::{Index, LeaseEpoch, LogPosition, NodeKey, PersistSeq, Term, Time}
 use crate::lead::Leadership;
 use crate::log::Log;
 use crate::message::{Body, Message};
+use crate::pace::Pace;
 use crate::rng::Rng;
-use crate::round_trip::LastThree;
 use crate::sessions::Sessions;
 
 /// How many bytes of entries stay in memory behind a snapshot at most.
@@ -28,6 +28,9 @@ pub struct Options {
     /// How long a voter that has heard its leader refuses to vote, and the base of the time
     /// after which it campaigns. Source: Raft §5.2, §9.3; docs/timing.md.
     pub election_timeout: Duration,
+    /// Whether `election_timeout` is only the least: time limits then grow with the measured round trip and sync
+    /// time. Off by default; on for a node whose user has set no election timeout.
+    pub follows_link: bool,
     /// How long a leader stays silent at most. Below half of `election_timeout`, so that one lost
     /// publish deposes no leader; a leader never exceeds two fifths of the lease either.
     pub heartbeat_interval: Duration,
@@ -76,6 +79,7 @@ impl Default for Options {
         let election_timeout = Duration::from_secs(1);
         Options {
             election_timeout,
+            follows_link: false,
             heartbeat_interval: Options::heartbeat_interval(election_timeout),
             rank_delay: Duration::from_millis(20),
             min_probe: Duration::from_millis(3),
@@ -161,8 +165,7 @@ pub struct Raft {
     pub(crate) serving: Serving,
     /// This node's own connection.
     pub(crate) sessions: Sessions,
-    /// To the broker and back, as last measured.
-    pub(crate) broker: LastThree,
+    pub(crate) pace: Pace,
     pub(crate) rank: Option<u32>,
     /// How many bytes of entries or snapshot reach the others in one message.
     message_room: usize,
@@ -255,7 +258,7 @@ impl Raft {
             fetching: Fetching::default(),
             serving: Serving::default(),
             sessions: Sessions::default(),
-            broker: LastThree::default(),
+            pace: Pace::default(),
             rank: None,
             message_room: usize::MAX,
             pending: Persist::default(),
@@ -301,7 +304,7 @@ impl Raft {
             Input::Persisted(seq) => self.on_persisted(seq),
             Input::Compact { through, data } => self.on_compact(through, data),
             Input::Sessions(sessions) => self.on_sessions(sessions),
-            Input::RoundTrip(took) => self.broker.sample(took),
+            Input::RoundTrip(took) => self.on_round_trip(took),
             Input::LeaderGone { session } => self.on_leader_gone(session),
             Input::Rank(rank) => self.on_rank(rank),
             Input::Sources(sources) => self.on_sources(sources),
@@ -573,13 +576,10 @@ impl Raft {
     /// δ: by how much ranks are apart. More than it takes to hear of each other, as lately measured,
     /// but one slow moment must not make an election slow.
     pub fn rank_delay(&self) -> Duration {
-        let Options {
-            rank_delay,
-            election_timeout,
-            ..
-        } = self.options;
-        let longest = election_timeout / MAX_RANK_DELAY_SHARE;
-        rank_delay.max((2 * self.broker.usual()).min(longest))
+        let longest = self.options.election_timeout / MAX_RANK_DELAY_SHARE;
+        let measured = (2 * self.pace.broker.usual()).min(longest);
+        let least = self.options.rank_delay.max(self.slow_candidacy_time());
+        least.max(measured)
     }
 
     // Writing: gathered through a step, handed out at its end, confirmed later.
@@ -657,6 +657,7 @@ impl Raft {
         let seq = self.pending_seq();
         self.written = seq;
         self.log.write_begun(seq);
+        self.time_write(seq);
         let write = std::mem::take(&mut self.pending);
         let write = Persist { seq, ..write };
         let leads = matches!(self.state, State::Leader(_));
@@ -685,6 +686,7 @@ impl Raft {
         );
         self.durable = self.durable.max(seq);
         self.log.write_done(seq);
+        self.time_persisted(seq);
         self.backlog.done(seq, self.options.max_unpersisted_bytes);
         while let Some((_, effect)) = self.withheld.pop_front_if(|(needed, _)| *needed <= seq) {
             self.effects.push(effect);

@@ -68,8 +68,8 @@ impl Raft {
         let added = next.voters.keys();
         let added = added.filter(|key| !configuration.voters.contains_key(key));
         let added: BTreeSet<NodeKey> = added.copied().collect();
-        let lately = self.options.election_timeout * 3 / 4;
         let is_ready = |key: &NodeKey| {
+            let lately = self.answer_timeout(*key) * 3 / 4;
             self.is_caught_up(leadership, *key) && self.has_answered(leadership, *key, lately)
         };
         let late = added.iter().copied().find(|key| !is_ready(key));

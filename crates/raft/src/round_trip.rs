@@ -29,7 +29,7 @@ impl RoundTrip {
     }
 }
 
-/// The last three round trips to the broker, which are measured seconds apart.
+/// The last three measurements of one time, such as the round trip to the broker.
 ///
 /// The middle one counts: one slow moment changes nothing, and two usual ones end a slow day. A smoothed
 /// mean and deviation would remember it for minutes, and all elections of that time would be slow.
@@ -42,6 +42,20 @@ impl LastThree {
     pub(crate) fn sample(&mut self, sample: Duration) {
         self.samples.rotate_right(1);
         self.samples[0] = Some(sample);
+    }
+
+    /// The newest one; zero as long as nothing was measured.
+    pub(crate) fn latest(&self) -> Duration {
+        self.samples[0].unwrap_or_default()
+    }
+
+    pub(crate) fn longest(&self) -> Duration {
+        self.samples.into_iter().max().flatten().unwrap_or_default()
+    }
+
+    /// The shortest one; zero until there are three.
+    pub(crate) fn steady(&self) -> Duration {
+        self.samples.into_iter().min().flatten().unwrap_or_default()
     }
 
     /// The middle one, of two the shorter; zero as long as nothing was measured.

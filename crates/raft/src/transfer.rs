@@ -142,7 +142,7 @@ impl Raft {
     }
 
     pub(crate) fn continue_transfer(&mut self) {
-        let (now, timeout) = (self.now, self.options.election_timeout);
+        let (now, timeout) = (self.now, self.campaign_timeout());
         let again = (2 * self.rank_delay()).max(self.options.min_probe);
         let last = self.log.last().index;
         let State::Leader(leadership) = &mut self.state else {

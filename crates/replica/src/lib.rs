@@ -67,8 +67,9 @@ pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
-    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Mark, Part, Replica,
-    SessionPlan, Sizes, StartError, StopReason, TaskEnd, TransferReason, VoterState, Work,
+    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Mark, Part, Replica,
+    SessionPlan, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState,
+    Work,
 };
 pub use state::history::{MAX_HISTORY, MAX_HISTORY_BYTES};
 pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};

@@ -566,6 +566,11 @@ impl World {
         let has_sites = self.plan.profile.has_sites();
         match told {
             Told::Autopilot(why) => self.trace(host, || format!("autopilot: {why}")),
+            Told::LeaseFitted { lease, .. } => {
+                self.trace(host, || format!("fits the lease: {lease:?}"));
+                self.happened("lease fitted to the link");
+            }
+            Told::TooShort(short) => self.trace(host, || format!("{short:?}")),
             Told::Relinquish => self.lets_go_of(host),
             Told::Stop(reason) => self.stopped(host, reason),
             Told::Retired(_) if has_sites => self.retires(host),

@@ -65,6 +65,8 @@ pub(crate) struct Profile {
     /// What the cluster is formed with.
     pub(crate) lease: Micros,
     pub(crate) lease_reads: bool,
+    /// No election timeout was set, so time limits follow the link and the disk.
+    pub(crate) follows_link: bool,
     /// When a leader hands over to a voter with a better metric.
     pub(crate) hold: Micros,
     pub(crate) tenure: Micros,
@@ -138,6 +140,7 @@ impl Plan {
             Scenario::Sites => (profile.at_sites(&mut rng), weather),
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
+        let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
         let mut strikes = match scale.scenario {
             Scenario::Listed | Scenario::Auto => Strike::draw(&mut rng, profile.troubled),
             Scenario::Sites => Strike::at_sites(&mut rng, profile.troubled),
@@ -153,6 +156,27 @@ impl Plan {
             strikes,
         }
     }
+}
+
+/// In two worlds of three the time limits follow the link, and a third of those with a list of voters have slow links,
+/// slow disks or both until all heals; with dice of its own.
+fn with_pace(
+    seed: u64,
+    scenario: Scenario,
+    mut profile: Profile,
+    mut weather: Weather,
+) -> (Profile, Weather) {
+    let mut rng = Rng::new(seed ^ 0x428a_2f98_d728_ae22);
+    profile.follows_link = scenario != Scenario::Bench && rng.below(3) > 0;
+    if profile.follows_link && scenario == Scenario::Listed && rng.below(3) == 0 {
+        let round_trip = *rng.pick(&[0, 100, 300, 600, 1_500]).expect("five") * MS;
+        weather.delay_min += round_trip / 2 * 7 / 10;
+        weather.delay_max += round_trip / 2 * 13 / 10;
+        if round_trip == 0 || rng.chance(0.2) {
+            profile.disk_latency = 1_200 * MS;
+        }
+    }
+    (profile, weather)
 }
 
 impl Strike {
@@ -460,6 +484,7 @@ impl Profile {
             max_unpersisted_bytes: options.max_unpersisted_bytes as u64,
             lease: SECOND,
             lease_reads: false,
+            follows_link: false,
             hold: 5 * SECOND,
             tenure: 10 * SECOND,
             relinquish_timeout: 10 * SECOND,
@@ -537,6 +562,7 @@ impl Profile {
 
     pub(crate) fn options(&self) -> Options {
         Options {
+            follows_link: self.follows_link,
             trailing_entries: self.trailing_entries,
             max_in_flight: self.max_in_flight as usize,
             max_append_bytes: self.max_append_bytes as usize,
@@ -558,7 +584,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 48] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 49] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -591,6 +617,7 @@ impl Plan {
             ),
             ("lease", Time(&mut p.lease)),
             ("lease_reads", Flag(&mut p.lease_reads)),
+            ("follows_link", Flag(&mut p.follows_link)),
             ("hold", Time(&mut p.hold)),
             ("tenure", Time(&mut p.tenure)),
             ("relinquish_timeout", Time(&mut p.relinquish_timeout)),

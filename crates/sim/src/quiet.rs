@@ -15,6 +15,10 @@ use crate::world::World;
 /// After all has healed, a leader is there and requests are answered within this.
 pub(crate) const SERVICE_BOUND: Micros = 10 * SECOND;
 
+/// After all has healed, limits that have followed a slow link or disk are as configured again within this: the link
+/// is measured every thirty seconds, and a lease is shortened thirty seconds later.
+const PACE_BOUND: Micros = 120 * SECOND;
+
 /// After all has healed, all nodes hold the same state within this.
 pub(crate) const AGREEMENT_BOUND: Micros = 15 * SECOND;
 
@@ -68,6 +72,7 @@ const LEAVE_PATIENCE: Micros = 20 * SECOND;
 impl World {
     pub(crate) fn quiet(&mut self) {
         self.calm();
+        self.let_limits_shrink();
         self.make_room();
         let mut healed = self.now;
         if !self.formed() {
@@ -139,6 +144,28 @@ impl World {
                 self.start(host);
             }
         }
+    }
+
+    /// The other bounds are for the limits of a fast link, so nodes that have found theirs slow get time to notice.
+    fn let_limits_shrink(&mut self) {
+        let healed = self.now;
+        while let Some(name) = self.node_with_longer_limits() {
+            assert!(
+                self.now < healed + PACE_BOUND,
+                "{PACE_BOUND} us after all healed {name} still has the time limits of a slow link"
+            );
+            self.run_until(self.now + SECOND);
+        }
+    }
+
+    fn node_with_longer_limits(&self) -> Option<Name> {
+        let is_slow = |raft: &Raft| {
+            let is_member = raft.configuration().is_member(raft.me());
+            is_member && raft.campaign_timeout() > raft.options().election_timeout
+        };
+        let mut replicas = self.hosts.iter().filter_map(Host::replica);
+        let slow = replicas.find(|replica| replica.raft().is_some_and(is_slow));
+        slow.map(|replica| replica.name().clone())
     }
 
     fn probe(&mut self, host: usize) -> [replica::Token; 2] {

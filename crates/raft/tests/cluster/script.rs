@@ -303,6 +303,7 @@ impl Stage {
                 | Effect::ChangeDone { .. }
                 | Effect::ChangeRefused { .. }
                 | Effect::TransferRefused { .. }
+                | Effect::MeasureRoundTrip
                 | Effect::StatusChanged
                 | Effect::Rejected { .. } => {}
             }
@@ -779,6 +780,7 @@ impl Stage {
             Effect::TransferRefused { to, refusal } => {
                 format!("transfer to {to} refused: {refusal:?}")
             }
+            Effect::MeasureRoundTrip => "measures the round trip".to_owned(),
             Effect::StatusChanged => self.tell_status(key),
             Effect::Rejected { from, reason } => format!("does not obey {from}: {reason:?}"),
         };

@@ -379,6 +379,7 @@ impl Storm {
                     self.tell(|| format!("{key} writes {write:?}"));
                     self.begin_write(key);
                 }
+                Effect::MeasureRoundTrip => {}
                 Effect::StatusChanged => self.tell(|| {
                     let raft = self.world.raft(key).expect("it lives");
                     format!("{key} is {:?} in {}", raft.role(), raft.term())

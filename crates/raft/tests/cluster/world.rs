@@ -441,6 +441,7 @@ impl World {
             | Effect::ChangeDone { .. }
             | Effect::ChangeRefused { .. }
             | Effect::TransferRefused { .. }
+            | Effect::MeasureRoundTrip
             | Effect::StatusChanged
             | Effect::Rejected { .. } => {}
         }

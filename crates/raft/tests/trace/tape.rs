@@ -153,6 +153,7 @@ impl Tape {
             | Effect::ChangeDone { .. }
             | Effect::ChangeRefused { .. }
             | Effect::TransferRefused { .. }
+            | Effect::MeasureRoundTrip
             | Effect::StatusChanged => return None,
         };
         self.messages += 1;

@@ -57,6 +57,9 @@ const MAX_ENDED: usize = 8;
 /// How often one peer is challenged.
 const CHALLENGE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long after its last frame a process counts as speaking: two hellos.
+const SPEAKS_FOR: Duration = Duration::from_secs(1);
+
 /// How long a challenge stays the same; its echo is taken for up to twice as long.
 const CHALLENGE_STRETCH: Duration = Duration::from_secs(10);
 
@@ -356,6 +359,17 @@ impl Peers {
         if let Some(peer) = peer.filter(|peer| peer.admitted() == Some(incarnation)) {
             peer.ended.clear();
         }
+    }
+
+    /// Whether a process that was heard just now has yet to answer its challenge.
+    pub(crate) fn is_admitting(&self, now: Time) -> bool {
+        let speaks = |peer: &Peer| now.since(peer.heard_at) < SPEAKS_FOR;
+        let mut peers = self.peers.values();
+        peers.any(|peer| peer.candidate.is_some() && speaks(peer))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.peers.is_empty()
     }
 
     /// Whether this very process is admitted.

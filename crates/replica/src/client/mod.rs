@@ -282,6 +282,11 @@ impl Client {
         self.leader.as_ref()
     }
 
+    /// Whether a frame of any node has come, so that an answer is probably on its way.
+    pub fn has_heard_a_node(&self) -> bool {
+        !self.endpoint.peers.is_empty()
+    }
+
     /// Takes what has happened by `now` and returns what is to be done, in order.
     pub fn step(
         &mut self,

@@ -24,9 +24,6 @@ const LISTEN_LONG: Duration = Duration::from_secs(8);
 /// it looks for its cluster.
 const SIGN: Duration = Duration::from_secs(10);
 
-/// A node that says nothing for so long does not count: four hellos.
-const SILENT: Duration = HELLO_INTERVAL.saturating_mul(4);
-
 /// What a node that may found has heard of clusters that are there, or were.
 #[derive(Default)]
 pub(super) struct Signs {
@@ -123,7 +120,7 @@ impl Lobby {
 
     /// Founds the cluster, if that is for this node to do and nothing speaks against it.
     pub(super) fn advance_auto(&mut self, now: Time) -> Option<Step> {
-        self.heard.retain(|_, heard| now.since(heard.at) < SILENT);
+        self.forget_silent(now);
         match self.holds.clone() {
             Holds::Nothing => {}
             // Promised before it was started so: the others count on it.
@@ -137,7 +134,7 @@ impl Lobby {
         } else {
             LISTEN
         };
-        if now < since + listens {
+        if now < since + self.listening_time(listens) {
             return None;
         }
         if let Some(trouble) = self.obstacle(now).or_else(|| self.shared_key()) {

@@ -15,9 +15,6 @@ use super::*;
 /// moment later, with a smaller name, is chosen rather than late.
 const STABLE: Duration = HELLO_INTERVAL.saturating_mul(2);
 
-/// A node that says nothing for so long does not count: four hellos.
-const SILENT: Duration = HELLO_INTERVAL.saturating_mul(4);
-
 /// The voters that a node would choose.
 #[derive(Default)]
 pub(super) struct Choice {
@@ -36,7 +33,7 @@ impl Lobby {
     }
 
     pub(super) fn advance_expecting(&mut self, expect: u32, now: Time) -> Option<Step> {
-        self.heard.retain(|_, heard| now.since(heard.at) < SILENT);
+        self.forget_silent(now);
         self.choose(expect, now);
         match self.holds.clone() {
             Holds::Nothing => self.accept_choice(expect, now),
@@ -73,7 +70,7 @@ impl Lobby {
         let Choice { nodes, since } = &self.choice;
         let complete =
             nodes.len() == expect as usize && nodes.get(self.me.as_str()) == Some(&self.key);
-        let stands = |since: Time| now.since(since) >= STABLE;
+        let stands = |since: Time| now.since(since) >= STABLE.max(2 * self.link_time);
         let agrees = |heard: &Heard| heard.hello.heard == *nodes && stands(heard.since);
         let mut others = nodes.keys().filter(|name| **name != self.me.as_str());
         let all = others.all(|other| {

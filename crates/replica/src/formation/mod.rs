@@ -39,6 +39,17 @@ const HELLO_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node that would form a cluster alone listens before it does: two hellos.
 const LISTEN: Duration = HELLO_INTERVAL.saturating_mul(2);
 
+/// How many link times it listens at least: a hello, the challenge and its echo take one and a half, the other node may
+/// have begun later, and the link was measured only once.
+const LISTEN_LINK_TIMES: u32 = 4;
+
+/// How much longer it listens while a process that it hears has not answered its challenge. That one's link may be much
+/// slower than this node's.
+const LISTEN_FOR_ANSWER: Duration = Duration::from_secs(5);
+
+/// A node that says nothing for so long does not count: four hellos.
+const SILENT: Duration = HELLO_INTERVAL.saturating_mul(4);
+
 /// How soon news may follow a hello.
 const HELLO_GAP: Duration = Duration::from_millis(20);
 
@@ -66,6 +77,10 @@ pub(crate) struct Lobby {
     /// A single voter listens since then whether its cluster is there already.
     listens_since: Option<Time>,
     last_trouble: Option<Trouble>,
+    /// How long a message to another node and its answer take.
+    link_time: Duration,
+    /// A process was heard that is not admitted yet, so what it says is unknown.
+    is_admitting: bool,
 }
 
 struct Heard {
@@ -128,7 +143,27 @@ impl Lobby {
             last_hello: None,
             listens_since: None,
             last_trouble: None,
+            link_time: Duration::ZERO,
+            is_admitting: false,
         }
+    }
+
+    pub(crate) fn set_pace(&mut self, link_time: Duration, is_admitting: bool) {
+        (self.link_time, self.is_admitting) = (link_time, is_admitting);
+    }
+
+    /// How long to listen before forming a cluster alone, where `least` is enough on a fast link.
+    fn listening_time(&self, least: Duration) -> Duration {
+        let time = least.max(LISTEN_LINK_TIMES * self.link_time);
+        match self.is_admitting {
+            true => time + LISTEN_FOR_ANSWER,
+            false => time,
+        }
+    }
+
+    fn forget_silent(&mut self, now: Time) {
+        let silent = SILENT.max(2 * self.link_time);
+        self.heard.retain(|_, heard| now.since(heard.at) < silent);
     }
 
     pub(crate) fn formation(&self) -> Option<&Formation> {
@@ -489,7 +524,8 @@ impl Lobby {
         match &self.holds {
             Holds::Nothing => {
                 let since = *self.listens_since.get_or_insert(now);
-                (now >= since + LISTEN).then_some(Step::Save(Holds::Accepted(record)))
+                (now >= since + self.listening_time(LISTEN))
+                    .then_some(Step::Save(Holds::Accepted(record)))
             }
             Holds::Accepted(accepted) if *accepted == record => {
                 Some(Step::Save(Holds::Formed(record)))

@@ -107,6 +107,8 @@ pub(crate) struct Presence {
     ended: BTreeMap<Name, EndedProcess>,
     /// All nodes, tracked or not, were asked with this challenge, and may answer until then.
     open_call: Option<(u64, Time)>,
+    /// How long a question and its answer take.
+    link_time: Duration,
 }
 
 struct Tracked {
@@ -220,6 +222,11 @@ pub(crate) struct Read {
 }
 
 impl Presence {
+    /// A node that is asked gets at least this long for its answer.
+    pub(crate) fn set_link_time(&mut self, link_time: Duration) {
+        self.link_time = link_time;
+    }
+
     /// All other nodes that are online, by name.
     pub(crate) fn active(&self) -> impl Iterator<Item = &ActiveNode> + Clone {
         self.nodes
@@ -758,7 +765,8 @@ impl Presence {
             return None;
         }
         let doublings = asked.saturating_sub(CHECKS).min(8);
-        let wait = check.interval.saturating_mul(1 << doublings);
+        let interval = check.interval.max(self.link_time);
+        let wait = interval.saturating_mul(1 << doublings);
         check.asked += 1;
         check.at = now + wait.min(MAX_CHECK_INTERVAL) + window;
         check.challenges = [Some(challenge), check.challenges[0]];

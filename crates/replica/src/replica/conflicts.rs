@@ -181,7 +181,7 @@ impl Replica {
             name: name.clone(),
             stood: self.has_stood(),
             tell_at: self.now,
-            until: Some(self.now + TWIN_SILENT),
+            until: Some(self.now + self.time_limit(TWIN_SILENT, 3)),
         };
         self.conflicts.contest = Some(contest);
         let other = name.clone();

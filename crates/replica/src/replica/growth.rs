@@ -38,6 +38,10 @@ const STEADY: Duration = Duration::from_secs(2);
 const JOINING: Duration = Duration::from_secs(5);
 const LEAVING: Duration = Duration::from_millis(1_500);
 
+/// The same on a slow link or disk, in commits: a change of voters takes two, and may have to wait for an election.
+const JOINING_COMMITS: u32 = 4;
+const LEAVING_COMMITS: u32 = 10;
+
 /// How many members without a vote are kept that are gone.
 const MAX_GONE: usize = 8;
 
@@ -57,7 +61,7 @@ pub(super) struct Growth {
 }
 
 struct Departure {
-    until: Time,
+    since: Time,
     /// It began while this node led.
     leads: bool,
     /// The leader was asked to take the vote.
@@ -120,7 +124,8 @@ impl Replica {
         if self.now < ask_at {
             return;
         }
-        self.growth.ask_at = Some(self.now + JOINING);
+        let joining = self.time_limit(JOINING, JOINING_COMMITS);
+        self.growth.ask_at = Some(self.now + joining);
         let room = self.room();
         // Where many start together, as many ask as there is room for; if these do not join, twice as many.
         let asks = self.before_us() < room.saturating_mul(1 << self.growth.waited.min(16));
@@ -131,7 +136,7 @@ impl Replica {
         if asks || self.is_missed() {
             let who = self.exactly(self.endpoint.key);
             let witness = self.witness;
-            self.request_change(vec![MemberOperation::Add { who, witness }], JOINING);
+            self.request_change(vec![MemberOperation::Add { who, witness }], joining);
         }
     }
 
@@ -308,7 +313,7 @@ impl Replica {
         }
         let answered = self.own_request_has_ended();
         let begun = Departure {
-            until: self.now + LEAVING,
+            since: self.now,
             leads: self.leads(),
             is_asked: false,
         };
@@ -321,7 +326,8 @@ impl Replica {
         let Some(departure) = &self.growth.departure else {
             return false;
         };
-        let (until, is_asked) = (departure.until, departure.is_asked);
+        let leaving = self.leaving_time();
+        let (until, is_asked) = (departure.since + leaving, departure.is_asked);
         if self.now >= until || (is_asked && answered) {
             return false;
         }
@@ -336,14 +342,13 @@ impl Replica {
             return false;
         }
         // A leader had to find its successor before.
-        let until = self.now + LEAVING;
         self.growth.departure = Some(Departure {
-            until,
+            since: self.now,
             leads: false,
             is_asked: true,
         });
-        self.leaves_by(until);
-        self.request_change(changes, LEAVING);
+        self.leaves_by(self.now + leaving);
+        self.request_change(changes, leaving);
         self.send_requests();
         true
     }
@@ -353,7 +358,11 @@ impl Replica {
         self.growth
             .departure
             .as_ref()
-            .map(|departure| departure.until)
+            .map(|departure| departure.since + self.leaving_time())
+    }
+
+    fn leaving_time(&self) -> Duration {
+        self.time_limit(LEAVING, LEAVING_COMMITS)
     }
 
     /// The voter that gave this node the lead and is about to stop. In a cluster that grows there are two voters
@@ -381,7 +390,8 @@ impl Replica {
     /// Whether a node is about to stop, as far as this one knows.
     fn is_stopping(&self, key: NodeKey) -> bool {
         let farewell = self.growth.farewell;
-        farewell.is_some_and(|(stops, at)| stops == key && self.now.since(at) < 2 * LEAVING)
+        farewell
+            .is_some_and(|(stops, at)| stops == key && self.now.since(at) < 2 * self.leaving_time())
     }
 
     /// The voter that takes over from a leader that is about to stop.

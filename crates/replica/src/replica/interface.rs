@@ -63,7 +63,10 @@ impl Config {
             metric: Metric::default(),
             tags: Tags::default(),
             settings: Settings::default(),
-            raft: raft::Options::default(),
+            raft: raft::Options {
+                follows_link: true,
+                ..raft::Options::default()
+            },
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),
@@ -267,6 +270,15 @@ pub enum Event {
     /// The lead is being handed over, and the claim to be the only leader is withdrawn. Stop what
     /// rests on it, then say [`Input::Relinquished`].
     Relinquish,
+    /// This node, the leader, has proposed another lease, because the link has become slower or faster.
+    LeaseFitted {
+        /// The new lease.
+        lease: Duration,
+        /// The measured round trip between voters.
+        round_trip: Duration,
+    },
+    /// A limit that a user has set is too short for the link or the disk.
+    TooShort(TooShort),
     /// The autopilot takes a step, for this reason.
     Autopilot(String),
     /// The node's cluster was empty and has ended in favour of another, to which this node belongs. The node

@@ -8,14 +8,14 @@ impl Replica {
         if self.role() != Some(Role::Leader) || self.older_build().is_some() {
             if self.is_taking_over() {
                 // Only a leader can see to it that one of the two decides alone.
-                self.leaving = Some(self.now + 2 * self.options.election_timeout);
+                self.leaving = Some(self.now + 2 * self.campaign_timeout());
             } else if !self.passes_vote_on() {
                 self.shut_down();
             }
             return;
         }
         if self.leaving.is_none() {
-            let patience = self.relinquish_timeout + 2 * self.options.election_timeout;
+            let patience = self.relinquish_timeout + 2 * self.campaign_timeout();
             self.leaving = Some(self.now + patience);
         }
         if self.transfers.is_idle() {
@@ -72,7 +72,7 @@ impl Replica {
         }
         if !leads {
             // The next leader may need our vote.
-            let patience = 2 * self.options.election_timeout;
+            let patience = 2 * self.campaign_timeout();
             self.leaving = Some(until.min(self.now + patience));
         }
     }

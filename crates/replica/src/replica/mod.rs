@@ -27,6 +27,7 @@ mod limits;
 mod members;
 mod metric_updates;
 mod name_probe;
+mod pace;
 mod quorum;
 mod retirement;
 pub(crate) mod roll_call;
@@ -41,7 +42,7 @@ mod versions;
 mod voters;
 mod watches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -74,6 +75,7 @@ use crate::wire::{
 pub use autopilot::Autopilot;
 pub use hand_over::HandOver;
 pub use interface::{Config, Effect, Event, Input, SessionPlan, StartError, StopReason};
+pub use pace::{Limit, TooShort};
 pub use sizes::Sizes;
 
 pub use tasks::{LeaderTask, Mark, TaskEnd, Work};
@@ -138,8 +140,9 @@ pub struct Replica {
     statuses: u64,
     /// It has had sessions with several brokers: each frame comes that often.
     has_several: bool,
-    /// A probe is under way since then.
-    probed_at: Option<Time>,
+    /// The probes that are under way, oldest first, and when each was sent.
+    probes: VecDeque<(Bytes, Time)>,
+    pace: pace::Pace,
     /// When to measure the round trip again.
     probe_at: Time,
     /// Measured, and consensus has yet to be told.
@@ -315,7 +318,8 @@ impl Replica {
             born: Live::default(),
             statuses: 0,
             has_several: false,
-            probed_at: None,
+            probes: VecDeque::new(),
+            pace: pace::Pace::default(),
             probe_at: now,
             round_trip: None,
             reprobing: None,
@@ -522,7 +526,7 @@ impl Replica {
         self.status_at = self.now;
         self.probe();
         if self.phase == Phase::Running {
-            self.reprobing = Some(self.now + PROBE_GIVEN_UP);
+            self.reprobing = Some(self.now + PROBE_GIVEN_UP.max(3 * self.link_time()));
             if was_cut_off {
                 self.yields_until = self.reprobing;
             }
@@ -582,6 +586,7 @@ impl Replica {
         if payload.is_empty() && matches!(&topic, Topic::Unicast { to, from } if to == from) {
             return Ok(()); // A node that starts under our name tests whether the broker carries it.
         }
+        self.time_probe(payload);
         let received = self.endpoint.receive(&topic, payload, self.now);
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
@@ -799,6 +804,7 @@ impl Replica {
         self.forget_export();
         self.consider_hand_over();
         self.consult_autopilot();
+        self.follow_pace();
         self.check_leaving();
         self.follow_agreed();
         for event in self.presence.take_events() {
@@ -834,6 +840,10 @@ impl Replica {
             return;
         }
         self.measure();
+        if !self.is_formed() {
+            let is_admitting = self.endpoint.peers.is_admitting(self.now);
+            self.lobby.set_pace(self.link_time(), is_admitting);
+        }
         let step = self.lobby.on_time(self.now);
         self.form(step);
         if self.lobby.formation().is_none() {

@@ -8,6 +8,10 @@ use super::*;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const MEASURE_TIMEOUTS: u32 = 30;
 
+/// How many probes are awaited at once, and for how long. The oldest is given up first.
+const MAX_PROBES: usize = 4;
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
+
 impl Replica {
     pub(super) fn on_probe(&mut self, from: &Name, incarnation: Incarnation) {
         if *from != self.endpoint.name {
@@ -34,10 +38,11 @@ impl Replica {
     pub(super) fn probe(&mut self) {
         let me = self.endpoint.name.clone();
         self.endpoint.send_in_lobby(&me, &Body::Probe);
-        let given_up = |at: Time| self.now.since(at) >= PROBE_GIVEN_UP;
-        if self.probed_at.is_none_or(given_up) {
-            self.probed_at = Some(self.now);
+        if self.probes.len() == MAX_PROBES {
+            self.probes.pop_front();
         }
+        let frame = self.endpoint.last_out().cloned().unwrap_or_default();
+        self.probes.push_back((frame, self.now));
         self.probe_at =
             self.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.options.election_timeout);
     }
@@ -52,8 +57,17 @@ impl Replica {
     /// The quickest broker may be gone: what was measured says nothing of those that are left, and what
     /// is under way may never come back.
     pub(super) fn measure_anew(&mut self) {
-        self.probed_at = None;
+        self.probes.clear();
         self.probe_at = self.now;
+    }
+
+    /// Consensus doubts its last measurement. A node that has stopped sends nothing, so that measurement stands.
+    pub(super) fn measure_now(&mut self) {
+        match self.phase {
+            Phase::Stopped => self.consensus(raft::Input::RoundTrip(self.pace.broker)),
+            _ if self.live.is_empty() => {}
+            _ => self.probe(),
+        }
     }
 
     pub(super) fn probe_deadline(&self) -> Option<Time> {
@@ -62,18 +76,30 @@ impl Replica {
 
     fn measures(&self) -> bool {
         let running = self.phase == Phase::Running && !self.live.is_empty();
-        running && self.is_voter(self.endpoint.key)
+        // A member without a vote has to notice only that a slow link has become fast again.
+        let is_slow = 6 * self.pace.broker > self.options.election_timeout;
+        let is_member = |raft: &Raft| raft.configuration().is_member(self.endpoint.key);
+        let is_slow_member = is_slow && self.raft.as_ref().is_some_and(is_member);
+        running && (self.is_voter(self.endpoint.key) || is_slow_member)
     }
 
-    /// Our own probe came back: a round trip to the quickest broker, and any other process of this name has
-    /// it as well.
-    pub(super) fn on_own_probe(&mut self) {
-        // The first copy tells; a broker may bring it back as often as it likes.
-        let probed_at = self.probed_at.take();
-        if let Some(at) = probed_at.filter(|at| self.now.since(*at) < PROBE_GIVEN_UP) {
-            self.round_trip = Some(self.now.since(at));
+    /// If this frame is one of our probes, it has made a round trip to the quickest broker. The first copy tells; a
+    /// broker may bring it back as often as it likes.
+    pub(super) fn time_probe(&mut self, frame: &Bytes) {
+        let Some(place) = self.probes.iter().position(|(probe, _)| probe == frame) else {
+            return;
+        };
+        let took = self.now.since(self.probes[place].1);
+        self.probes.drain(..=place);
+        if took < LONGEST_ROUND_TRIP {
+            self.pace.broker = took;
+            self.round_trip = Some(took);
             self.announce_round_trip();
         }
+    }
+
+    /// Our own probe came back, so any other process of this name has it as well.
+    pub(super) fn on_own_probe(&mut self) {
         if let Phase::Probing { since, until } = self.phase
             && until == since + PROBE_GIVEN_UP
         {

@@ -42,7 +42,10 @@ impl Replica {
     /// When to tell: a node without a vote looks for no leader, and nothing else may happen to it.
     pub(super) fn quorum_deadline(&self) -> Option<Time> {
         let since = self.quorum.missing_since?;
-        self.quorum.told.is_none().then_some(since + TOLD_AFTER)
+        self.quorum
+            .told
+            .is_none()
+            .then_some(since + self.told_after())
     }
 
     /// This node was cut off from every broker: how long others were missing meanwhile is unknown.
@@ -56,7 +59,7 @@ impl Replica {
     /// The trouble, once it has lasted.
     pub(super) fn no_quorum(&self) -> Option<Trouble> {
         let since = self.quorum.missing_since?;
-        if self.now.since(since) < TOLD_AFTER {
+        if self.now.since(since) < self.told_after() {
             return None;
         }
         let voters = self.voters();
@@ -69,6 +72,11 @@ impl Replica {
             missing,
             since: self.seconds(since),
         })
+    }
+
+    /// Voters that have just connected take two link times to prove that they are there.
+    fn told_after(&self) -> Duration {
+        TOLD_AFTER.max(4 * self.pace.broker)
     }
 
     fn has_quorum(&self) -> bool {

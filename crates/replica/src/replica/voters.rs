@@ -102,7 +102,7 @@ impl Replica {
             let before = before.unwrap_or(Seen::NotYet { since: now });
             let after = match before {
                 _ if self.reaches(key, name) => Seen::Now(VoterState::Online),
-                Seen::NotYet { since } if now.since(since) < GRACE => before,
+                Seen::NotYet { since } if now.since(since) < self.time_limit(GRACE, 3) => before,
                 Seen::NotYet { .. } => Seen::Now(VoterState::NotSeen),
                 Seen::Now(VoterState::Online) if self.presence.was_stopped(name, key) => {
                     Seen::Now(VoterState::Stopped)

@@ -4,6 +4,7 @@
 mod auto;
 mod clients;
 mod compaction;
+mod delays;
 mod export;
 mod formation;
 mod frames;
@@ -27,6 +28,7 @@ mod retained;
 mod retirement;
 mod room;
 mod rotation;
+mod slow;
 mod steer;
 mod stories;
 mod tasks;

@@ -1,6 +1,6 @@
 //! Nodes around one simulated broker that also keeps every frame for later mischief.
 //!
-//! Frames take a tenth of a millisecond, disks none at all. An enemy puts messages in by
+//! Frames take a tenth of a millisecond, disks none at all, unless [`Delays`] say more. An enemy puts messages in by
 //! [`World::inject`]; a [`Member`] is an enemy that holds the cluster key.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Persist, Time};
 
+use super::delays::Delays;
 use crate::channel::endpoint::Endpoint;
 use crate::channel::frame::{Destination, Header, Sealer, VERSION};
 use crate::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
@@ -49,6 +50,7 @@ pub(super) struct World {
     /// How many there were.
     unicasts: u32,
     queue: VecDeque<(Time, Publish)>,
+    pub(super) delays: Delays,
     seeds: u16,
     tokens: u64,
 }
@@ -122,6 +124,7 @@ impl World {
             loses_every: 0,
             unicasts: 0,
             queue: VecDeque::new(),
+            delays: Delays::default(),
             seeds: 0,
             tokens: 0,
         }
@@ -244,13 +247,21 @@ impl World {
             let running = self.nodes.values().filter(|node| !node.down);
             let deadlines = running.filter_map(|node| node.replica.next_deadline());
             let delivery = self.queue.front().map(|(at, _)| *at);
-            let next = deadlines.chain(delivery).min().unwrap_or(end);
+            let delayed = self.delays.next_arrival();
+            let next = deadlines
+                .chain(delivery)
+                .chain(delayed)
+                .min()
+                .unwrap_or(end);
             if next > end {
                 break;
             }
             self.now = self.now.max(next).max(Time(self.now.0 + 1));
             while let Some((_, publish)) = self.queue.pop_front_if(|(at, _)| *at <= self.now) {
                 self.deliver(&publish);
+            }
+            while let Some((who, input)) = self.delays.arrived(self.now) {
+                self.step(&who, vec![input]);
             }
             let due: Vec<Name> = self.nodes.keys().cloned().collect();
             for who in due {
@@ -280,7 +291,18 @@ impl World {
             return;
         }
         for who in self.receivers(&publish.topic) {
-            self.inject(who.as_str(), &publish.topic, &publish.payload);
+            if self.delays.round_trips.is_empty() {
+                self.inject(who.as_str(), &publish.topic, &publish.payload);
+                continue;
+            }
+            let at = self.now + self.delays.way(&publish.topic, &who);
+            let input = Input::Received {
+                over: Link::FIRST,
+                topic: publish.topic.clone(),
+                payload: publish.payload.clone(),
+                retained: false,
+            };
+            self.delays.send(&publish.topic, &who, input, at);
         }
         let Some(mut member) = self.member.take() else {
             return;
@@ -365,7 +387,7 @@ impl World {
                     Effect::Persist(persist) => {
                         let seq = persist.seq;
                         save(&mut node.durable, persist);
-                        inputs.push(Input::Persisted(seq));
+                        inputs.extend(self.delays.write(who, Input::Persisted(seq), self.now));
                     }
                     Effect::SaveFormation(record) if node.slow => node.saving = Some(record),
                     Effect::SaveFormation(record) => {

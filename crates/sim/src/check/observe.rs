@@ -89,7 +89,7 @@ impl World {
                     term: state.term,
                     last: seen.log.last(),
                     now: local,
-                    timeout: raft.options().election_timeout,
+                    timeout: raft.election_timeout(),
                 };
                 let key = raft.me();
                 if judge.conduct.is_told(key) && raft.rank() > 0 {
@@ -135,7 +135,7 @@ impl World {
                     unheard: seen
                         .leading
                         .unheard(raft.configuration(), h.disk.key, local),
-                    timeout: raft.options().election_timeout,
+                    timeout: raft.quorum_timeout(),
                 },
             );
         }
@@ -396,7 +396,7 @@ impl Host {
                 before: last,
                 next: Configuration::clone(next),
                 unheard: self.seen.leading.unheard(next, self.disk.key, local),
-                timeout: raft.options().election_timeout,
+                timeout: raft.campaign_timeout(),
             });
         }
         proposals

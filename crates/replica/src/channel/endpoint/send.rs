@@ -65,6 +65,11 @@ impl Endpoint {
         std::mem::take(&mut self.out)
     }
 
+    /// The frame that was sealed last, until it is taken out.
+    pub(crate) fn last_out(&self) -> Option<&Bytes> {
+        self.out.last().map(|publish| &publish.payload)
+    }
+
     /// To every node of the formed cluster; nothing before there is one.
     pub(crate) fn broadcast(&mut self, body: &Body) {
         let topic = self.broadcast_topic.clone();
