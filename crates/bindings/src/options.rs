@@ -314,9 +314,12 @@ impl Options {
         ))
     }
 
-    pub(crate) fn request_timeout(&self) -> std::time::Duration {
-        let given = self.request_timeout.map(|time| time.0);
-        given.unwrap_or(raft_over_mqtt::REQUEST_TIMEOUT)
+    pub(crate) fn request_timeout(&self) -> raft_over_mqtt::Timeout {
+        use raft_over_mqtt::{REQUEST_TIMEOUT, Timeout};
+        match self.request_timeout {
+            Some(time) => Timeout::each(time.0),
+            None => Timeout::each(REQUEST_TIMEOUT).or_longer(),
+        }
     }
 }
 

@@ -74,6 +74,8 @@ leadership.rs lead                whileLeader
 leadership.rs while_leader        whileLeader
 kv.rs         with_timeout        timeout
 kv.rs         timeout             timeout
+kv.rs         with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link
+kv.rs         commit_time         - as `with_timeout_or_longer`
 kv.rs         propose             - put, delete, cas and txn say the same
 kv.rs         put                 put
 kv.rs         put_with            put
@@ -122,6 +124,7 @@ session.rs    ended               signal
 session.rs    end                 release
 client/mod.rs connect             connect
 client/mod.rs kv                  put
+client/mod.rs timeout             - for commands, which share one timeout among their requests
 client/mod.rs members             members
 client/mod.rs change              - for operators: `mqraft member` does it
 client/mod.rs transfer            transfer

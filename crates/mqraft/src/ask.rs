@@ -1,6 +1,7 @@
 //! Asking a cluster how it is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use raft_over_mqtt::{
@@ -23,6 +24,15 @@ const FIRST_WAIT: Duration = Duration::from_secs(3);
 /// How often `leader --watch` looks.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How many commit times a command takes to connect, to be admitted and to have its answer.
+const COMMAND_COMMITS: u32 = 5;
+
+/// A shorter commit time may be a busy moment of this machine.
+const SLOW_COMMIT: Duration = Duration::from_millis(400);
+
+/// The commit time that this command measured when it connected.
+static COMMIT_TIME: OnceLock<Duration> = OnceLock::new();
+
 pub(crate) async fn connect(connection: Connection) -> Result<Remote, Failure> {
     let Connection {
         mqtt,
@@ -31,7 +41,9 @@ pub(crate) async fn connect(connection: Connection) -> Result<Remote, Failure> {
         keys,
         timeout,
     } = connection;
-    Ok(Remote::connect(mqtt, &prefix, &cluster, keys, timeout).await?)
+    let remote = Remote::connect(mqtt, &prefix, &cluster, keys, timeout).await?;
+    COMMIT_TIME.get_or_init(|| remote.commit_time());
+    Ok(remote)
 }
 
 /// An error of a request, with what the cluster said of itself meanwhile.
@@ -47,9 +59,17 @@ pub(crate) fn explain(remote: &Remote, error: Error) -> Failure {
 
 /// A failure for want of an answer, in the words of a node that misses a majority, if one does.
 pub(crate) async fn for_want_of_a_quorum(connection: Connection, mut failure: Failure) -> Failure {
+    if let Some(advice) = too_short(connection.timeout) {
+        failure.message += &advice;
+        return failure;
+    }
     // The command's own time is over: nodes that are there answer within a moment.
+    let moment = Timeout::overall(2 * STATUS_WAIT);
     let connection = Connection {
-        timeout: Timeout::overall(2 * STATUS_WAIT),
+        timeout: match connection.timeout.follows_link() {
+            true => moment.or_longer(),
+            false => moment,
+        },
         ..connection
     };
     let statuses = statuses(connection).await.unwrap_or_default();
@@ -60,14 +80,27 @@ pub(crate) async fn for_want_of_a_quorum(connection: Connection, mut failure: Fa
     failure
 }
 
+/// Names a timeout that the user has set too short for the link.
+fn too_short(timeout: Timeout) -> Option<String> {
+    let commit_time = COMMIT_TIME.get().filter(|time| **time >= SLOW_COMMIT)?;
+    let (set, least) = (timeout.limit(), COMMAND_COMMITS * *commit_time);
+    (!timeout.follows_link() && set < least).then(|| {
+format!(
+"; --timeout {set:?} is too short for a round trip of {} ms to the broker, {}s would do",
+commit_time.as_millis() / 2,
+(2 * least).as_secs() + 1
+)
+})
+}
+
 /// Shows all nodes and the verdict. With `check` the exit code has the verdict too.
 pub(crate) async fn status(
     connection: Connection,
     check: bool,
     format: Format,
 ) -> Result<(), Failure> {
-    let timeout = connection.timeout;
     let client = client(connection).await?;
+    let timeout = client.timeout();
     let statuses = ask_all(&client, timeout).await?;
     let leader = leader_of(&statuses).map(|(leader, _)| leader);
     // Only the cluster's state tells learners from observers.
@@ -141,8 +174,8 @@ fn newest_leader_line(statuses: &[NodeStatus], newest: &mut u64, format: Format)
 }
 
 pub(crate) async fn members(connection: Connection, format: Format) -> Result<(), Failure> {
-    let timeout = connection.timeout;
     let client = client(connection).await?;
+    let timeout = client.timeout();
     let statuses = ask_all(&client, timeout).await?;
     let members = members_of(&statuses);
     // Without a leader no node tells what is agreed; the nodes that answered are shown all the same.
@@ -183,14 +216,17 @@ pub(crate) async fn members(connection: Connection, format: Format) -> Result<()
 const AGREED_WAIT: Duration = Duration::from_secs(1);
 
 async fn agreed(client: &Client, timeout: Timeout) -> Option<AgreedMembers> {
-    let kv = client.kv().with_timeout(AGREED_WAIT.min(timeout.left()));
+    let wait = client.status_wait(AGREED_WAIT).min(timeout.left());
+    let kv = client.kv().with_timeout(wait);
     let agreed = AgreedMembers::watch(&kv).await.ok();
     agreed.map(|(members, _)| members)
 }
 
 /// A client of the cluster, with the time that the connection's settings give it.
 pub(crate) async fn client(connection: Connection) -> Result<Client, Failure> {
-    Ok(connection.client(connection.timeout).await?)
+    let client = connection.client(connection.timeout).await?;
+    COMMIT_TIME.get_or_init(|| client.kv().commit_time());
+    Ok(client)
 }
 
 fn agreed_row(node: &AgreedNode) -> Vec<String> {
@@ -312,9 +348,8 @@ fn members_of(statuses: &[NodeStatus]) -> Vec<Member> {
 }
 
 pub(crate) async fn statuses(connection: Connection) -> Result<Vec<NodeStatus>, Failure> {
-    let timeout = connection.timeout;
     let client = client(connection).await?;
-    let statuses = ask_all(&client, timeout).await;
+    let statuses = ask_all(&client, client.timeout()).await;
     client.close().await;
     statuses
 }
@@ -330,7 +365,40 @@ async fn ask_all(client: &Client, timeout: Timeout) -> Result<Vec<NodeStatus>, F
             "no node answered: check that nodes run, that --cluster, --prefix and the key are theirs, and that the broker's access list lets this user ask them",
         ));
     }
-    Ok(statuses)
+    match timeout.follows_link() && lacks_a_minority(&statuses) {
+        true => with_far_voters(client, statuses).await,
+        false => Ok(statuses),
+    }
+}
+
+/// Whether a leader and a majority of its voters have answered, but not all of them.
+fn lacks_a_minority(statuses: &[NodeStatus]) -> bool {
+    let has_answered = |voter: &&String| statuses.iter().any(|status| status.node == **voter);
+    statuses
+        .iter()
+        .filter(|status| status.is_leader)
+        .any(|leader| {
+            let answered = leader.voters.iter().filter(has_answered).count();
+            answered < leader.voters.len() && 2 * answered > leader.voters.len()
+        })
+}
+
+/// Asks once more if the cluster's lease shows that some voter is on a slow link.
+async fn with_far_voters(
+    client: &Client,
+    near: Vec<NodeStatus>,
+) -> Result<Vec<NodeStatus>, Failure> {
+    let members = client
+        .kv()
+        .with_timeout_or_longer(STATUS_WAIT)
+        .members()
+        .await;
+    let round_trip = members.map_or(Duration::ZERO, |members| members.settings.round_trip());
+    if round_trip.is_zero() {
+        return Ok(near);
+    }
+    let all = client.statuses(client.status_wait(STATUS_WAIT)).await?;
+    Ok(if all.len() > near.len() { all } else { near })
 }
 
 /// The leader that the newest term's nodes name, and that term.

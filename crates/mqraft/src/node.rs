@@ -23,6 +23,9 @@ const FAREWELL: Duration = Duration::from_secs(2);
 /// over, or to give it up, are two election timeouts.
 const RELINQUISH: Duration = Duration::from_secs(10);
 
+/// On a slow link or disk each of the two may take so many commits, which is more than the node's own limits allow.
+const STOP_COMMITS: u32 = 20;
+
 /// An election timeout that was not given.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -156,8 +159,10 @@ pub(crate) fn builder(settings: NodeSettings) -> NodeBuilder {
         .cluster(cluster)
         .voters(voters)
         .data_dir(data_dir)
-        .keys(keys)
-        .request_timeout(timeout.limit());
+        .keys(keys);
+    if !timeout.follows_link() {
+        builder = builder.request_timeout(timeout.limit());
+    }
     if let Some(metric) = metric {
         builder = builder.metric(metric);
     }
@@ -207,13 +212,25 @@ async fn end(node: &RaftNode, hand_over: Duration) -> Result<(), Failure> {
     let mut status = node.watch_status();
     let handed_over = status.wait_for(|status| status.role != Some(Role::Leader));
     let patience = async {
-        let _ = tokio::time::timeout(hand_over, handed_over).await;
-        tokio::time::sleep(FAREWELL).await;
+        tokio::select! {
+        _ = handed_over => {}
+        () = wait_or_longer(node, hand_over) => {}
+        }
+        wait_or_longer(node, FAREWELL).await;
     };
     tokio::select! {
         ended = node.shutdown() => Ok(ended?),
         // The others hear the will instead, and the disk is safe at any moment.
         () = patience => Ok(()),
+    }
+}
+
+/// Waits for `least`, or longer if the node finds meanwhile that its link or disk is slow.
+async fn wait_or_longer(node: &RaftNode, least: Duration) {
+    let started = tokio::time::Instant::now();
+    let limit = || least.max(STOP_COMMITS * node.kv().commit_time());
+    while started.elapsed() < limit() {
+        tokio::time::sleep_until(started + limit()).await;
     }
 }
 

@@ -32,6 +32,7 @@ mod run_stdin;
 mod service;
 mod sessions;
 mod slow_disk;
+mod slow_link;
 mod soak_growth;
 mod state;
 mod status;

@@ -10,6 +10,7 @@ use replica::{Autopilot, ClusterKey, HandOver, KeyRing, WriteAccess};
 use crate::connection::Mqtt;
 use crate::log::LogFunction;
 use crate::node::RaftNode;
+use crate::timeout::Timeout;
 
 /// The levels before the cluster's name in every topic, unless said otherwise.
 pub const DEFAULT_PREFIX: &str = "raft";
@@ -34,8 +35,10 @@ pub struct NodeBuilder {
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) election_timeout: Duration,
+    /// No election timeout was given, so the default is only the minimum.
+    pub(crate) follows_link: bool,
     pub(crate) heartbeat_interval: Option<Duration>,
-    pub(crate) request_timeout: Duration,
+    pub(crate) request_timeout: Timeout,
     pub(crate) ring: Option<KeyRing>,
     pub(crate) hand_over: Option<HandOver>,
     pub(crate) autopilot: Option<Autopilot>,
@@ -80,7 +83,8 @@ impl RaftNode {
             tags: Vec::new(),
             election_timeout: raft::Options::default().election_timeout,
             heartbeat_interval: None,
-            request_timeout: REQUEST_TIMEOUT,
+            follows_link: true,
+            request_timeout: Timeout::each(REQUEST_TIMEOUT).or_longer(),
             ring: None,
             hand_over: Some(HandOver::default()),
             autopilot: None,
@@ -174,12 +178,14 @@ impl NodeBuilder {
         self
     }
 
-    /// The time that a voter waits for a silent leader. 50 ms to 10 min; default 1 s. It is also
+    /// The time that a voter waits for a silent leader. 50 ms to 10 min; by default 1 s, and more on a
+    /// slow link. A value that is given here stays as it is. It is also
     /// the lease that the cluster is formed with, so the voters must agree on it at their first
     /// start. With 40 s an idle cluster says next to nothing, for brokers where messages are paid
     /// for. How to choose it: docs/timing.md.
     pub fn election_timeout(mut self, timeout: Duration) -> NodeBuilder {
         self.election_timeout = timeout;
+        self.follows_link = false;
         self
     }
 
@@ -205,9 +211,9 @@ impl NodeBuilder {
         self
     }
 
-    /// The time that a request waits for its answer; default 10 s.
+    /// The time that a request waits for its answer; by default 10 s, and more on a slow link or disk.
     pub fn request_timeout(mut self, timeout: Duration) -> NodeBuilder {
-        self.request_timeout = timeout;
+        self.request_timeout = Timeout::each(timeout);
         self
     }
 

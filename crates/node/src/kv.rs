@@ -17,8 +17,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::clock;
 use crate::command::{Ask, Command, TaskEnds};
+use crate::commit_time::CommitTime;
 use crate::error::{Error, Result};
 use crate::timeout::Timeout;
+
+/// How many commit times a request gets on a slow link or disk: two to be admitted, one to the leader and back, one for
+/// the commit, and the rest for jitter.
+const REQUEST_COMMITS: u32 = 6;
 
 /// The replicated state. Clones are handles to the same; one from a node keeps that node running.
 ///
@@ -46,6 +51,9 @@ use crate::timeout::Timeout;
 pub struct Kv {
     asks: Asks,
     timeout: Duration,
+    /// `timeout` is only the minimum.
+    follows_link: bool,
+    commit_time: CommitTime,
     first_answer: Option<FirstAnswer>,
     /// How many clusters its node has left for another one. A client has one cluster.
     clusters_left: Option<Arc<AtomicU64>>,
@@ -127,14 +135,24 @@ impl Kv {
         }
     }
 
-    pub(crate) fn new(asks: Asks, timeout: Duration) -> Kv {
+    pub(crate) fn new(asks: Asks, timeout: impl Into<Timeout>) -> Kv {
+        let timeout = timeout.into();
         Kv {
             asks,
-            timeout,
+            timeout: timeout.limit(),
+            follows_link: timeout.follows_link(),
+            commit_time: CommitTime::default(),
             first_answer: None,
             clusters_left: None,
             cluster: None,
             spare_ranges: None,
+        }
+    }
+
+    pub(crate) fn with_commit_time(self, commit_time: &CommitTime) -> Kv {
+        Kv {
+            commit_time: commit_time.clone(),
+            ..self
         }
     }
 
@@ -182,18 +200,42 @@ impl Kv {
         let awaited = first.filter(|first| first.is_awaited());
         // If nothing was asked in that time, it bounds nothing any more.
         let awaited = awaited.filter(|first| first.for_all || !first.due.left().is_zero());
-        awaited.map_or(self.timeout, |first| first.due.left().min(self.timeout))
+        let timeout = self.timeout();
+        awaited.map_or(timeout, |first| first.due.left().min(timeout))
     }
 
     /// The same with another bound on how long a request may take; default 10 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Kv {
-        Kv { timeout, ..self }
+        Kv {
+            timeout,
+            follows_link: false,
+            ..self
+        }
+    }
+
+    /// The same with a bound that is `timeout` on a fast link, and grows with [`Kv::commit_time`] on a slow one.
+    #[must_use]
+    pub fn with_timeout_or_longer(self, timeout: Duration) -> Kv {
+        Kv {
+            timeout,
+            follows_link: true,
+            ..self
+        }
+    }
+
+    /// How long a message to another node and its answer take, as lately measured; on a node, with a write to its disk.
+    /// A request takes about twice as long. Zero until something was measured.
+    pub fn commit_time(&self) -> Duration {
+        self.commit_time.get()
     }
 
     /// The time that a request may take.
     pub fn timeout(&self) -> Duration {
-        self.timeout
+        match self.follows_link {
+            true => self.timeout.max(REQUEST_COMMITS * self.commit_time()),
+            false => self.timeout,
+        }
     }
 
     /// Changes the state. Done once a majority has it on disk; a retry on the way is applied once.
@@ -448,7 +490,7 @@ impl Kv {
         if let (Ok(_), Some(first)) = (&result, &self.first_answer) {
             first.came.store(true, Ordering::Relaxed);
         }
-        result.map_err(|error| Error::of_request(error, self.timeout))
+        result.map_err(|error| Error::of_request(error, self.timeout()))
     }
 }
 

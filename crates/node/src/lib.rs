@@ -61,6 +61,7 @@ mod client;
 mod client_id;
 mod clock;
 mod command;
+mod commit_time;
 mod connection;
 mod disk_watch;
 pub mod doctor;

@@ -5,6 +5,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{Event, Events, LimitSource, PublishError, Publisher, Qos, SessionSetup};
@@ -139,6 +140,13 @@ impl Links {
         let up = up.filter(|publisher| publisher.epoch().is_some());
         let least = up.map(Publisher::backlog).min_by_key(|(_, bytes)| *bytes);
         least.unwrap_or_default()
+    }
+
+    /// The last round trip to the quickest broker that there is a session with.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        let publishers = self.publishers().map(|(_, publisher)| publisher);
+        let up = publishers.filter(|publisher| publisher.epoch().is_some());
+        up.filter_map(|publisher| publisher.round_trip()).min()
     }
 
     fn publish_by(

@@ -18,6 +18,7 @@ use crate::metrics::Metrics;
 use crate::presence::PresenceManager;
 use crate::shared::Shared;
 use crate::status::Status;
+use crate::timeout::Timeout;
 
 /// One node of a cluster. Clones are handles to the same node; when the last is dropped the node
 /// shuts down.
@@ -46,7 +47,7 @@ pub struct RaftNode {
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
     stopped: watch::Receiver<Option<Outcome>>,
-    request_timeout: Duration,
+    request_timeout: Timeout,
 }
 
 impl fmt::Debug for RaftNode {
@@ -68,7 +69,7 @@ impl RaftNode {
         commands: mpsc::Sender<Command>,
         shared: Arc<Shared>,
         stopped: watch::Receiver<Option<Outcome>>,
-        request_timeout: Duration,
+        request_timeout: Timeout,
     ) -> RaftNode {
         RaftNode {
             commands,
@@ -321,6 +322,7 @@ impl RaftNode {
     pub fn kv(&self) -> Kv {
         let kv = Kv::new(Asks::Node(self.commands.clone()), self.request_timeout);
         kv.of_clusters(&self.shared.clusters_left)
+            .with_commit_time(&self.shared.commit_time)
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

@@ -57,6 +57,16 @@ impl Remote {
         })
     }
 
+    /// See [`crate::Kv::commit_time`].
+    pub fn commit_time(&self) -> Duration {
+        self.client.kv().commit_time()
+    }
+
+    /// See [`Client::status_wait`].
+    pub fn status_wait(&self, least: Duration) -> Duration {
+        self.client.status_wait(least)
+    }
+
     async fn client(&mut self) -> Result<&Client> {
         self.not_formed = OnceLock::new();
         if let Some(keys) = self.new_keys.take() {

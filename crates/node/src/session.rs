@@ -9,7 +9,7 @@ use raft::Time;
 use replica::{Action, KeyRange, LeaseId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::clock;
 use crate::error::{Error, Result};
@@ -17,6 +17,12 @@ use crate::kv::Kv;
 
 /// How often a session is kept alive within its time to live.
 const RENEWALS: u32 = 3;
+
+/// How many times as often a session is kept alive where answers take long.
+const SLOW_RENEWALS: u32 = 4;
+
+/// A commit time below this never makes keep-alives more frequent: a broker that is busy gets no more to do.
+const SLOW_COMMIT: Duration = Duration::from_millis(500);
 
 /// How soon to try again where no answer came, at least.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -199,6 +205,7 @@ async fn keep_alive(
     until: Arc<watch::Sender<Option<Time>>>,
 ) {
     let interval = ttl / RENEWALS;
+    let mut under_way = JoinSet::new();
     loop {
         let Some(end) = *until.borrow() else { return };
         let now = clock::now();
@@ -206,27 +213,36 @@ async fn keep_alive(
             until.send_replace(None);
             return;
         }
+        while under_way.try_join_next().is_some() {}
+        // If each keep-alive waited for the one before, the session would lose the time of two answers.
+        if kv.commit_time() > SLOW_COMMIT.max(interval / 4) {
+            under_way.spawn(renew(kv.clone(), lease, end, Arc::clone(&until)));
+            tokio::time::sleep(interval / SLOW_RENEWALS).await;
+            continue;
+        }
         // Of a time to live, two thirds are left when it is next asked for.
         let left = end.since(now);
         let wait = left.saturating_sub(interval.saturating_mul(RENEWALS - 1));
         let wait = in_step(now, wait, interval / 4 * 3);
         tokio::time::sleep(wait.max(AGAIN.min(interval / 4))).await;
-        // An answer that comes late is as good: it counts from when this was asked for.
-        let left = end.since(clock::now()).max(AGAIN);
-        match kv.clone().with_timeout(left).keep_alive(lease).await {
-            Ok(granted) => {
-                let newer = granted.until();
-                until.send_if_modified(|until| {
-                    let certain = until.is_some_and(|end| clock::now() < end);
-                    *until = certain.then_some(newer).max(until.filter(|_| certain));
-                    true
-                });
-            }
-            Err(Error::NoSuchLease | Error::Closed) => {
-                until.send_replace(None);
-                return;
-            }
-            Err(_) => {}
+        renew(kv.clone(), lease, end, Arc::clone(&until)).await;
+    }
+}
+
+/// Asks once for a lease that is certain until `end` to be kept alive.
+async fn renew(kv: Kv, lease: LeaseId, end: Time, until: Arc<watch::Sender<Option<Time>>>) {
+    // An answer that comes late is as good: it counts from when this was asked for.
+    let left = end.since(clock::now()).max(AGAIN);
+    match kv.with_timeout(left).keep_alive(lease).await {
+        Ok(granted) => {
+            let newer = granted.until();
+            until.send_if_modified(|until| {
+                let certain = until.is_some_and(|end| clock::now() < end);
+                *until = certain.then_some(newer).max(until.filter(|_| certain));
+                true
+            });
         }
+        Err(Error::NoSuchLease | Error::Closed) => drop(until.send_replace(None)),
+        Err(_) => {}
     }
 }

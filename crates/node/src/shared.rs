@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::agreed::AgreedMembers;
 use crate::clock;
+use crate::commit_time::CommitTime;
 use crate::history::History;
 use crate::metrics::Counters;
 use crate::status::Status;
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     agreed: Mutex<Arc<AgreedMembers>>,
     rejections: Mutex<BTreeMap<String, u64>>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) commit_time: CommitTime,
     /// How many clusters the node has left, each of which had ended, for another one.
     pub(crate) clusters_left: Arc<AtomicU64>,
     pub(crate) history: Arc<History>,
@@ -69,6 +71,7 @@ impl Shared {
     pub(crate) fn new() -> Arc<Shared> {
         Arc::new(Shared {
             lease: Mutex::new(None),
+            commit_time: CommitTime::default(),
             leases: watch::Sender::new(None),
             holders: Mutex::new(0),
             let_go: Notify::new(),

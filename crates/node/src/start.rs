@@ -256,7 +256,8 @@ impl NodeBuilder {
         };
         let handles = Handles {
             commands: command_queue,
-            kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout),
+            kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout)
+                .with_commit_time(&shared.commit_time),
             shared: Arc::clone(&shared),
             log: log.clone(),
         };
@@ -466,6 +467,7 @@ impl NodeBuilder {
         }
         Ok(raft::Options {
             election_timeout,
+            follows_link: self.follows_link,
             heartbeat_interval,
             ..raft::Options::default()
         })

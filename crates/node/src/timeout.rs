@@ -5,18 +5,29 @@ use std::time::Duration;
 use mqtt::DisconnectReason;
 use tokio::time::Instant;
 
+/// How many round trips to the broker a command gets. It takes ten to connect, to be admitted and to have a write
+/// committed by nodes that are as far away; the rest is for TLS and jitter.
+const COMMAND_ROUND_TRIPS: u32 = 20;
+
+/// A shorter round trip may be a busy moment of this machine.
+const SLOW_LINK: Duration = Duration::from_millis(200);
+
 /// The time that asking a cluster may take. A [`Duration`] is [`Timeout::each`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeout {
     limit: Duration,
     deadline: Option<Instant>,
+    follows_link: bool,
 }
 
 impl Timeout {
     /// The limit for connecting, and the same again for each request.
     pub fn each(limit: Duration) -> Timeout {
-        let deadline = None;
-        Timeout { limit, deadline }
+        Timeout {
+            limit,
+            deadline: None,
+            follows_link: false,
+        }
     }
 
     /// The limit for all of it together, from now on: to connect, to ask, to ask again and to say
@@ -24,7 +35,39 @@ impl Timeout {
     pub fn overall(limit: Duration) -> Timeout {
         // So late that it cannot be told is never.
         let deadline = Instant::now().checked_add(limit);
-        Timeout { limit, deadline }
+        Timeout {
+            limit,
+            deadline,
+            follows_link: false,
+        }
+    }
+
+    /// The same as a minimum: on a slow link the limit grows with the measured round trip.
+    #[must_use]
+    pub fn or_longer(self) -> Timeout {
+        Timeout {
+            follows_link: true,
+            ..self
+        }
+    }
+
+    /// Whether the limit is only a minimum: [`Timeout::or_longer`].
+    pub fn follows_link(self) -> bool {
+        self.follows_link
+    }
+
+    /// The limit for a client whose broker has this round trip. A fixed one stays.
+    pub(crate) fn fitted_to(self, round_trip: Duration) -> Timeout {
+        if !self.follows_link || round_trip < SLOW_LINK {
+            return self;
+        }
+        let needed = round_trip.saturating_mul(COMMAND_ROUND_TRIPS);
+        let more = needed.saturating_sub(self.limit);
+        Timeout {
+            limit: self.limit + more,
+            deadline: self.deadline.map(|at| at.checked_add(more).unwrap_or(at)),
+            ..self
+        }
     }
 
     /// The limit as it was given, for messages.

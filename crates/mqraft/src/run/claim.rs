@@ -8,7 +8,7 @@
 //! site came to stand in the election: a site that wins later came later.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Duration;
 
 use raft_over_mqtt::{Client, Error, Held, Kv, LockToken, Outage, RaftNode, Session, Timeout};
@@ -18,12 +18,19 @@ use tokio::time::Instant;
 use super::Settings;
 use super::holder::{name_lock_holders, name_winners};
 use super::supervisor::{Grant, Input};
-use super::timing::Moment;
+use super::timing::{Moment, Timing};
 use crate::exit::{Exit, Failure};
 use crate::settings::{Connection, read_key_file};
 
-/// How long one request may take. Beyond, it is tried anew.
+/// How long one request may take on a fast link. Beyond, it is tried anew.
 const REQUEST: Duration = Duration::from_secs(2);
+
+/// A session that was not granted in time gets twice as long at the next try, up to this: a client cannot measure the
+/// disks of the nodes.
+const LONGEST_REQUEST: Duration = Duration::from_secs(8);
+
+/// How many commit times it may take to have a claim that is free: two requests of two each, and as many for jitter.
+const CLAIM_COMMITS: u32 = 8;
 
 /// How long to wait before what failed is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -68,8 +75,8 @@ pub(crate) enum Cluster {
 impl Cluster {
     fn kv(&self) -> Kv {
         match self {
-            Cluster::Client(client) => client.kv().with_timeout(REQUEST),
-            Cluster::Node(node) => node.kv().with_timeout(REQUEST),
+            Cluster::Client(client) => client.kv().with_timeout_or_longer(REQUEST),
+            Cluster::Node(node) => node.kv().with_timeout_or_longer(REQUEST),
         }
     }
 
@@ -174,6 +181,15 @@ impl Contact {
         }
     }
 
+    /// The time that is left to take a claim: more on a slow link, unless the user has set it.
+    fn fit(&self, patience: Timeout) -> Timeout {
+        let needed = CLAIM_COMMITS * self.cluster.get().kv().commit_time();
+        match patience.follows_link() && needed > patience.left() {
+            true => Timeout::overall(needed),
+            false => patience,
+        }
+    }
+
     async fn try_find(
         access: &Access,
         settings: &Settings,
@@ -188,7 +204,10 @@ impl Contact {
                 Cluster::Node(node.clone())
             }
         };
-        let kv = cluster.kv().with_timeout(left.min(REQUEST));
+        let kv = match settings.claim.patience(access) {
+            Some(patience) if !patience.follows_link() => cluster.kv().with_timeout(left),
+            _ => cluster.kv().with_timeout_or_longer(left),
+        };
         let drift_ppm = kv.members().await?.settings.drift_ppm;
         let cluster = Present(Arc::new(Mutex::new(cluster)));
         Ok(Contact { cluster, drift_ppm })
@@ -241,6 +260,7 @@ impl Claim {
     ) -> Claim {
         let (sender, events) = mpsc::channel(16);
         let (release, released) = oneshot::channel();
+        let patience = settings.claim.patience(access);
         let contender = Contender {
             kv: contact.cluster.get().kv(),
             cluster: contact.cluster.clone(),
@@ -252,10 +272,17 @@ impl Claim {
             silent_since: None,
             outage: Outage::default(),
             wanted: settings.claim,
-            patience: settings.claim.patience(access),
+            patience: patience.map(|patience| contact.fit(patience)),
             name: settings.name.clone(),
             node: settings.node.clone(),
-            ttl,
+            timing: Timing {
+                grace: settings.grace,
+                ttl,
+            },
+            is_ttl_set: settings.ttl.is_some(),
+            ttl_warning: Once::new(),
+            drift_ppm: contact.drift_ppm,
+            request: REQUEST,
             session: None,
             events: sender,
         };
@@ -307,7 +334,13 @@ struct Contender {
     patience: Option<Timeout>,
     name: String,
     node: String,
-    ttl: Duration,
+    /// With the time to live for a fast link, or the one that the user has set.
+    timing: Timing,
+    is_ttl_set: bool,
+    ttl_warning: Once,
+    drift_ppm: u32,
+    /// How long the next request for a session may take at least.
+    request: Duration,
     /// What it stands in the queue under.
     session: Option<Session>,
     events: mpsc::Sender<Input>,
@@ -326,7 +359,8 @@ impl Contender {
         if let Some(session) = self.session.take() {
             // What cannot be ended ends by itself.
             let left = self.patience.map(|patience| patience.left().max(GOODBYE));
-            let limit = left.map_or(REQUEST, |left| left.min(REQUEST));
+            let request = self.kv.timeout();
+            let limit = left.map_or(request, |left| left.min(request));
             let _ = tokio::time::timeout(limit, session.end()).await;
         }
         ended
@@ -419,8 +453,44 @@ impl Contender {
         taken.unwrap_or(Err(Error::TimedOut(patience.limit())))
     }
 
+    async fn begin_session(&mut self) -> Result<Session, Error> {
+        self.check_ttl();
+        let kv = self.kv.clone().with_timeout_or_longer(self.request);
+        let begun = Session::begin(&kv, self.ttl()).await;
+        self.request = match begun {
+            // It was sent, so there is a leader.
+            Err(Error::Unknown(_)) => LONGEST_REQUEST.min(2 * self.request),
+            _ => REQUEST,
+        };
+        begun
+    }
+
+    /// The time to live of the next session.
+    fn ttl(&self) -> Duration {
+        match self.is_ttl_set {
+            true => self.timing.ttl,
+            false => self.timing.ttl_for(self.kv.commit_time(), self.drift_ppm),
+        }
+    }
+
+    /// Names a time to live that the user has set too short for the link, once.
+    fn check_ttl(&self) {
+        let commit_time = self.kv.commit_time();
+        if self.is_ttl_set && !self.timing.allows(commit_time, self.drift_ppm) {
+            self.ttl_warning.call_once(|| {
+tracing::warn!(
+"--ttl {:?} is too short: a renewal takes about {} ms here, so the program may be stopped \
+                     although nothing has failed. Use --ttl {}s, or leave it out",
+self.timing.ttl,
+(2 * commit_time).as_millis(),
+self.timing.ttl_for(commit_time, self.drift_ppm).as_secs() + 1
+);
+});
+        }
+    }
+
     async fn take(&mut self) -> Result<Option<Held>, Error> {
-        let session = Session::begin(&self.kv, self.ttl).await?;
+        let session = self.begin_session().await?;
         self.silent_since = None;
         self.session = Some(session.clone());
         let name = &self.name;
@@ -468,6 +538,7 @@ impl Contender {
                 }),
             };
             self.tell(input).await?;
+            self.check_ttl();
             tokio::select! {
                 _ = changes.changed() => {}
                 () = held.lost() => {}

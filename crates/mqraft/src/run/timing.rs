@@ -22,6 +22,10 @@ use crate::exit::Failure;
 /// What a renewal may take before it counts as failed: a write on a majority's disks, there and back.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 
+/// The same on a slow link or disk, in commit times: a renewal takes two, and a default time to live allows for twice
+/// that.
+const RENEWAL_COMMITS: u32 = 2;
+
 /// From SIGKILL to the end of the claim: what the kernel takes to end a process group on a machine
 /// that is busy, and what a timer may be late.
 const KILL_MARGIN: Duration = Duration::from_secs(1);
@@ -110,7 +114,7 @@ impl Timing {
         ttl: Option<Duration>,
         drift_ppm: u32,
     ) -> Result<Timing, Failure> {
-        let least = least_ttl(grace, drift_ppm);
+        let least = least_ttl(ROUND_TRIP, grace, drift_ppm);
         let ttl = ttl.unwrap_or(least + SPARE);
         if ttl < least {
             return Err(Failure::usage(format!(
@@ -158,6 +162,17 @@ impl Timing {
         })
     }
 
+    /// The default time to live where a commit takes this long: [`Timing::ttl`] on a fast link.
+    pub(crate) fn ttl_for(&self, commit_time: Duration, drift_ppm: u32) -> Duration {
+        let renewal = 2 * RENEWAL_COMMITS * commit_time;
+        self.ttl.max(least_ttl(renewal, self.grace, drift_ppm))
+    }
+
+    /// Whether a renewal comes back before the program has to be stopped, where a commit takes this long.
+    pub(crate) fn allows(&self, commit_time: Duration, drift_ppm: u32) -> bool {
+        self.ttl >= least_ttl(RENEWAL_COMMITS * commit_time, self.grace, drift_ppm)
+    }
+
     /// When a process group has to end whose claim ends at `until`.
     pub(crate) fn limits(&self, until: Moment) -> Limits {
         let kill_at = until - KILL_MARGIN - self.demotion;
@@ -170,8 +185,8 @@ impl Timing {
 
 /// The shortest time to live for which a program that gets `grace` can be stopped in time, in whole
 /// milliseconds. A claim is renewed each third of it; what is left then is for the rest.
-fn least_ttl(grace: Duration, drift_ppm: u32) -> Duration {
-    let needed = u128::from(micros(ROUND_TRIP + grace + KILL_MARGIN));
+fn least_ttl(renewal: Duration, grace: Duration, drift_ppm: u32) -> Duration {
+    let needed = u128::from(micros(renewal + grace + KILL_MARGIN));
     // A claim lasts ttl·(1−ρ)/(1+ρ): the holder's clock may be slow, all others fast. A third of
     // the ttl less, that is ttl·(2−4ρ)/(3·(1+ρ)).
     let drift = u128::from(drift_ppm.min(MOST_DRIFT_PPM));
@@ -193,10 +208,34 @@ mod tests {
     /// Round trip, grace and kill margin are two thirds, and 0.3 % is for the drift of two clocks.
     #[test]
     fn the_least_ttl_follows_from_the_grace() {
-        assert_eq!(least_ttl(secs(5), 0), Duration::from_millis(10_500));
-        assert_eq!(least_ttl(secs(5), DRIFT), Duration::from_millis(10_532));
-        assert_eq!(least_ttl(secs(0), DRIFT), Duration::from_millis(3_010));
-        assert_eq!(least_ttl(secs(60), 100_000), Duration::from_millis(127_875));
+        assert_eq!(
+            least_ttl(ROUND_TRIP, secs(5), 0),
+            Duration::from_millis(10_500)
+        );
+        assert_eq!(
+            least_ttl(ROUND_TRIP, secs(5), DRIFT),
+            Duration::from_millis(10_532)
+        );
+        assert_eq!(
+            least_ttl(ROUND_TRIP, secs(0), DRIFT),
+            Duration::from_millis(3_010)
+        );
+        assert_eq!(
+            least_ttl(ROUND_TRIP, secs(60), 100_000),
+            Duration::from_millis(127_875)
+        );
+    }
+
+    #[test]
+    fn the_default_ttl_grows_only_where_renewals_are_slow() {
+        let timing = Timing::new(secs(5), None, DRIFT).unwrap();
+        let fast = Duration::from_millis(900);
+        assert_eq!(timing.ttl_for(fast, DRIFT), timing.ttl);
+        assert!(timing.allows(fast, DRIFT));
+
+        assert!(!timing.allows(secs(3), DRIFT));
+        let ttl = timing.ttl_for(secs(3), DRIFT);
+        assert!(Timing { ttl, ..timing }.allows(secs(6), DRIFT));
     }
 
     /// Just before it is renewed, the least claim has all that its end needs, and no more.
@@ -204,7 +243,7 @@ mod tests {
     fn a_least_claim_has_time_for_its_end_when_it_is_renewed() {
         for (grace, drift) in [(0, 0), (5_000, 1_000), (60_000, 100), (1_234, 99_999)] {
             let grace = Duration::from_millis(grace);
-            let ttl = least_ttl(grace, drift).as_secs_f64();
+            let ttl = least_ttl(ROUND_TRIP, grace, drift).as_secs_f64();
             let rho = f64::from(drift) / 1e6;
             let left = ttl * (1.0 - rho) / (1.0 + rho) - ttl / 3.0;
             let spare = left - (ROUND_TRIP + grace + KILL_MARGIN).as_secs_f64();

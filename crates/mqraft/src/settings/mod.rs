@@ -124,10 +124,13 @@ impl Connection {
             return Err(no_broker(&layer));
         }
         let keys = keys(&layer)?;
-        let timeout = layer.timeout.map_or(TIMEOUT, |span| span.0);
+        let timeout = match layer.timeout {
+            Some(span) => Timeout::overall(span.0),
+            None => Timeout::overall(TIMEOUT).or_longer(),
+        };
         Ok(Connection {
             keys,
-            timeout: Timeout::overall(timeout),
+            timeout,
             prefix: layer.prefix.clone().unwrap_or_else(|| "raft".to_owned()),
             cluster: layer
                 .cluster

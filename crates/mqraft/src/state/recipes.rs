@@ -26,9 +26,10 @@ pub(super) async fn is_leader(
     let unknown = |why: String| super::not_to_be_told(why);
     let node =
         node.ok_or_else(|| unknown("which node? give its name, or id in the file".to_owned()))?;
-    let wait = connection.timeout.left().min(STATUS_WAIT);
+    let mut wait = connection.timeout.left().min(STATUS_WAIT);
     let asked = async {
         let mut remote = ask::connect(connection).await?;
+        wait = remote.status_wait(wait);
         let status = remote.status_of(&node, wait).await;
         remote.close().await;
         Ok::<_, Failure>(status?)
@@ -125,7 +126,12 @@ async fn unless_interrupted<T>(
         signal = interrupted()? => signal,
     };
     // What cannot be ended ends by itself.
-    let _ = tokio::time::timeout(GOODBYE, session.clone().end()).await;
+    let goodbye = session
+        .kv()
+        .clone()
+        .with_timeout_or_longer(GOODBYE)
+        .timeout();
+    let _ = tokio::time::timeout(goodbye, session.clone().end()).await;
     let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     Err(Failure::new(Exit::Stopped, "interrupted"))
 }

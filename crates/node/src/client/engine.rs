@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mqtt::{DisconnectReason, Qos};
-use replica::{ClientEffect, ClientEvent, ClientInput, KeyRing, Link, Name, Publish};
+use replica::{ClientEffect, ClientEvent, ClientInput, Done, KeyRing, Link, Name, Publish};
 use tokio::sync::watch;
 
 use crate::clock;
+use crate::commit_time::CommitTime;
 use crate::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::links::{Links, Reached};
@@ -28,6 +29,8 @@ pub(super) struct Contact {
     /// Why the last session with a broker ended.
     pub(super) last_disconnect: Option<DisconnectReason>,
     pub(super) leader: Option<Name>,
+    /// A frame of some node has come, perhaps only its challenge.
+    pub(super) has_heard_a_node: bool,
     /// The voters that nodes wait for, by node, while the cluster is not formed.
     pub(super) not_formed: BTreeMap<String, Vec<String>>,
 }
@@ -36,7 +39,10 @@ pub(super) struct Engine {
     client: replica::Client,
     links: Links,
     reached: Reached,
-    timeout: Timeout,
+    pub(super) timeout: Timeout,
+    pub(super) commit_time: CommitTime,
+    /// The round trip between voters, as the cluster's lease last told it.
+    agreed_round_trip: Duration,
     /// The limit on packets that the client knows of.
     told_limit: Option<usize>,
     contact: watch::Sender<Contact>,
@@ -77,10 +83,13 @@ impl Engine {
             links,
             reached: Reached::default(),
             timeout,
+            commit_time: CommitTime::default(),
+            agreed_round_trip: Duration::ZERO,
             told_limit: None,
             contact: watch::Sender::default(),
         };
         engine.await_session(brokers).await?;
+        engine.timeout = timeout.fitted_to(engine.links.round_trip().unwrap_or_default());
         Ok(engine)
     }
 
@@ -145,6 +154,7 @@ impl Engine {
         inputs: impl IntoIterator<Item = ClientInput>,
     ) -> Vec<ClientEffect> {
         let mut effects = self.client.step(inputs, clock::now());
+        self.measure(&effects);
         effects.retain(|effect| match effect {
             ClientEffect::Publish(publish) => {
                 self.publish(publish);
@@ -158,6 +168,25 @@ impl Engine {
             self.contact.send_modify(|contact| contact.leader = leader);
         }
         effects
+    }
+
+    /// The nodes may be much farther from the broker than this client, which only their answers show.
+    fn measure(&mut self, effects: &[ClientEffect]) {
+        for effect in effects {
+            if let ClientEffect::Done {
+                result: Ok(Done::Members(members)),
+                ..
+            } = effect
+            {
+                self.agreed_round_trip = members.settings.round_trip();
+            }
+        }
+        let broker = self.links.round_trip().unwrap_or_default();
+        self.commit_time.set(self.agreed_round_trip.max(2 * broker));
+        if !self.contact.borrow().has_heard_a_node && self.client.has_heard_a_node() {
+            self.contact
+                .send_modify(|contact| contact.has_heard_a_node = true);
+        }
     }
 
     fn publish(&self, publish: &Publish) {

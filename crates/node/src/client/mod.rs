@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::Boxed;
 use crate::command::Ask;
+use crate::commit_time::CommitTime;
 use crate::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::kv::{Asks, FirstAnswer, Kv};
@@ -52,7 +53,8 @@ pub struct Client {
     asks: mpsc::Sender<Ask>,
     orders: mpsc::UnboundedSender<Order>,
     contact: watch::Receiver<Contact>,
-    timeout: Duration,
+    timeout: Timeout,
+    commit_time: CommitTime,
     first_answer: Option<FirstAnswer>,
     spare_ranges: Arc<Semaphore>,
 }
@@ -87,12 +89,14 @@ impl Client {
             let (asks, asked) = mpsc::channel(ASKS);
             let (orders, ordered) = mpsc::unbounded_channel();
             let contact = engine.contact();
+            let (timeout, commit_time) = (engine.timeout, engine.commit_time.clone());
             tokio::spawn(Task::new(engine).run(asked, ordered));
             Ok(Client {
                 asks,
                 orders,
                 contact,
-                timeout: timeout.limit(),
+                timeout,
+                commit_time,
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
             })
@@ -110,6 +114,12 @@ impl Client {
         let kv = Kv::new(Asks::Client(self.asks.clone()), self.timeout);
         kv.with_first_answer(self.first_answer.clone())
             .with_spare_ranges(&self.spare_ranges)
+            .with_commit_time(&self.commit_time)
+    }
+
+    /// The timeout that it was connected with, made longer if that [follows the link](Timeout::or_longer).
+    pub fn timeout(&self) -> Timeout {
+        self.timeout
     }
 
     /// How long a question that begins now may take.

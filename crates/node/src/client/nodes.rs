@@ -24,6 +24,9 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 /// How long nodes may take to say how far they have come.
 const STATUS_WAIT: Duration = Duration::from_secs(1);
 
+/// How many commit times a status may take on a slow link: two with the handshake, and as many for jitter.
+const STATUS_COMMITS: u32 = 4;
+
 /// How often a copy is begun that the node no longer has when more of it is asked for.
 const COPIES: usize = 3;
 
@@ -52,7 +55,7 @@ impl Client {
             }
             _ => None,
         });
-        answer.await?.ok_or(Error::TimedOut(self.timeout))
+        answer.await?.ok_or(Error::TimedOut(self.timeout.limit()))
     }
 
     /// A copy of the cluster's state, as a file can hold it, with every write that was acknowledged before the
@@ -81,12 +84,12 @@ impl Client {
                 return Ok(snapshot);
             }
         }
-        Err(Error::TimedOut(self.timeout))
+        Err(Error::TimedOut(self.timeout.limit()))
     }
 
     async fn node_to_copy(&self, stale: bool, revision: u64) -> Result<Name> {
         let leader = self.contact.borrow().leader.clone().filter(|_| !stale);
-        let wait = self.time_left().min(STATUS_WAIT);
+        let wait = self.time_left().min(self.status_wait(STATUS_WAIT));
         let mut statuses = self.statuses(wait).await?;
         // A follower's copy is as good, and costs the leader no time.
         if let Some(leader) = leader.as_ref().map(Name::as_str) {
@@ -130,7 +133,7 @@ impl Client {
         let export = export.await?;
         export.ok_or(match busy {
             true => Error::Busy,
-            false => Error::TimedOut(self.timeout),
+            false => Error::TimedOut(self.timeout.limit()),
         })
     }
 
@@ -144,7 +147,7 @@ impl Client {
     ) -> Result<Option<SavedSnapshot>> {
         let mut download = Download::new(export);
         // What goes on arriving is not cut off: a large copy takes its time.
-        let mut deadline = deadline_in(self.timeout);
+        let mut deadline = deadline_in(self.timeout.limit());
         loop {
             if let Some(done) = download.finish(complete) {
                 return done.map(Some).map_err(Error::Copy);
@@ -167,7 +170,7 @@ impl Client {
                     let before = download.arrived();
                     download.take(id, offset, data);
                     if download.arrived() > before {
-                        deadline = deadline_in(self.timeout);
+                        deadline = deadline_in(self.timeout.limit());
                     }
                 }
                 Some(ClientEvent::Save {
@@ -175,7 +178,9 @@ impl Client {
                     ..
                 }) if gone == id => return Ok(None),
                 Some(_) => {}
-                None if Instant::now() >= deadline => return Err(Error::TimedOut(self.timeout)),
+                None if Instant::now() >= deadline => {
+                    return Err(Error::TimedOut(self.timeout.limit()));
+                }
                 None => {}
             }
         }
@@ -208,8 +213,21 @@ impl Client {
                 false => wait.saturating_sub(elapsed).max(elapsed),
             })
         };
-        let statuses = self.collect(first.max(wait), more).await?;
+        let (started, limit) = (Instant::now(), self.status_wait(first.max(wait)));
+        let mut statuses = self.collect(limit, more).await?;
+        // The time ran out while nodes were answering, so they are farther away than this client.
+        let was_cut_short = started.elapsed() >= limit && self.contact.borrow().has_heard_a_node;
+        if was_cut_short && !all_voters_are_in(&statuses) && self.timeout.follows_link() {
+            let until_all = |statuses: &Statuses, _| all_voters_are_in(statuses).then_some(wait);
+            statuses.extend(self.collect(limit, until_all).await?);
+        }
         Ok(statuses.into_values().collect())
+    }
+
+    /// How long to wait for a status: `least`, or on a slow link as much more as the timeout allows.
+    pub fn status_wait(&self, least: Duration) -> Duration {
+        let needed = STATUS_COMMITS * self.commit_time.get();
+        least.max(needed.min(self.time_left()))
     }
 
     /// The status of one node; `None` if it did not answer within `wait`.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{Role, Time};
-use replica::{Event, TransferReason, Trouble, VoterState};
+use replica::{Event, Limit, TooShort, TransferReason, Trouble, VoterState};
 use tracing::Level;
 
 use super::repeats::Repeats;
@@ -29,6 +29,8 @@ pub(crate) struct ClusterLog {
     repeats: Repeats,
     seen: Seen,
     election_timeout: Duration,
+    /// The same as it is now, on a slow link or disk.
+    pub(crate) campaign_timeout: Duration,
     /// When the lack of a leader last had a known reason: no broker, or no quorum.
     explained_at: Time,
     leaderless_since: Option<Time>,
@@ -101,6 +103,7 @@ impl ClusterLog {
             repeats: Repeats::default(),
             seen: Seen::default(),
             election_timeout,
+            campaign_timeout: election_timeout,
             explained_at: Time(0),
             leaderless_since: None,
             last_leader: None,
@@ -233,7 +236,7 @@ impl ClusterLog {
         }
         let lasts = now.since(since);
         let unexplained = lasts.min(now.since(self.explained_at));
-        if self.is_warned || unexplained < ELECTION * self.election_timeout {
+        if self.is_warned || unexplained < ELECTION * self.campaign_timeout {
             return;
         }
         self.is_warned = true;
@@ -446,6 +449,22 @@ impl ClusterLog {
                 let message = format!("autopilot: {why}");
                 self.say("autopilot", now, Level::INFO, &message, Fields::default());
             }
+            Event::LeaseFitted { lease, round_trip } => {
+                let message = format!(
+                    "changing the lease to {lease:?}: a round trip between voters takes {} ms",
+                    round_trip.as_millis()
+                );
+                self.say("timing", now, Level::INFO, &message, Fields::default());
+            }
+            Event::TooShort(short) => {
+                self.say(
+                    "timing",
+                    now,
+                    Level::WARN,
+                    &too_short(short),
+                    Fields::default(),
+                );
+            }
             Event::Trouble(trouble) => self.problem(trouble, now),
             Event::TroubleEnded(trouble) => self.resolved(trouble, now),
             _ => {}
@@ -502,6 +521,27 @@ impl ClusterLog {
             _ => format!("resolved: {}", text.split(": ").next().unwrap_or(&text)),
         };
         self.say("problem", now, Level::INFO, &message, Fields::default());
+    }
+}
+
+fn too_short(short: &TooShort) -> String {
+    let TooShort {
+        limit,
+        set,
+        needed,
+        measured,
+    } = short;
+    let round_trip = measured.longest_round_trip.as_millis();
+    match limit {
+        Limit::ElectionTimeout => format!(
+            "--election-timeout {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync \
+                 of the disk {} ms. Use --election-timeout {needed:?}, or leave it out to have it follow them",
+            measured.sync.as_millis()
+        ),
+        Limit::Lease => format!(
+            "the lease of {set:?} is too short: a round trip between voters takes {round_trip} ms, so is_leader \
+                 does not last. Use `mqraft settings --lease {needed:?}`"
+        ),
     }
 }
 

@@ -1,0 +1,81 @@
+//! Commands and `mqraft run` far from their broker: limits that were not set follow the link, and the others are named.
+
+#![cfg(target_os = "linux")]
+
+use std::time::Duration;
+
+use testkit::{SlowPath, require_mosquitto, wait_for};
+
+use crate::bench::{Bench, PATIENCE, Process};
+
+/// A node beside the broker, and a slow path to that broker.
+struct Far {
+    _node: Process,
+    path: SlowPath,
+    bench: Bench,
+}
+
+impl Far {
+    fn with_round_trip(millis: u64) -> Far {
+        let mut bench = Bench::start();
+        let node = bench.process(&bench.lone_node("gw-1"));
+        bench.await_leader();
+        let path = SlowPath::to(bench.broker().port(), Duration::from_millis(millis / 2));
+        Far {
+            _node: node,
+            path,
+            bench,
+        }
+    }
+
+    fn flags(&self) -> String {
+        format!("--insecure --broker {}", self.path.url())
+    }
+}
+
+#[test]
+fn run_starts_its_program_and_names_a_ttl_that_is_too_short() {
+    require_mosquitto!();
+    let far = Far::with_round_trip(1_200);
+    let flags = far.flags();
+    let words = format!("run {flags} --id far --grace 1s --ttl 8s -- touch started");
+    let run = far.bench.process(&words);
+    let has_started = || far.bench.path("started").exists();
+    assert!(wait_for(2 * PATIENCE, has_started), "{}", run.log());
+    assert!(run.await_log("--ttl 8s is too short"), "{}", run.log());
+}
+
+#[test]
+fn status_waits_for_a_handshake_that_takes_more_than_three_seconds() {
+    require_mosquitto!();
+    let far = Far::with_round_trip(1_600);
+    let answer = far.bench.run(&format!("status {}", far.flags()));
+    assert!(answer.expect_exit(0).stdout.contains("gw-1"));
+}
+
+#[test]
+fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
+    require_mosquitto!();
+    let mut bench = Bench::start();
+    let path = SlowPath::to(bench.broker().port(), Duration::from_millis(300));
+    let near = bench.insecure();
+    let far = format!("--insecure --broker {}", path.url());
+    let _nodes = [
+        bench.process(&bench.node("gw-1", &format!("{near} --metric 1"))),
+        bench.process(&bench.node("gw-2", &format!("{near} --metric 2"))),
+        bench.process(&bench.node("gw-3", &far)),
+    ];
+    let status = || bench.run(&format!("status {near}")).stdout;
+    let shows_all = || status().contains("gw-1 is leader, 3 of 3 voters online");
+    assert!(wait_for(2 * PATIENCE, shows_all), "{}", status());
+}
+
+#[test]
+fn a_timeout_that_is_set_too_short_is_named_with_one_that_would_do() {
+    require_mosquitto!();
+    let far = Far::with_round_trip(1_000);
+    let words = format!("put door open --timeout 4s {}", far.flags());
+    let said = far.bench.run(&words).stderr;
+    assert!(said.contains("--timeout 4s is too short"), "{said}");
+    assert!(said.contains("s would do"), "{said}");
+}
