@@ -29,8 +29,9 @@ VARIABLES
     voters,    \* Keys.
     learners,  \* Keys; lost ones are left out, since no rule gives them a vote.
     leader,    \* A node, or 0.
-    calm       \* The stop under way began under a leader, and no node was killed since.
-vars == <<phase, voters, learners, leader, calm>>
+    calm,      \* The stop under way began under a leader, and no node was killed since.
+    together   \* A voter has stopped in good order within the last seconds.
+vars == <<phase, voters, learners, leader, calm, together>>
 
 Guard(guard) == guard \notin Without
 Guards == {
@@ -38,7 +39,8 @@ Guards == {
     "only a learner that runs gets a vote",
     "a voter that is gone for long loses its vote",
     "a newcomer replaces the voter whose name it bears",
-    "a voter that stops does not count on those that are gone"}
+    "a voter that stops does not count on those that are gone",
+    "voters that stop together keep their votes"}
 ASSUME Without \subseteq Guards
 
 Target == 5
@@ -54,7 +56,7 @@ IsLive(set) == HasMajority(set, Running)
 
 Init ==
     /\ phase = [n \in Node |-> IF n = 1 THEN "up" ELSE "off"]
-    /\ voters = {1} /\ learners = {} /\ leader = 1 /\ calm = FALSE
+    /\ voters = {1} /\ learners = {} /\ leader = 1 /\ calm = FALSE /\ together = FALSE
 
 -----------------------------------------------------------------------------
 (* The rules.  Each gives the sets of voters that it may propose. *)
@@ -91,6 +93,7 @@ Farewells(n) ==
         OrWithoutGone(set) ==
             IF HasMajority(set, Running \ {n}) \/ ~Guard("a voter that stops does not count on those that are gone")
             THEN {set}
+            ELSE IF together /\ Guard("voters that stop together keep their votes") THEN {}
             ELSE Choices(others \intersect Running, {n}, Spares, {}, Size(voters))
     IN UNION {OrWithoutGone(set) : set \in Choices(others, {n}, Spares, {}, Size(voters))}
 
@@ -158,7 +161,7 @@ Wipe(n) ==
 Stop(n) ==
     /\ phase[n] = "up" /\ Size(Stopping) < MaxStopping
     /\ phase' = [phase EXCEPT ![n] = "stopping"]
-    /\ calm' = (leader # 0 /\ (Stopping = {} \/ calm))
+    /\ calm' = (leader # 0 /\ ~together /\ (Stopping = {} \/ calm))
     /\ UNCHANGED <<voters, learners, leader>>
 
 HandOver(n) ==
@@ -175,7 +178,7 @@ PromoteSuccessor(n) ==
 Farewell(n) ==
     /\ phase[n] = "stopping" /\ n # leader
     /\ phase' = [phase EXCEPT ![n] = "done"]
-    /\ IF leader # 0 /\ n \in voters
+    /\ IF leader # 0 /\ n \in voters /\ Farewells(n) # {}
        THEN \E set \in Farewells(n) : IF IsAccepted(set) THEN Change(set) ELSE UNCHANGED <<voters, learners>>
        ELSE UNCHANGED <<voters, learners>>
     /\ UNCHANGED <<leader, calm>>
@@ -184,13 +187,20 @@ MayExit(n) ==
     \/ phase[n] = "done"
     \/ phase[n] = "stopping" /\ n = leader /\ Heirs = {} /\ Successions = {}
 
-Exit(n) == MayExit(n) /\ Ends(n) /\ calm' = (calm /\ Stopping # {n} /\ leader' # 0)
+Exit(n) ==
+    /\ MayExit(n) /\ Ends(n) /\ calm' = (calm /\ Stopping # {n} /\ leader' # 0)
+    /\ together' = (together \/ n \in voters)
+
+SecondsPass == together /\ together' = FALSE /\ UNCHANGED <<phase, voters, learners, leader, calm>>
 
 Next ==
-    \/ Look
-    \/ \E n \in Node :
-        \/ Start(n) \/ Elect(n) \/ Join(n) \/ Kill(n) \/ Wipe(n)
-        \/ Stop(n) \/ HandOver(n) \/ PromoteSuccessor(n) \/ Farewell(n) \/ Exit(n)
+    \/ SecondsPass
+    \/ \E n \in Node : Exit(n)
+    \/ /\ UNCHANGED together
+       /\ \/ Look
+          \/ \E n \in Node :
+              \/ Start(n) \/ Elect(n) \/ Join(n) \/ Kill(n) \/ Wipe(n)
+              \/ Stop(n) \/ HandOver(n) \/ PromoteSuccessor(n) \/ Farewell(n)
 Spec == Init /\ [][Next]_vars
 
 \* No rule tells names apart, so two states are the same if they have as many nodes of each kind.
@@ -199,7 +209,7 @@ View ==
             (CASE phase[n] = "off" -> 0 [] phase[n] = "up" -> 1 [] phase[n] = "stopping" -> 2 [] OTHER -> 3)
             + (IF n = leader THEN 4 ELSE IF n \in voters THEN 8 ELSE IF n \in learners THEN 12 ELSE 0)
             + (IF -n \in voters THEN 16 ELSE 0)
-    IN <<calm, SortSeq([n \in Node |-> Kind(n)], <)>>
+    IN <<calm, together, SortSeq([n \in Node |-> Kind(n)], <)>>
 
 -----------------------------------------------------------------------------
 (* What must hold. *)
@@ -233,9 +243,14 @@ ProposalsAreSound == leader # 0 =>
     /\ \A n \in (Stopping \intersect voters) \ {leader} : \A set \in Farewells(n) : IsSound(set)
 
 \* A node that stops in good order leaves the members that run a leader with a majority, whatever
-\* happened before its stop began.  This holds for one stop at a time only: of three voters, two that stop
+\* happened before its stop began, unless another voter has just stopped.
+\* This holds for one stop at a time only: of three voters, two that stop
 \* together each count on the other and keep their votes.  MaxStopping = 2 shows it.
 StopLeavesLeader == \A n \in Stopping :
     calm /\ MayExit(n) /\ (Members \intersect Running) \ Stopping # {} =>
         leader \notin {0, n} /\ HasMajority(voters, Running \ {n})
+
+\* Voters that are shut down together leave no machine indispensable at the next start.
+PowerDownKeepsThree == together /\ leader # 0 /\ Size(voters) >= 3 =>
+    \A n \in (Stopping \intersect voters) \ {leader} : \A set \in Farewells(n) : Size(set) >= 3
 =============================================================================

@@ -333,7 +333,7 @@ fn members_of(statuses: &[NodeStatus]) -> Vec<Member> {
     // The node whose log has come furthest knows the newest configuration.
     let newest = statuses.iter().max_by_key(|status| status.applied_index);
     let voters: BTreeSet<&String> = newest.iter().flat_map(|status| &status.voters).collect();
-    let votes = |status: &NodeStatus| voters.contains(&status.node) && status.role != "learner";
+    let votes = |status: &NodeStatus| voters.contains(&status.node) && health::can_vote(status);
     let present: BTreeSet<(&String, bool)> = statuses
         .iter()
         .map(|status| (&status.node, votes(status)))

@@ -31,8 +31,7 @@ impl Answers<'_> {
             .iter()
             .flat_map(|status| status.voters.iter().map(String::as_str))
             .collect();
-        let votes =
-            |status: &&NodeStatus| voters.contains(&*status.node) && status.role != "learner";
+        let votes = |status: &&NodeStatus| voters.contains(&*status.node) && can_vote(status);
         let online = self.statuses.iter().filter(votes);
         let online: BTreeSet<&str> = online.map(|status| &*status.node).collect();
         let offline = voters.difference(&online).copied().collect();
@@ -53,6 +52,11 @@ impl Answers<'_> {
         };
         health.verdict()
     }
+}
+
+/// Whether a node with the name of a voter is that voter: one that lost its disk is starting, or a learner.
+pub(crate) fn can_vote(status: &NodeStatus) -> bool {
+    !matches!(status.role.as_str(), "learner" | "starting")
 }
 
 /// The page. `agreed` tells learners from observers, where it is known.

@@ -64,7 +64,7 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
     }
 }
 
-/// One after the other, the smallest name last; then either of the two that are left can be stopped.
+/// One after the other, the smallest name last. One is killed; then either of the two that are left can be stopped.
 #[test]
 fn nodes_come_and_go_one_by_one() {
     require_mosquitto!();
@@ -75,13 +75,15 @@ fn nodes_come_and_go_one_by_one() {
         await_members(&bench, expected, &nodes);
     }
     let put = format!("put door open {}", bench.insecure());
-    for expected in [(3, 3), (3, 1)] {
-        let mut gone = nodes.remove(0);
-        gone.signal(Signal::TERM);
-        assert_eq!(gone.exit_code(), Some(0), "{}", gone.log());
-        await_members(&bench, expected, &nodes);
-        bench.run(&put).expect_exit(0);
-    }
+    nodes.remove(0).kill();
+    assert!(nodes[0].await_log("2 of 3 voters"), "{}", nodes[0].log());
+    await_members(&bench, (3, 3), &nodes);
+    bench.run(&put).expect_exit(0);
+    let mut stopped = nodes.remove(0);
+    stopped.signal(Signal::TERM);
+    assert_eq!(stopped.exit_code(), Some(0), "{}", stopped.log());
+    await_members(&bench, (3, 1), &nodes);
+    bench.run(&put).expect_exit(0);
     // A cluster that is stopped is not founded anew beside itself.
     nodes[0].signal(Signal::TERM);
     assert_eq!(nodes[0].exit_code(), Some(0));
@@ -244,6 +246,39 @@ fn a_directory_that_will_vanish_is_named() {
     let warning = format!("the data directory {dir} is in memory");
     assert!(node.await_log(&warning), "{}", node.log());
     bench.await_leader();
+}
+
+/// As on a Raspberry Pi with a read-only card, whose root is an overlay with its upper layer in memory.
+#[cfg(target_os = "linux")]
+#[test]
+fn an_overlay_on_memory_is_named() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let mount = "mkdir -p card memory root && mount -t tmpfs tmpfs memory && mkdir memory/upper memory/work &&
+        mount -t overlay overlay -o lowerdir=card,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work root &&
+        exec \"$@\"";
+    let on_overlay = |program: &std::ffi::OsStr| {
+        let mut command = std::process::Command::new("unshare");
+        command
+            .args(["--mount", "sh", "-c", mount, "sh"])
+            .arg(program);
+        command.current_dir(bench.dir.path());
+        command
+    };
+    if !on_overlay("true".as_ref())
+        .output()
+        .is_ok_and(|tried| tried.status.success())
+    {
+        return testkit::skip("mounting an overlay needs root");
+    }
+    let node = bench.command(&format!(
+        "node --auto --id a --data-dir root/a {}",
+        bench.insecure()
+    ));
+    let mut command = on_overlay(node.get_program());
+    command.args(node.get_args());
+    let node = Process::start(command, &bench);
+    assert!(node.await_log("root/a is in memory"), "{}", node.log());
 }
 
 /// A broker that knows its clients by certificates stands for the cluster key, but only over TLS.

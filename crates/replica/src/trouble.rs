@@ -221,6 +221,11 @@ pub enum Trouble {
         /// How much of what users' keys may take is taken, at least.
         percent: u8,
     },
+    /// The disk finishes no write.
+    #[error(
+        "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing. Check the disk or card, and the kernel's log (dmesg)"
+    )]
+    HungDisk,
     /// The disk still takes what the log needs, and may soon not.
     #[error("{0}")]
     Disk(String),

@@ -472,6 +472,7 @@ impl Lobby {
             | Trouble::NoQuorum { .. }
             | Trouble::OldDisk
             | Trouble::Filling { .. }
+            | Trouble::HungDisk
             | Trouble::Disk(_) => false,
         });
     }

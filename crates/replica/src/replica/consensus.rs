@@ -103,6 +103,7 @@ impl Replica {
 
     pub(super) fn on_persisted(&mut self, seq: PersistSeq) {
         if seq > PersistSeq(0) {
+            self.disk.on_persisted(seq, self.now);
             self.consensus(raft::Input::Persisted(seq));
         }
     }
@@ -124,6 +125,7 @@ impl Replica {
                     let meta = saved.snapshot.meta.clone();
                     self.on_snapshot_kept(&meta, saved.snapshot.data.len());
                 }
+                self.disk.on_asked(persist.seq, self.now);
                 self.effects.push(Effect::Persist(persist));
             }
             // A node that shares its key with another process sends nothing in consensus.

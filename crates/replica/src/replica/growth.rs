@@ -15,7 +15,8 @@
 //! Votes go where they are of use. An empty newcomer takes the vote of the voter whose name it bears, if
 //! that is gone. A voter that is gone for long gives its vote to a learner, or just loses it where an odd
 //! number of three voters or more is left. A node that is stopped passes its vote on first, if a learner is
-//! there or the others could not decide without it: of two that are left one alone then has the vote.
+//! there or the others could not decide without it: of two that are left one alone then has the vote. But
+//! voters that stop within seconds of each other keep their votes, since the last one is about to stop too.
 //!
 //! Nothing here is safe or unsafe by itself: each step is a change of members like an operator's.
 
@@ -42,6 +43,9 @@ const LEAVING: Duration = Duration::from_millis(1_500);
 const JOINING_COMMITS: u32 = 4;
 const LEAVING_COMMITS: u32 = 10;
 
+/// Voters that stop within this time of each other are being shut down together, as by a UPS.
+const TOGETHER: Duration = Duration::from_secs(10);
+
 /// How many members without a vote are kept that are gone.
 const MAX_GONE: usize = 8;
 
@@ -58,6 +62,8 @@ pub(super) struct Growth {
     departure: Option<Departure>,
     /// The voter that last asked to lose its own vote, since it stops, and when.
     farewell: Option<(NodeKey, Time)>,
+    /// When another voter was last seen to stop in good order.
+    voter_stopped_at: Option<Time>,
 }
 
 struct Departure {
@@ -98,9 +104,12 @@ impl Votes {
 }
 
 impl Replica {
-    /// Whether a node founded this cluster by itself, so that it gives votes to new nodes by itself.
+    /// Whether this cluster gives votes to new nodes by itself: a node founded it alone, or it was restored or
+    /// recovered, and so was told no voters either, and this node runs with `--auto`.
     pub fn grows(&self) -> bool {
-        self.lobby.formation().is_some_and(Formation::is_auto)
+        self.lobby.formation().is_some_and(|formation| {
+            formation.is_auto() || (formation.origin.is_some() && self.lobby.is_auto())
+        })
     }
 
     // A learner.
@@ -161,7 +170,7 @@ impl Replica {
     }
 
     /// Whether a voter has our name: we come in its place.
-    fn is_missed(&self) -> bool {
+    pub(super) fn is_missed(&self) -> bool {
         let configuration = self.raft.as_ref().map(Raft::configuration);
         configuration.is_some_and(|configuration| {
             let mut voters = configuration.all_voters();
@@ -216,9 +225,8 @@ impl Replica {
             let is_witness = configuration.is_witness(*key);
             (is_other, is_silent, is_witness, self.preference(*key))
         });
-        let names: Vec<Option<&str>> = leave.iter().map(|key| configuration.name(*key)).collect();
         let votes = Votes {
-            spares: self.ranked(configuration, spares.clone(), &names),
+            spares: self.ranked(configuration, spares.clone(), &leave),
             stay,
             leave,
         };
@@ -266,20 +274,24 @@ impl Replica {
     }
 
     /// The learners in the order in which they get votes: first one that bears the name of a voter that loses
-    /// its vote, then by metric and name. One witness at most has a vote, since witnesses do not lead.
+    /// its vote, then by metric and name. One witness at most has a vote, since witnesses do not lead: one that
+    /// loses its vote makes room for another.
     fn ranked(
         &self,
         configuration: &Configuration,
         mut spares: Vec<NodeKey>,
-        leaving: &[Option<&str>],
+        leaving: &[NodeKey],
     ) -> Vec<NodeKey> {
         spares.sort_by_cached_key(|key| {
             let is_witness = configuration.is_witness(*key);
-            let replaces = leaving.contains(&configuration.name(*key));
+            let name = configuration.name(*key);
+            let replaces = leaving.iter().any(|gone| configuration.name(*gone) == name);
             (!replaces, is_witness, self.preference(*key))
         });
         let is_witness = |key: &NodeKey| configuration.is_witness(*key);
-        let mut has_witness = configuration.voters.keys().any(is_witness);
+        let stays = |key: &NodeKey| !leaving.contains(key);
+        let mut voters = configuration.voters.keys();
+        let mut has_witness = voters.any(|key| is_witness(key) && stays(key));
         spares.retain(|key| !is_witness(key) || !std::mem::replace(&mut has_witness, true));
         spares
     }
@@ -463,6 +475,9 @@ impl Replica {
         let size = configuration.voters.len();
         let mut next = votes.next(size);
         if 2 * next.iter().filter(|key| is_there(key)).count() <= next.len() {
+            if self.is_shut_down_with_others() {
+                return Vec::new();
+            }
             // Those that are gone already may not come back before they are needed.
             let (stay, gone): (Vec<NodeKey>, Vec<NodeKey>) = others().partition(is_there);
             let leave = std::iter::once(me).chain(gone).collect();
@@ -473,16 +488,28 @@ impl Replica {
             }
             .next(size);
         }
-        let promoted = next
-            .iter()
-            .filter(|key| !configuration.voters.contains_key(key));
-        let promoted = promoted.map(|key| MemberOperation::Promote(self.exactly(*key)));
-        let demoted = configuration
-            .voters
-            .keys()
-            .filter(|key| !next.contains(key));
-        let demoted = demoted.map(|key| MemberOperation::Demote(self.exactly(*key)));
-        promoted.chain(demoted).collect()
+        if next.iter().eq(configuration.voters.keys()) {
+            return Vec::new();
+        }
+        // Every member is named: another voter's request may come first, and the two differences together could
+        // leave too few voters.
+        let operation = |key: NodeKey| match next.contains(&key) {
+            true => MemberOperation::Promote(self.exactly(key)),
+            false => MemberOperation::Demote(self.exactly(key)),
+        };
+        configuration.all_members().map(operation).collect()
+    }
+
+    /// Takes note of a change in a node's presence.
+    pub(super) fn note_stopped_voter(&mut self, node: &ActiveNode) {
+        if self.is_voter(node.key) && self.presence.was_stopped(node.name.as_str(), node.key) {
+            self.growth.voter_stopped_at = Some(self.now);
+        }
+    }
+
+    fn is_shut_down_with_others(&self) -> bool {
+        let stopped_at = self.growth.voter_stopped_at;
+        stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
     }
 
     // Requests of the node's own.

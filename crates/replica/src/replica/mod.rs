@@ -20,6 +20,7 @@ mod export;
 mod founding;
 mod growth;
 mod hand_over;
+mod hung_disk;
 mod interface;
 mod lease_clock;
 mod leaving;
@@ -176,6 +177,7 @@ pub struct Replica {
     room: room::Room,
     /// What an operator was told of the disk.
     disk_trouble: Option<Trouble>,
+    disk: hung_disk::DiskProgress,
     membership: Membership,
     transfers: Transfers,
     /// The node is about to stop, at the latest then.
@@ -342,6 +344,7 @@ impl Replica {
             proposals: Vec::new(),
             room: room::Room::default(),
             disk_trouble: None,
+            disk: hung_disk::DiskProgress::default(),
             membership: Membership::default(),
             transfers: Transfers::default(),
             leaving: None,
@@ -430,6 +433,9 @@ impl Replica {
             self.ledger_deadline(),
             self.tasks_deadline(),
             self.compaction_deadline(),
+            self.disk
+                .deadline()
+                .filter(|_| self.phase != Phase::Stopped),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -802,12 +808,14 @@ impl Replica {
         self.answer_confirmed_reads();
         self.serve_watches();
         self.forget_export();
+        self.check_disk_progress();
         self.consider_hand_over();
         self.consult_autopilot();
         self.follow_pace();
         self.check_leaving();
         self.follow_agreed();
         for event in self.presence.take_events() {
+            self.note_stopped_voter(event.node());
             let of_voter = self.is_voter(event.node().key);
             self.rank_is_stale |= of_voter;
             self.voter_reports.is_stale |= of_voter;

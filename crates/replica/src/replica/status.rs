@@ -139,7 +139,7 @@ impl Replica {
         NodeStatus {
             node: self.endpoint.name.to_string(),
             key: self.endpoint.key,
-            role: self.condition().role.to_owned(),
+            role: self.role_for_operators().to_owned(),
             term: self.term().0,
             leader: self.leader().map(|name| name.to_string()),
             metric: self.metric.sent(),
@@ -157,6 +157,15 @@ impl Replica {
         }
     }
 
+    /// A status lists voters by name. So a witness that lost its disk is called a learner until it has its vote again,
+    /// or it would be counted as the voter of its name.
+    fn role_for_operators(&self) -> &'static str {
+        match self.witness && !self.is_voter(self.endpoint.key) && self.is_missed() {
+            true => "learner",
+            false => self.condition().role,
+        }
+    }
+
     /// What an operator has to look at, in words, as long as it lasts.
     fn trouble(&self) -> Option<String> {
         let forming = self.lobby.standing_trouble().map(Trouble::to_string);
@@ -166,7 +175,8 @@ impl Replica {
             .map(|met| met.to_string());
         let quorum = self.no_quorum().map(|trouble| trouble.to_string());
         let filling = self.filling().map(|trouble| trouble.to_string());
-        let disk = self.disk_trouble.iter().map(Trouble::to_string);
+        let disk = self.disk_trouble.iter().cloned().chain(self.disk.trouble());
+        let disk = disk.map(|trouble| trouble.to_string());
         let troubles = quorum.into_iter().chain(forming).chain(met).chain(filling);
         let troubles = troubles.chain(disk);
         let troubles = troubles.chain(self.lost_brokers());

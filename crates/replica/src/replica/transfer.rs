@@ -18,6 +18,8 @@ pub enum TransferReason {
     ShutDown,
     /// The leader is being removed, or loses its vote.
     Removal,
+    /// The leader's disk finishes no write.
+    HungDisk,
 }
 
 impl std::fmt::Display for TransferReason {
@@ -27,6 +29,7 @@ impl std::fmt::Display for TransferReason {
             TransferReason::Metric => "it has the better metric",
             TransferReason::ShutDown => "this node is shutting down",
             TransferReason::Removal => "this node is to lose its vote",
+            TransferReason::HungDisk => "this node's disk hangs",
         })
     }
 }

@@ -343,6 +343,7 @@ fn nodes_are_stopped_down_to_the_last() {
     stop(&mut world, "a");
     assert_eq!(voters(&world, "c").len(), 3, "two of three decide");
     put(&mut world, "c");
+    world.run(10 * SECOND);
     stop(&mut world, "b");
     assert_eq!(voters(&world, "c"), ["c"]);
     put(&mut world, "c");

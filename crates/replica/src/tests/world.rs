@@ -62,6 +62,8 @@ pub(super) struct Node {
     /// A formation record on its way to a slow disk.
     saving: Option<Bytes>,
     slow: bool,
+    /// Writes that wait for a disk that hangs.
+    hanging: Option<Vec<Persist>>,
     pub(super) durable: Durable,
     pub(super) events: Vec<Event>,
     done: BTreeMap<Token, Result<Done, RequestError>>,
@@ -172,6 +174,7 @@ impl World {
             formation,
             saving: None,
             slow: false,
+            hanging: None,
             durable,
             events: Vec::new(),
             done: BTreeMap::new(),
@@ -230,6 +233,21 @@ impl World {
     /// From now on a formation record of this node waits for [`World::save_formation`].
     pub(super) fn slow(&mut self, who: &str) {
         self.nodes.get_mut(&name(who)).unwrap().slow = true;
+    }
+
+    /// From now on the writes of this node wait for [`World::mend_disk`].
+    pub(super) fn hang_disk(&mut self, who: &str) {
+        self.nodes.get_mut(&name(who)).unwrap().hanging = Some(Vec::new());
+    }
+
+    pub(super) fn mend_disk(&mut self, who: &str) {
+        let node = self.nodes.get_mut(&name(who)).unwrap();
+        let mut inputs = Vec::new();
+        for persist in node.hanging.take().expect("a disk that hangs") {
+            inputs.push(Input::Persisted(persist.seq));
+            save(&mut node.durable, persist);
+        }
+        self.step(&name(who), inputs);
     }
 
     /// The record that waited is on the disk.
@@ -381,6 +399,9 @@ impl World {
                 match effect {
                     Effect::Publish(publish) | Effect::PublishOver(_, publish) => {
                         published.push(publish);
+                    }
+                    Effect::Persist(persist) if let Some(hanging) = &mut node.hanging => {
+                        hanging.push(persist);
                     }
                     // Its process ends before the disk is done.
                     Effect::Persist(_) if stopped_at.is_some() => {}
