@@ -256,7 +256,7 @@ impl Claim {
         contact: &Contact,
         access: &Access,
         settings: &Settings,
-        ttl: Duration,
+        timing: Timing,
     ) -> Claim {
         let (sender, events) = mpsc::channel(16);
         let (release, released) = oneshot::channel();
@@ -275,10 +275,7 @@ impl Claim {
             patience: patience.map(|patience| contact.fit(patience)),
             name: settings.name.clone(),
             node: settings.node.clone(),
-            timing: Timing {
-                grace: settings.grace,
-                ttl,
-            },
+            timing,
             is_ttl_set: settings.ttl.is_some(),
             ttl_warning: Once::new(),
             drift_ppm: contact.drift_ppm,
@@ -478,14 +475,13 @@ impl Contender {
         let commit_time = self.kv.commit_time();
         if self.is_ttl_set && !self.timing.allows(commit_time, self.drift_ppm) {
             self.ttl_warning.call_once(|| {
-tracing::warn!(
-"--ttl {:?} is too short: a renewal takes about {} ms here, so the program may be stopped \
-                     although nothing has failed. Use --ttl {}s, or leave it out",
-self.timing.ttl,
-(2 * commit_time).as_millis(),
-self.timing.ttl_for(commit_time, self.drift_ppm).as_secs() + 1
-);
-});
+                let (ttl, renewal) = (self.timing.ttl, (2 * commit_time).as_millis());
+                let enough = self.timing.ttl_for(commit_time, self.drift_ppm).as_secs() + 1;
+                tracing::warn!(
+                    "--ttl {ttl:?} is too short: a renewal takes about {renewal} ms here, so the program \
+                     may be stopped although nothing has failed. Use --ttl {enough}s, or leave it out"
+                );
+            });
         }
     }
 

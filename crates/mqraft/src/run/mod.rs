@@ -192,7 +192,7 @@ async fn supervise(
     if attachment.lacks_job_control() {
         signals.catch_ctrl_z().map_err(deaf)?;
     }
-    let claim = Claim::contend(&contact, &access, &settings, timing.ttl);
+    let claim = Claim::contend(&contact, &access, &settings, timing);
     tracing::info!("waiting for {}", settings.claim.called(&settings.name));
     let rules = Rules {
         timing,

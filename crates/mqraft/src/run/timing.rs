@@ -138,7 +138,8 @@ impl Timing {
         ttl: Option<Duration>,
         drift_ppm: u32,
     ) -> Result<Timing, Failure> {
-        let (least, enough) = (least_ttl(grace, drift_ppm), least_ttl(2 * grace, drift_ppm));
+        let least = least_ttl(ROUND_TRIP, grace, drift_ppm);
+        let enough = least_ttl(ROUND_TRIP, 2 * grace, drift_ppm);
         let timing = Timing::new(grace, ttl.or(Some(enough + SPARE)), drift_ppm)?;
         let (room, needed) = (timing.ttl.saturating_sub(least + SPARE), enough - least);
         let demotion = match room < needed {
@@ -157,7 +158,7 @@ impl Timing {
                  its whole grace, so it may still run when another site starts: set --ttl {}ms or more, \
                  or a shorter --grace",
                 self.demotion.as_millis(),
-                (least_ttl(2 * *grace, drift_ppm) + SPARE).as_millis()
+                (least_ttl(ROUND_TRIP, 2 * *grace, drift_ppm) + SPARE).as_millis()
             )
         })
     }
@@ -165,12 +166,14 @@ impl Timing {
     /// The default time to live where a commit takes this long: [`Timing::ttl`] on a fast link.
     pub(crate) fn ttl_for(&self, commit_time: Duration, drift_ppm: u32) -> Duration {
         let renewal = 2 * RENEWAL_COMMITS * commit_time;
-        self.ttl.max(least_ttl(renewal, self.grace, drift_ppm))
+        let stopping = self.grace + self.demotion;
+        self.ttl.max(least_ttl(renewal, stopping, drift_ppm))
     }
 
     /// Whether a renewal comes back before the program has to be stopped, where a commit takes this long.
     pub(crate) fn allows(&self, commit_time: Duration, drift_ppm: u32) -> bool {
-        self.ttl >= least_ttl(RENEWAL_COMMITS * commit_time, self.grace, drift_ppm)
+        let stopping = self.grace + self.demotion;
+        self.ttl >= least_ttl(RENEWAL_COMMITS * commit_time, stopping, drift_ppm)
     }
 
     /// When a process group has to end whose claim ends at `until`.
