@@ -18,6 +18,7 @@ EXTENDS Naturals, Sequences, FiniteSets
 CONSTANTS
     Node,      \* Numbers; the smaller one founds.
     Here,      \* The nodes on one side of the bridge.
+    Joiners,   \* The nodes that only join.
     MaxLog,    \* How long a log is: a bound of the model.
     Without    \* The guards that are taken away: see Holds.
 
@@ -40,6 +41,7 @@ Guard(guard) == guard \notin Without
 Guards == {
     "the smallest name founds",
     "who founds has listened",
+    "a node that only joins never founds",
     "whether it is empty is decided where the end is applied",
     "nothing behind the end is applied",
     "of two empty clusters one stays"}
@@ -67,13 +69,14 @@ Start(n) ==
     /\ before' = [before EXCEPT ![n] = saves]
     /\ UNCHANGED <<cluster, saves, founded, bridged, log, applied, holds, bare, acked, ended>>
 
-\* Once in its life, as a bound of the model.
+\* Once in its life, as a bound of the model.  No node waits for one that only joins.
 Decide(n) ==
     /\ n \in up \ (founded \union saves) /\ cluster[n] = 0
+    /\ Guard("a node that only joins never founds") => n \notin Joiners
     /\ \A m \in Node \ {n} : Hears(n, m) =>
         /\ cluster[m] = 0
         /\ Guard("who founds has listened") => m \notin saves \intersect before[n]
-        /\ Guard("the smallest name founds") => n < m
+        /\ Guard("the smallest name founds") => n < m \/ m \in Joiners
     /\ saves' = saves \union {n}
     /\ UNCHANGED <<up, cluster, before, founded, bridged, log, applied, holds, bare, acked, ended>>
 
