@@ -14,7 +14,7 @@ x-node: &node
     MQRAFT_VOTERS: gw-1,gw-2,gw-3
   restart: always
   # A leader hands over before it ends.
-  stop_grace_period: 20s
+  stop_grace_period: 90s
 
 services:
   broker:

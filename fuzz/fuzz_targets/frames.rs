@@ -74,8 +74,7 @@ impl World {
             Holds::Formed(formation) => Durable {
                 hard_state: HardState {
                     term: Term(1),
-                    voted_for: None,
-                },
+                    voted_for: None, ..HardState::default() },
                 snapshot: None,
                 entries: vec![formation.first_entry()],
             },

@@ -102,8 +102,7 @@ fn vote(term: u64) -> Persist {
     Persist {
         hard_state: Some(HardState {
             term: Term(term),
-            voted_for: Some(KEY),
-        }),
+            voted_for: Some(KEY), ..HardState::default() }),
         ..Persist::default()
     }
 }

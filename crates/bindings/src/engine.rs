@@ -24,6 +24,9 @@ use crate::session::Session;
 /// How long a lock outlives a program that vanishes, unless said otherwise.
 const LOCK_TTL: Duration = Duration::from_secs(5);
 
+/// How many commit times a node takes from its start to knowing a leader, at most.
+const FIRST_START_COMMITS: u32 = 15;
+
 /// Where answers go. Called on a thread of the runtime.
 type Answers = Box<dyn Fn(Told) + Send + Sync>;
 
@@ -452,8 +455,11 @@ impl Inner {
             }
             Request::WaitForLeader { on, timeout } => {
                 let node = self.node(on)?;
-                let timeout = timeout.map_or(raft_over_mqtt::REQUEST_TIMEOUT, |time| time.0);
-                Ok(Answer::Text(node.raft.wait_for_leader(timeout).await?))
+                let leader = match timeout {
+                    Some(timeout) => node.raft.wait_for_leader(timeout.0).await,
+                    None => wait_for_leader(&node.raft).await,
+                };
+                Ok(Answer::Text(leader?))
             }
             Request::SetMetric { on, metric } => {
                 self.node(on)?.set_metric(metric).await?;
@@ -536,8 +542,20 @@ impl Inner {
 
     /// A session for one lock: it ends with it, and no other lock with it.
     async fn lease(&self, on: u64, ttl: Option<Millis>) -> Result<Lease, Failure> {
-        let ttl = ttl.map_or(LOCK_TTL, |ttl| ttl.0);
-        Ok(Lease::begin(&self.kv(on, None)?, ttl).await?)
+        let kv = self.kv(on, None)?;
+        let ttl = ttl.map_or(kv.ttl_or_longer(LOCK_TTL), |ttl| ttl.0);
+        Ok(Lease::begin(&kv, ttl).await?)
+    }
+}
+
+/// Waits longer if the link has turned out slow meanwhile: a first start listens, founds and elects.
+async fn wait_for_leader(node: &raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<String> {
+    let least = raft_over_mqtt::REQUEST_TIMEOUT;
+    let leader = node.wait_for_leader(least).await;
+    let more = (FIRST_START_COMMITS * node.kv().commit_time()).saturating_sub(least);
+    match leader {
+        Err(_) if !more.is_zero() => node.wait_for_leader(more).await,
+        leader => leader,
     }
 }
 

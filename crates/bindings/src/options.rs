@@ -124,6 +124,7 @@ pub struct Options {
     voters: Option<Vec<String>>,
     expect_voters: Option<u32>,
     auto: Option<bool>,
+    join: Option<bool>,
     data_dir: Option<PathBuf>,
     pub(crate) metric: Option<f64>,
     tags: Option<BTreeMap<String, String>>,
@@ -252,6 +253,9 @@ impl Options {
             Some(SwitchOr::Set(prefixes)) => {
                 node = node.requests(WriteAccess::below(prefixes.clone()))
             }
+        }
+        if self.join == Some(true) {
+            node = node.join();
         }
         if self.auto == Some(true) {
             node = node.auto();

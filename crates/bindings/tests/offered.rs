@@ -15,6 +15,7 @@ builder.rs    voters              voters
 builder.rs    witness             witness
 builder.rs    expect_voters       expectVoters
 builder.rs    auto                auto
+builder.rs    join                join
 builder.rs    data_dir            dataDir
 builder.rs    tag                 tags
 builder.rs    metric              metric
@@ -75,6 +76,7 @@ leadership.rs while_leader        whileLeader
 kv.rs         with_timeout        timeout
 kv.rs         timeout             timeout
 kv.rs         with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link
+kv.rs         ttl_or_longer       - the default of `ttl`
 kv.rs         commit_time         - as `with_timeout_or_longer`
 kv.rs         propose             - put, delete, cas and txn say the same
 kv.rs         put                 put

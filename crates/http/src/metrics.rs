@@ -49,7 +49,7 @@ impl Sampler {
         if let Some((_, had_leader)) = last.filter(|(at, _)| at.elapsed() < FRESH) {
             return had_leader;
         }
-        let members = client.kv().with_timeout(PATIENCE).members().await;
+        let members = client.kv().with_timeout_or_longer(PATIENCE).members().await;
         *last = Some((Instant::now(), members.is_ok()));
         members.is_ok()
     }

@@ -84,13 +84,11 @@ pub(crate) async fn for_want_of_a_quorum(connection: Connection, mut failure: Fa
 fn too_short(timeout: Timeout) -> Option<String> {
     let commit_time = COMMIT_TIME.get().filter(|time| **time >= SLOW_COMMIT)?;
     let (set, least) = (timeout.limit(), COMMAND_COMMITS * *commit_time);
-    (!timeout.follows_link() && set < least).then(|| {
-format!(
-"; --timeout {set:?} is too short for a round trip of {} ms to the broker, {}s would do",
-commit_time.as_millis() / 2,
-(2 * least).as_secs() + 1
-)
-})
+    let (round_trip, enough) = (commit_time.as_millis() / 2, (2 * least).as_secs() + 1);
+    let advice = format!(
+        "; --timeout {set:?} is too short for a round trip of {round_trip} ms to the broker, {enough}s would do"
+    );
+    (!timeout.follows_link() && set < least).then_some(advice)
 }
 
 /// Shows all nodes and the verdict. With `check` the exit code has the verdict too.
@@ -365,22 +363,21 @@ async fn ask_all(client: &Client, timeout: Timeout) -> Result<Vec<NodeStatus>, F
             "no node answered: check that nodes run, that --cluster, --prefix and the key are theirs, and that the broker's access list lets this user ask them",
         ));
     }
-    match timeout.follows_link() && lacks_a_minority(&statuses) {
+    match timeout.follows_link() && lacks_voters(&statuses) {
         true => with_far_voters(client, statuses).await,
         false => Ok(statuses),
     }
 }
 
-/// Whether a leader and a majority of its voters have answered, but not all of them.
-fn lacks_a_minority(statuses: &[NodeStatus]) -> bool {
-    let has_answered = |voter: &&String| statuses.iter().any(|status| status.node == **voter);
-    statuses
-        .iter()
-        .filter(|status| status.is_leader)
-        .any(|leader| {
-            let answered = leader.voters.iter().filter(has_answered).count();
-            answered < leader.voters.len() && 2 * answered > leader.voters.len()
-        })
+/// Whether nodes name a leader that has not answered, or a leader has, and a minority of its voters has not.
+fn lacks_voters(statuses: &[NodeStatus]) -> bool {
+    let has_answered = |node: &&String| statuses.iter().any(|status| status.node == **node);
+    statuses.iter().any(|status| {
+        let answered = status.voters.iter().filter(has_answered).count();
+        let lacks_a_minority = answered < status.voters.len() && 2 * answered > status.voters.len();
+        let lacks_leader = status.leader.iter().any(|leader| !has_answered(&leader));
+        (status.is_leader && lacks_a_minority) || lacks_leader
+    })
 }
 
 /// Asks once more if the cluster's lease shows that some voter is on a slow link.
@@ -388,11 +385,14 @@ async fn with_far_voters(
     client: &Client,
     near: Vec<NodeStatus>,
 ) -> Result<Vec<NodeStatus>, Failure> {
-    let members = client
-        .kv()
-        .with_timeout_or_longer(STATUS_WAIT)
-        .members()
-        .await;
+    // Followers name a leader only while they hear it, so one that has not answered is far away.
+    let has_leader = near.iter().any(|status| status.role == "leader");
+    let wait = if has_leader {
+        STATUS_WAIT
+    } else {
+        client.timeout().left()
+    };
+    let members = client.kv().with_timeout_or_longer(wait).members().await;
     let round_trip = members.map_or(Duration::ZERO, |members| members.settings.round_trip());
     if round_trip.is_zero() {
         return Ok(near);

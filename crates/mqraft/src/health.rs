@@ -54,9 +54,10 @@ impl Answers<'_> {
     }
 }
 
-/// Whether a node with the name of a voter is that voter: one that lost its disk is starting, or a learner.
+/// Whether a node with the name of a voter can vote: one that lost its disk is starting or a learner, and one whose
+/// disk hangs is stalled.
 pub(crate) fn can_vote(status: &NodeStatus) -> bool {
-    !matches!(status.role.as_str(), "learner" | "starting")
+    !matches!(status.role.as_str(), "learner" | "starting" | "stalled")
 }
 
 /// The page. `agreed` tells learners from observers, where it is known.

@@ -154,7 +154,7 @@ mod server {
             };
             let connect: Connect = Arc::new(move || {
                 let connection = connection.clone();
-                Box::pin(async move { connection.client(Timeout::each(TIMEOUT)).await })
+                Box::pin(async move { connection.client(Timeout::each(TIMEOUT).or_longer()).await })
             });
             let source = Source::Node {
                 node: node.clone(),
@@ -220,7 +220,9 @@ mod server {
             }
         };
         let connection = Connection::resolve(layer)?;
-        let client = connection.client(Timeout::each(TIMEOUT)).await?;
+        let client = connection
+            .client(Timeout::each(TIMEOUT).or_longer())
+            .await?;
         let mut settings = Settings {
             address: http.address,
             token: Some(token),

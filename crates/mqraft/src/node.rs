@@ -132,6 +132,7 @@ pub(crate) fn builder(settings: NodeSettings) -> NodeBuilder {
         voters,
         expect,
         auto,
+        join,
         data_dir,
         metric,
         tags,
@@ -172,7 +173,9 @@ pub(crate) fn builder(settings: NodeSettings) -> NodeBuilder {
     if let Some(expect) = expect {
         builder = builder.expect_voters(expect);
     }
-    if auto {
+    if join {
+        builder = builder.join();
+    } else if auto {
         builder = builder.auto();
     }
     if let Some(timeout) = election_timeout {

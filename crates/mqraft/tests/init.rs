@@ -42,6 +42,10 @@ fn follow_the_lines(voters: &str) {
         fs::copy(&key, bench.path("cluster.key")).expect("copied");
         line = said["next"].as_str().expect("a line").to_owned();
         let config = said["config"].as_str().expect("a path");
+        let only_joins = fs::read_to_string(config)
+            .expect("a file")
+            .contains("\njoin = true");
+        assert_eq!(only_joins, voters.is_empty() && !nodes.is_empty(), "{id}");
         nodes.push(bench.process(&format!("node --config {config}")));
     }
     let config = bench.path("gw-1").join("mqraft.toml");

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::encoding::{CODES, Encoding};
 use crate::link::SessionSetup;
@@ -15,7 +15,7 @@ use crate::options::Qos;
 use crate::reason::DisconnectReason;
 use crate::session::{Attempt, OpenError, Session};
 
-/// How long a test message may take to come back.
+/// How long a test message may take to come back, unless opening its session took longer.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Encoding {
@@ -40,8 +40,11 @@ impl Encoding {
         if self.carries_dots() {
             return Ok(());
         }
-        match attempt.open(&test_setup(client_id, topic)).await {
-            Ok(session) => match echo(session, topic).await {
+        let started = Instant::now();
+        let opened = attempt.open(&test_setup(client_id, topic)).await;
+        let patience = ECHO_TIMEOUT.max(started.elapsed());
+        match opened {
+            Ok(session) => match echo(session, topic, patience).await {
                 Echo::Same => {
                     self.found_dot();
                     return Ok(());
@@ -64,7 +67,7 @@ impl Encoding {
         let (dot, code) = CODES[0];
         let encoded = topic.replace(dot, code);
         if let Ok(session) = attempt.open(&test_setup(client_id, &encoded)).await
-            && matches!(echo(session, &encoded).await, Echo::Same)
+            && matches!(echo(session, &encoded, patience).await, Echo::Same)
         {
             self.add(dot);
         }
@@ -83,8 +86,8 @@ enum Echo {
 }
 
 /// Publishes under `topic`, to which the session is subscribed, and ends the session.
-async fn echo(mut session: Session, topic: &str) -> Echo {
-    let came = match timeout(ECHO_TIMEOUT, session.echo(topic)).await {
+async fn echo(mut session: Session, topic: &str, patience: Duration) -> Echo {
+    let came = match timeout(patience, session.echo(topic)).await {
         Ok(Ok(came)) if came == topic => Echo::Same,
         Ok(Ok(_)) => Echo::Changed,
         Ok(Err(_)) => Echo::Closed,

@@ -59,7 +59,10 @@ async fn refusal(options: &Options, named: bool) -> Option<u8> {
     let asking = async {
         let avoided = Avoided::default();
         let addresses = resolve(&options.broker, &avoided).await.ok()?;
-        let (_, mut stream) = dial(options, tls.as_ref(), addresses).await.ok()?;
+        let connected_at = std::sync::OnceLock::new();
+        let (_, mut stream) = dial(options, tls.as_ref(), addresses, &connected_at)
+            .await
+            .ok()?;
         ask(&mut *stream, named).await
     };
     let patience = PATIENCE.min(options.connect_timeout);

@@ -153,8 +153,21 @@ impl Attempt<'_> {
             return Some(Err(error.into()));
         }
         let started = Instant::now();
-        let dialing = dial(self.options, self.secrets.tls.as_ref(), addresses);
-        let (address, stream) = match timeout(self.patience, dialing).await.ok()? {
+        let connected_at = std::sync::OnceLock::new();
+        let tls = self.secrets.tls.as_ref();
+        let mut dialing = std::pin::pin!(dial(self.options, tls, addresses, &connected_at));
+        let dialed = match timeout(self.patience, &mut dialing).await {
+            Ok(dialed) => dialed,
+            // TLS and WebSocket take up to three more round trips.
+            Err(_) => {
+                let limit = OPENING_DIALS * (*connected_at.get()? - started);
+                progress.limit = self.patience.max(limit);
+                timeout(limit.saturating_sub(self.patience), dialing)
+                    .await
+                    .ok()?
+            }
+        };
+        let (address, stream) = match dialed {
             Ok(dialed) => dialed,
             Err(error) => return Some(Err(error.into())),
         };

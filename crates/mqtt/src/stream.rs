@@ -11,13 +11,14 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures_util::{Sink, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -40,24 +41,31 @@ const WS_FRAME_SLACK: usize = 1024 * 1024;
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// Opens the way to the broker, by the first of its addresses that answers: which one that is.
+/// Opens the way to the broker, by the first of its addresses that answers: which one that is. `connected_at` is set
+/// when the first TCP connection stands.
 pub(crate) async fn dial(
     options: &Options,
     tls: Option<&Arc<ClientConfig>>,
     addresses: Vec<SocketAddr>,
+    connected_at: &OnceLock<Instant>,
 ) -> Result<(SocketAddr, Box<dyn ByteStream>), DisconnectReason> {
-    addresses::race(addresses, |address| dial_address(options, tls, address)).await
+    addresses::race(addresses, |address| {
+        dial_address(options, tls, address, connected_at)
+    })
+    .await
 }
 
 async fn dial_address(
     options: &Options,
     tls: Option<&Arc<ClientConfig>>,
     address: SocketAddr,
+    connected_at: &OnceLock<Instant>,
 ) -> Result<(SocketAddr, Box<dyn ByteStream>), DisconnectReason> {
     let Options {
         broker, max_packet, ..
     } = options;
     let tcp = Eager::connect(broker, address, options.quick_ack).await?;
+    connected_at.get_or_init(Instant::now);
     let stream: Box<dyn ByteStream> = match (tls, broker.scheme().is_websocket()) {
         (None, false) => Box::new(tcp),
         (None, true) => Box::new(upgrade(broker, tcp, *max_packet).await?),

@@ -31,6 +31,7 @@ pub struct NodeBuilder {
     pub(crate) voters: Vec<String>,
     pub(crate) expect_voters: Option<u32>,
     pub(crate) auto: bool,
+    pub(crate) only_joins: bool,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
@@ -78,6 +79,7 @@ impl RaftNode {
             voters: Vec::new(),
             expect_voters: None,
             auto: false,
+            only_joins: false,
             data_dir: None,
             metric: None,
             tags: Vec::new(),
@@ -149,11 +151,19 @@ impl NodeBuilder {
     /// Of the nodes that start so the one with the smallest name founds the cluster, after it has
     /// listened for a second. Votes follow the nodes: one voter, then three, then five.
     ///
-    /// **Two nodes that do not hear each other may found two clusters.** When those meet neither has an
-    /// exclusive leader until one is retired: docs/operations.md. Name the voters where that must not be.
+    /// **Two nodes that do not hear each other may found two clusters.** When those meet, one gives
+    /// way: docs/operations.md. Where that must not happen, let all nodes but one only [`join`](Self::join), or name
+    /// the voters.
     pub fn auto(mut self) -> NodeBuilder {
         self.auto = true;
         self
+    }
+
+    /// As [`auto`](Self::auto), but the node waits for a cluster instead of founding one. So with a new disk it
+    /// cannot found a second cluster while the others are still booting.
+    pub fn join(mut self) -> NodeBuilder {
+        self.only_joins = true;
+        self.auto()
     }
 
     /// The directory of the node's log, for this node alone. Required. A node that loses it is a
@@ -237,7 +247,7 @@ impl NodeBuilder {
         self
     }
 
-    /// The newest frame version to speak, 1 or 2, for a rolling upgrade or downgrade; default 2. At
+    /// The newest frame version to speak, 1 to 3, for a rolling upgrade or downgrade; default 3. At
     /// 1 the node does as a build that knows no newer one, and while it is there no node begins
     /// what that would not understand: no change of members, no transfer of the lead.
     pub fn frame_version(mut self, newest: u8) -> NodeBuilder {

@@ -531,6 +531,9 @@ impl Driver {
             }
             Command::Shutdown => {
                 self.state.stopping = true;
+                if self.replica.misses_voter() && crate::system_state::is_stopping() {
+                    self.replica.set_system_stopping();
+                }
                 Input::Leave
             }
         };

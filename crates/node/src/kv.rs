@@ -25,6 +25,9 @@ use crate::timeout::Timeout;
 /// the commit, and the rest for jitter.
 const REQUEST_COMMITS: u32 = 6;
 
+/// How many commit times a session needs: two for its grant, two for a renewal, and the rest for jitter.
+const TTL_COMMITS: u32 = 7;
+
 /// The replicated state. Clones are handles to the same; one from a node keeps that node running.
 ///
 /// Keys have at most 1 KiB, values 64 KiB, all together 60 MiB. A revision counts changes: what one
@@ -228,6 +231,12 @@ impl Kv {
     /// A request takes about twice as long. Zero until something was measured.
     pub fn commit_time(&self) -> Duration {
         self.commit_time.get()
+    }
+
+    /// A time to live for a [`Session`](crate::Session): `least`, or on a slow link or disk as much as the grant and the
+    /// first renewal need.
+    pub fn ttl_or_longer(&self, least: Duration) -> Duration {
+        least.max(TTL_COMMITS * self.commit_time())
     }
 
     /// The time that a request may take.

@@ -94,6 +94,7 @@ mod setup;
 mod shared;
 mod start;
 mod status;
+mod system_state;
 #[cfg(test)]
 mod testing;
 mod timeout;

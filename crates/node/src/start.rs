@@ -128,7 +128,7 @@ impl NodeBuilder {
         }
         let opened = self.open(&checked).await?;
         let mut others = checked.integrations.subscriptions();
-        if checked.plan == Plan::Auto {
+        if checked.plan.is_auto() {
             // Whether a cluster that is stopped may come back.
             others.push((checked.topics.leader(), mqtt::Qos::AtLeastOnce));
         }
@@ -198,9 +198,8 @@ impl NodeBuilder {
         if let Some(cut) = &recovered.cut {
             tracing::warn!("a write that a power cut had left unfinished was cut off: {cut:?}");
         }
-        if checked.plan == Plan::Auto
-            && let Some(warning) = volatile_dir::warning(&checked.data_dir)
-        {
+        let may_vote = checked.plan != Plan::Voters(Vec::new());
+        if may_vote && let Some(warning) = volatile_dir::warning(&checked.data_dir) {
             tracing::warn!("{warning}");
         }
         let lease_ms = u32::try_from(self.election_timeout.as_millis()).unwrap_or(u32::MAX);
@@ -398,6 +397,7 @@ impl NodeBuilder {
                 "a node that founds or joins by itself is told no voters, and no number of them"
                     .to_owned(),
             )),
+            None if self.only_joins => Ok(Plan::Join),
             None if self.auto => Ok(Plan::Auto),
             None => Ok(Plan::Voters(names.voters.clone())),
             Some(_) if self.witness => Err(Error::Voters(

@@ -82,6 +82,8 @@ pub enum Input {
     /// The log has outgrown its snapshot, and this node has no state to save: it fetches another
     /// node's snapshot.
     FetchSnapshot,
+    /// Another cluster has given out fencing tokens of terms up to this one: a leader has itself elected above it.
+    SkipTerms(Term),
 }
 
 /// What is to be done, as the core asks for it.

@@ -316,11 +316,21 @@ impl Raft {
         self.campaign(true, request.released);
     }
 
+    /// A leader stands again, in a term above `floor`. Voters grant that as they do a transfer.
+    pub(crate) fn on_skip_terms(&mut self, floor: Term) {
+        if !self.leads() || floor < self.term() {
+            return;
+        }
+        self.become_follower_in(floor.next());
+        self.campaign(true, None);
+    }
+
     fn campaign(&mut self, transfer: bool, released: Option<LeaseEpoch>) {
         let term = self.term().next();
         self.enter_term(HardState {
             term,
             voted_for: Some(self.me),
+            ..self.hard_state
         });
         self.state = State::Candidate(Candidacy {
             pre_vote: false,
@@ -530,6 +540,7 @@ impl Raft {
         self.enter_term(HardState {
             term,
             voted_for: None,
+            ..self.hard_state
         });
         // The leader whose will arrived led an older term: in this one pre-votes are needed.
         self.election.without_pre_vote = false;

@@ -92,7 +92,7 @@ impl Command {
     }
 }
 
-/// Term and vote: what a node may never forget (Raft §5.1).
+/// Term and vote, which a node may never forget (Raft §5.1), and how much of its log it may never give up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct HardState {
     /// The newest term that this node has taken part in.
@@ -101,6 +101,9 @@ pub struct HardState {
     /// The candidate that it voted for in that term.
     #[n(1)]
     pub voted_for: Option<NodeKey>,
+    /// The entries up to here are committed, and on this disk. Stored with the next entries, so it may lag.
+    #[cbor(n(2), with = "crate::codec::unless_default", has_nil)]
+    pub committed: Index,
 }
 
 /// The state as of one applied entry, in place of all entries up to it.

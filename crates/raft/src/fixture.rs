@@ -18,6 +18,7 @@ pub(crate) fn formed(voters: u128) -> Durable {
         hard_state: HardState {
             term,
             voted_for: None,
+            ..HardState::default()
         },
         snapshot: None,
         entries: vec![Entry {

@@ -191,6 +191,11 @@ impl Raft {
         true
     }
 
+    /// Up to here no correct leader of this term contradicts the log.
+    fn settled(&self) -> Index {
+        self.following.verified.max(self.known_committed())
+    }
+
     pub(crate) fn try_append(
         &mut self,
         prev: LogPosition,
@@ -202,7 +207,7 @@ impl Raft {
             Fit::New(first) if !self.disk_takes(&entries[first..]) => return Err(Misfit::NoRoom),
             Fit::New(first) => self.append_entries(entries.split_off(first)),
             // A leader only appends to its log, so what was verified against it never changes.
-            Fit::Conflict(index, _) if index <= self.following.verified.max(self.commit_index) => {
+            Fit::Conflict(index, _) if index <= self.settled() => {
                 return Err(Misfit::BelowCommit(index));
             }
             Fit::Conflict(_, first) if !self.disk_takes(&entries[first..]) => {
@@ -371,7 +376,7 @@ impl Raft {
         if term > self.term() || index > MAX_SNAPSHOT_INDEX {
             return Err(Rejection::BadSnapshot);
         }
-        if index <= self.following.verified && self.log.term_at(index) != Some(term) {
+        if index <= self.settled() && self.log.term_at(index) != Some(term) {
             return Err(Rejection::ConflictBelowCommit { index });
         }
         if meta.configuration.voters.is_empty() {

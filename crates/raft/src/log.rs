@@ -93,7 +93,7 @@ impl Log {
         self.term_at(index).map(|term| LogPosition { index, term })
     }
 
-    fn entry(&self, index: Index) -> Option<&Entry> {
+    pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
         let offset = index.0.checked_sub(self.base.index.0)?.checked_sub(1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }

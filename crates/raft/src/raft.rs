@@ -268,6 +268,7 @@ impl Raft {
             backlog: Backlog::default(),
             effects: Vec::new(),
         };
+        raft.hard_state.committed = raft.hard_state.committed.min(raft.log.last().index);
         raft.following.verified = raft.commit_index;
         raft.schedule_first_election();
         raft
@@ -309,6 +310,7 @@ impl Raft {
             Input::Rank(rank) => self.on_rank(rank),
             Input::Sources(sources) => self.on_sources(sources),
             Input::FetchSnapshot => self.on_fetch_snapshot(),
+            Input::SkipTerms(floor) => self.on_skip_terms(floor),
         }
         self.tick();
         self.flush_pending();
@@ -375,6 +377,21 @@ impl Raft {
     /// How far this node knows the log to be committed.
     pub fn commit_index(&self) -> Index {
         self.commit_index
+    }
+
+    /// The same, including what it knew before its restart. It gives up no entry at or below this index.
+    pub fn known_committed(&self) -> Index {
+        self.commit_index.max(self.hard_state.committed)
+    }
+
+    /// Index and term of an entry in memory, or of the last one before those.
+    pub fn position_at(&self, index: Index) -> Option<LogPosition> {
+        self.log.position_at(index)
+    }
+
+    /// An entry that is held in memory.
+    pub fn entry(&self, index: Index) -> Option<&Entry> {
+        self.log.entry(index)
     }
 
     /// Where this node's log ends.
@@ -654,6 +671,7 @@ impl Raft {
         {
             return;
         }
+        self.store_commit_index();
         let seq = self.pending_seq();
         self.written = seq;
         self.log.write_begun(seq);
@@ -663,6 +681,16 @@ impl Raft {
         let leads = matches!(self.state, State::Leader(_));
         self.backlog.begin(&write, leads);
         self.effects.push(Effect::Persist(write));
+    }
+
+    /// Adds the commit index to a write of entries, so that it costs no sync of its own. It covers only what is on disk
+    /// already: a write may be torn.
+    fn store_commit_index(&mut self) {
+        let committed = self.commit_index.min(self.log.persisted());
+        if committed > self.hard_state.committed && !self.pending.entries.is_empty() {
+            self.hard_state.committed = committed;
+            self.pending.hard_state = Some(self.hard_state);
+        }
     }
 
     /// Sends at once if everything so far is durable, otherwise as soon as it is.
@@ -862,6 +890,7 @@ mod tests {
             hard_state: HardState {
                 term: Term(1),
                 voted_for: None,
+                ..HardState::default()
             },
             snapshot: None,
             entries: (1..=length).map(entry).collect(),

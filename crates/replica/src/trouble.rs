@@ -131,15 +131,40 @@ pub enum Trouble {
     },
     /// Two clusters of one name.
     #[error(
-        "{other} is of another cluster of the same name and key: while both are there no node of either claims to be the only leader. Retire or rename one of the two"
+        "{other} is of another cluster of the same name and key: while both are there, only one of them runs programs and grants locks. Retire or rename one of the two"
     )]
     OtherCluster {
         /// A node of the other cluster.
         other: Name,
     },
+    /// Two clusters of one name, of which this node's has given up its claims, and holds keys of users.
+    #[error(
+        "the cluster of {other} goes on in the place of this node's: this one runs no programs, grants no locks and takes no new clients, and keeps its keys. Stop its nodes, keep a copy of their data directories, and start them with empty ones: docs/recovery.md, \"Two clusters of one name\""
+    )]
+    Yields {
+        /// The leader of the other cluster.
+        other: Name,
+    },
+    /// Two histories of one cluster.
+    #[error(
+        "{other} and this node have committed different entries: a data directory was put back from an old copy. Neither follows the other, so nothing is overwritten. Stop the node with the old copy, and start it with an empty data directory: docs/recovery.md, \"An old copy of a data directory\""
+    )]
+    Fork {
+        /// A node of the other history.
+        other: Name,
+    },
+    /// An empty node hears a cluster that has no leader, and may get one again.
+    #[error(
+        "this cluster exists, and has no leader: start its voters ({}). This node joins once a majority of them is back. If half of them are back with empty data directories, a new cluster is founded, since no keys are stored",
+        voters.join(", ")
+    )]
+    Leaderless {
+        /// Its voters.
+        voters: Vec<String>,
+    },
     /// Two clusters of one name, of which the other one is about to end by itself.
     #[error(
-        "{other} is of another cluster of the same name and key, which holds no keys and was founded with --auto: it ends by itself once its leases have run out, and its nodes join this one. Until then no node of either claims to be the only leader"
+        "{other} is of another cluster of the same name and key, which holds no keys and was founded with --auto: it ends by itself once its leases have run out, and its nodes join this one. No lock or election begins here until those have run out"
     )]
     TakesIn {
         /// A node of the other cluster.
@@ -147,7 +172,7 @@ pub enum Trouble {
     },
     /// Two clusters of one name, of which this node's is about to end by itself.
     #[error(
-        "{other} is of another cluster of the same name and key, and this one holds no keys and was founded with --auto: it ends by itself once its leases have run out, and its nodes join the other. Until then no node of either claims to be the only leader"
+        "{other} is of another cluster of the same name and key, and this one holds no keys and was founded with --auto: it ends by itself once its leases have run out, and its nodes join the other"
     )]
     GivesWay {
         /// A node of the other cluster.
@@ -163,7 +188,7 @@ pub enum Trouble {
     },
     /// Two clusters of one name, of which this node's was recovered or restored from the other one.
     #[error(
-        "{other} is of another cluster of the same name and key, from which this one was recovered or restored: while it is there no node of either claims to be the only leader. Stop {other} for good, or start it with an empty data directory to have it follow this cluster"
+        "{other} is of another cluster of the same name and key, from which this one was recovered or restored: no lock or election begins here until its own have run out. Stop {other} for good, or start it with an empty data directory to have it follow this cluster"
     )]
     Supersedes {
         /// A node of the other cluster.
@@ -191,6 +216,14 @@ pub enum Trouble {
     )]
     Wiped {
         /// Its name, and the voter's.
+        name: Name,
+    },
+    /// A node with `--auto` finds a member of its name.
+    #[error(
+        "the cluster knows {name} with another data directory: this node joins in its place. If no disk was replaced, the storage of the data directory does not outlast a boot: put it on a disk or a volume that does"
+    )]
+    NewDisk {
+        /// Its name, and the member's.
         name: Name,
     },
     /// No majority of the voters is there.

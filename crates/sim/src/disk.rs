@@ -557,6 +557,7 @@ mod tests {
             hard_state: Some(HardState {
                 term: Term(index),
                 voted_for: Some(FRESH),
+                ..HardState::default()
             }),
             // More than a sector, so that it can be torn.
             entries: (0..300).map(|n| entry(300 * (index - 1) + n + 1)).collect(),

@@ -136,6 +136,11 @@ pub(crate) enum Fault {
     UserWrites,
     UserWritesLate,
     UserHoldsLease,
+    Blackout,
+    BlackoutAndNewDisk,
+    BlackoutAndOldImage,
+    TakeImage,
+    PowerDown,
 }
 
 impl Fault {
@@ -241,6 +246,19 @@ impl Fault {
         Fault::BridgeCut,
     ];
 
+    /// What goes wrong in a plant. No fault keeps running machines from hearing each other.
+    pub(crate) const OF_PLANTS: [Fault; 9] = [
+        Fault::Kill,
+        Fault::KillHost,
+        Fault::Wipe,
+        Fault::Blackout,
+        Fault::BlackoutAndNewDisk,
+        Fault::BlackoutAndOldImage,
+        Fault::TakeImage,
+        Fault::PowerDown,
+        Fault::UserWrites,
+    ];
+
     /// What users do there. It is rare, since one key keeps a cluster from retiring.
     pub(crate) const USERS: [Fault; 3] = [
         Fault::UserWrites,
@@ -252,6 +270,7 @@ impl Fault {
         let mut all = Fault::ALL
             .into_iter()
             .chain(Fault::OF_SITES)
+            .chain(Fault::OF_PLANTS)
             .chain(Fault::USERS);
         all.find(|fault| fault.name() == name)
     }
@@ -274,6 +293,11 @@ impl Fault {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Fault::Blackout => "blackout",
+            Fault::BlackoutAndNewDisk => "blackout and new disk",
+            Fault::BlackoutAndOldImage => "blackout and old image",
+            Fault::TakeImage => "image of a disk",
+            Fault::PowerDown => "shutdowns in a row",
             Fault::Kill => "kill",
             Fault::KillHost => "kill host",
             Fault::KillBetweenEffects => "kill between effects",
@@ -348,6 +372,7 @@ impl World {
         }
         let Strike { fault, dice, .. } = self.plan.strikes[number];
         let rng = std::mem::replace(&mut self.rng, Rng::new(dice));
+        self.count_fault();
         if let Some(mattered) = self.strike(fault) {
             self.fired(fault.name());
             if mattered {
@@ -437,6 +462,11 @@ impl World {
                 let until = self.now + self.rng.exponential(10 * SECOND);
                 return Some(self.sites.bridge.cut_until(until));
             }
+            Fault::Blackout
+            | Fault::BlackoutAndNewDisk
+            | Fault::BlackoutAndOldImage
+            | Fault::TakeImage
+            | Fault::PowerDown => return self.strike_plant(fault, node),
             Fault::UserWrites => self.user_writes(node),
             Fault::UserWritesLate => {
                 self.sites.users.late_writes += 1;

@@ -68,7 +68,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
-           [--seconds S] [--auto | --sites | --bench]
+           [--seconds S] [--auto | --sites | --plant | --bench]
        sim --plan FILE [--trace]
 
   --seed N      lives through one seed
@@ -83,6 +83,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --seconds S   virtual seconds of faults before all heals (default 600)
   --auto        one to seven nodes that were told no voters; faults begin when they are a cluster
   --sites       such nodes on brokers that are bridged late; faults begin at once, and last 120 s at most
+  --plant       such nodes around one broker, each with a program: power cuts, new disks, old images, witnesses
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
 
 struct Arguments {
@@ -206,6 +207,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--fail-fast" => arguments.how.fail_fast = true,
             "--bench" => arguments.scale.scenario = Scenario::Bench,
             "--auto" => arguments.scale.scenario = Scenario::Auto,
+            "--plant" => arguments.scale.scenario = Scenario::Plant,
             "--sites" => arguments.scale.scenario = Scenario::Sites,
             _ => return None,
         }
@@ -277,6 +279,25 @@ mod tests {
             "node retires",
             "sites end as one cluster",
             "copied directory",
+        ] {
+            assert!(happened.contains(&what), "never seen: {what}");
+        }
+    }
+
+    #[test]
+    fn a_plant_runs_its_program_once() {
+        let scale = Scale {
+            seconds: 300,
+            scenario: Scenario::Plant,
+        };
+        let runs =
+            (0..20).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
+        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
+        for what in [
+            "node retires",
+            "blackout and old image",
+            "the program runs once",
+            "the program runs after a power-down",
         ] {
             assert!(happened.contains(&what), "never seen: {what}");
         }

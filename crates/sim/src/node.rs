@@ -183,7 +183,7 @@ impl World {
     // Life and death.
 
     pub(crate) fn start(&mut self, host: usize) {
-        if self.hosts[host].process.is_some() {
+        if self.hosts[host].process.is_some() || self.is_switched_off(host) {
             return;
         }
         if self.hosts[host].is_node() && !self.open_disk(host) {
@@ -202,6 +202,7 @@ impl World {
             Kind::Voter if self.formed() && self.voters().len() == 1 => Vec::new(),
             Kind::Voter | Kind::Double(_) | Kind::Client => self.voter_names(),
         };
+        let witness = self.is_witness(host);
         let h = &mut self.hosts[host];
         h.life += 1;
         h.clock = Clock::new(now, begins_at, ppm, slew_ppm);
@@ -221,7 +222,9 @@ impl World {
                 hand_over: Some(self.plan.profile.hand_over()),
                 relinquish_timeout: Duration::from_micros(self.plan.profile.relinquish_timeout),
                 bounds: self.plan.profile.bounds(),
+                witness,
                 plan: match self.plan.profile.auto {
+                    true if self.plan.profile.has_joiners && host > 0 => Plan::Join,
                     true => Plan::Auto,
                     false => Plan::Voters(voters.clone()),
                 },
@@ -582,17 +585,20 @@ impl World {
                 match trouble {
                     Trouble::LostVoter { .. } => self.hosts[host].trouble = Some(trouble),
                     // A disk is wiped, or a second process started under a name.
-                    Trouble::Wiped { .. } | Trouble::SharedName { .. } => {}
+                    Trouble::Wiped { .. }
+                    | Trouble::NewDisk { .. }
+                    | Trouble::SharedName { .. } => {}
                     // Voters are down or cut off.
                     Trouble::NoQuorum { .. } => {}
                     Trouble::Filling { .. } if self.plan.profile.is_crowded() => {}
                     // The founder is down.
-                    Trouble::Stopped { .. } => {}
+                    Trouble::Stopped { .. } | Trouble::Leaderless { .. } => {}
                     _ => panic!("{}: {trouble}", self.hosts[host].name),
                 }
             }
             Told::TroubleEnded(Trouble::NoQuorum { .. } | Trouble::Filling { .. }) => {}
             Told::TroubleEnded(trouble) => panic!("{trouble} had begun"),
+            Told::Rejected { .. } if self.sites.plant.is_image_restored => {}
             Told::Rejected { from, reason } => {
                 panic!(
                     "{} hears nonsense of {from}: {reason:?}",

@@ -22,6 +22,9 @@ use crate::rng::Rng;
 /// Those that do not hear each other found two clusters: `sites/` is for that.
 pub(crate) const FOUNDING: Micros = 40 * SECOND;
 
+/// A plant is a world of sites whose nodes hear each other from the first microsecond.
+const PLANT_BRIDGED_AT: Micros = 1;
+
 /// A world before anything has happened in it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Plan {
@@ -50,6 +53,12 @@ pub(crate) struct Profile {
     pub(crate) auto: bool,
     /// Each node reaches one broker, and the brokers are bridged from then on; 0: all nodes reach all brokers.
     pub(crate) bridged_at: Micros,
+    /// Each node runs a program under one claim.
+    pub(crate) has_programs: bool,
+    /// The last node is a witness.
+    pub(crate) has_witness: bool,
+    /// All nodes but the first only join.
+    pub(crate) has_joiners: bool,
     pub(crate) observers: u64,
     pub(crate) clients: u64,
     pub(crate) brokers: u64,
@@ -121,6 +130,8 @@ pub(crate) enum Scenario {
     Auto,
     /// Such nodes on brokers that are bridged late. Faults begin at once.
     Sites,
+    /// Such nodes around one broker, each with a program.
+    Plant,
     /// What the simulator's own speed is measured on.
     Bench,
 }
@@ -138,12 +149,14 @@ impl Plan {
             Scenario::Listed => (profile, weather),
             Scenario::Auto => (profile.without_list(seed), weather),
             Scenario::Sites => (profile.at_sites(&mut rng), weather),
+            Scenario::Plant => (profile.of_plant(&mut rng), Weather::calm()),
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
         let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
         let mut strikes = match scale.scenario {
             Scenario::Listed | Scenario::Auto => Strike::draw(&mut rng, profile.troubled),
             Scenario::Sites => Strike::at_sites(&mut rng, profile.troubled),
+            Scenario::Plant => Strike::in_plant(&mut rng, profile.troubled),
             Scenario::Bench => Vec::new(),
         };
         if scale.scenario == Scenario::Auto {
@@ -158,8 +171,8 @@ impl Plan {
     }
 }
 
-/// In two worlds of three the time limits follow the link, and a third of those with a list of voters have slow links,
-/// slow disks or both until all heals; with dice of its own.
+/// In two worlds of three the time limits follow the link, and a third of those with a list of voters, and of plants,
+/// have slow links, slow disks or both until all heals; with dice of its own.
 fn with_pace(
     seed: u64,
     scenario: Scenario,
@@ -168,7 +181,9 @@ fn with_pace(
 ) -> (Profile, Weather) {
     let mut rng = Rng::new(seed ^ 0x428a_2f98_d728_ae22);
     profile.follows_link = scenario != Scenario::Bench && rng.below(3) > 0;
-    if profile.follows_link && scenario == Scenario::Listed && rng.below(3) == 0 {
+    profile.follows_link |= scenario == Scenario::Plant;
+    let may_be_slow = matches!(scenario, Scenario::Listed | Scenario::Plant);
+    if profile.follows_link && may_be_slow && rng.below(3) == 0 {
         let round_trip = *rng.pick(&[0, 100, 300, 600, 1_500]).expect("five") * MS;
         weather.delay_min += round_trip / 2 * 7 / 10;
         weather.delay_max += round_trip / 2 * 13 / 10;
@@ -212,6 +227,28 @@ impl Strike {
         strikes
     }
 
+    /// Faults of a few kinds, most often with time to recover between them. An image may be of the founder alone.
+    fn in_plant(rng: &mut Rng, until: Micros) -> Vec<Strike> {
+        let every = *rng.pick(&[20, 60, 120]).expect("three") * SECOND;
+        let kinds = (0..rng.between(2, 6)).map(|_| *rng.pick(&Fault::OF_PLANTS).expect("some"));
+        let kinds: Vec<Fault> = kinds.collect();
+        let mut strikes = Strike::series(rng, &kinds, every, until);
+        for (fault, within) in [
+            (Fault::TakeImage, 10 * SECOND),
+            (Fault::UserWrites, 2 * FOUNDING),
+            (Fault::BlackoutAndOldImage, until),
+        ] {
+            let times = rng.below(3);
+            strikes.extend((0..times).map(|_| Strike {
+                at: rng.below(within),
+                fault,
+                dice: rng.next(),
+            }));
+        }
+        strikes.sort_by_key(|strike| strike.at);
+        strikes
+    }
+
     fn series(rng: &mut Rng, kinds: &[Fault], every: Micros, until: Micros) -> Vec<Strike> {
         let mut strikes = Vec::new();
         let mut at = MS;
@@ -248,7 +285,7 @@ impl Profile {
             voters: rng.between(2, 7),
             clients: 0,
             brokers: *rng.pick(&[1, 2, 2, 2, 3]).expect("five"),
-            bridged_at: rng.between(1, FOUNDING),
+            bridged_at: rng.between(PLANT_BRIDGED_AT + 1, FOUNDING),
             log_bytes: *rng.pick(&[500, SNAPSHOT_BYTES as u64]).expect("two"),
             sealed: self.sealed,
             drift_ppm: self.drift_ppm,
@@ -257,8 +294,32 @@ impl Profile {
             keep_alive: self.keep_alive,
             disk_latency: self.disk_latency,
             echoes: self.echoes,
+            has_programs: rng.chance(0.5),
             ..Profile::plain()
         }
+    }
+
+    /// Two to five machines with default settings, which hear each other from the first moment.
+    fn of_plant(self, rng: &mut Rng) -> Profile {
+        let voters = *rng.pick(&[2, 2, 3, 3, 3, 4, 5]).expect("seven");
+        Profile {
+            troubled: self.troubled.min(8 * FOUNDING),
+            auto: true,
+            voters,
+            clients: 0,
+            bridged_at: PLANT_BRIDGED_AT,
+            has_programs: true,
+            has_witness: voters > 2 && rng.chance(0.4),
+            has_joiners: rng.chance(0.3),
+            sealed: self.sealed,
+            disk_latency: self.disk_latency,
+            echoes: self.echoes,
+            ..Profile::plain()
+        }
+    }
+
+    pub(crate) fn is_plant(&self) -> bool {
+        self.bridged_at == PLANT_BRIDGED_AT
     }
 
     pub(crate) fn has_sites(&self) -> bool {
@@ -471,6 +532,9 @@ impl Profile {
             voters: 3,
             auto: false,
             bridged_at: 0,
+            has_programs: false,
+            has_witness: false,
+            has_joiners: false,
             observers: 0,
             clients: 1,
             brokers: 1,
@@ -584,7 +648,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 49] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 52] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -598,6 +662,9 @@ impl Plan {
             ("voters", Number(&mut p.voters)),
             ("auto", Flag(&mut p.auto)),
             ("bridged_at", Time(&mut p.bridged_at)),
+            ("has_programs", Flag(&mut p.has_programs)),
+            ("has_witness", Flag(&mut p.has_witness)),
+            ("has_joiners", Flag(&mut p.has_joiners)),
             ("observers", Number(&mut p.observers)),
             ("clients", Number(&mut p.clients)),
             ("brokers", Number(&mut p.brokers)),
@@ -671,8 +738,10 @@ impl Plan {
                 let (name, field) = &mut plan.fields()[n];
                 let before = field.to_string();
                 field.set(value).expect("a plain number");
-                matches!(*name, "seed" | "troubled" | "auto" | "bridged_at")
-                    || field.to_string() == before
+                matches!(
+                    *name,
+                    "seed" | "troubled" | "auto" | "bridged_at" | "has_programs"
+                ) || field.to_string() == before
             };
             if !keeps {
                 plans.push(plan);

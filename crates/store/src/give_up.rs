@@ -82,6 +82,7 @@ mod tests {
         let hard_state = Some(HardState {
             term: Term(7),
             voted_for: Some(OLD),
+            ..HardState::default()
         });
         let seq = PersistSeq(1);
         let vote = Persist {

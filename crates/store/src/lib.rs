@@ -31,7 +31,7 @@
 //! let disk = CrashDisk::new(7);
 //! let options = StoreOptions::new("gateway-1", "plant");
 //! let (mut store, _) = Store::open(disk.clone(), &options, || NodeKey(1))?;
-//! let vote = HardState { term: Term(2), voted_for: Some(NodeKey(1)) };
+//! let vote = HardState { term: Term(2), voted_for: Some(NodeKey(1)), ..HardState::default() };
 //! let written = store.write(&[Persist {
 //!     seq: PersistSeq(1),
 //!     hard_state: Some(vote),

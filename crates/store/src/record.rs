@@ -163,6 +163,7 @@ mod tests {
         let hard_state = HardState {
             term: Term(5),
             voted_for: Some(NodeKey(9)),
+            ..HardState::default()
         };
         let command = Command {
             client: ClientId(1),

@@ -31,6 +31,19 @@ impl SlowPath {
         })
     }
 
+    /// The same over a mobile link: each delay is drawn anew, up to 30 % shorter or longer.
+    ///
+    /// # Panics
+    ///
+    /// If no port can be had.
+    pub fn with_jitter(port: u16, delay: Duration) -> SlowPath {
+        let draw = move || delay.mul_f64(0.7 + 0.6 * fastrand::f64());
+        SlowPath::open(port, move |client, broker| {
+            carry_after(client, broker, draw);
+            carry_after(broker, client, draw);
+        })
+    }
+
     /// Opens a path to `port` as to a broker with short queues: of the PUBLISH packets that come back
     /// within a tenth of a second, those beyond the first `queue` are dropped.
     ///
@@ -239,8 +252,12 @@ fn read_head(from: &mut TcpStream) -> io::Result<(Vec<u8>, usize)> {
     Ok((packet, length))
 }
 
-/// One direction: a thread that reads, and one that writes when the time has come.
 fn carry(from: &TcpStream, to: &TcpStream, delay: Duration) {
+    carry_after(from, to, move || delay);
+}
+
+/// One direction: a thread that reads, and one that writes when the time has come.
+fn carry_after(from: &TcpStream, to: &TcpStream, delay: impl Fn() -> Duration + Send + 'static) {
     let (mut from, mut to) = (
         from.try_clone().expect("a handle"),
         to.try_clone().expect("a handle"),
@@ -250,7 +267,7 @@ fn carry(from: &TcpStream, to: &TcpStream, delay: Duration) {
     thread::spawn(move || {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(read @ 1..) = from.read(&mut buffer) {
-            let due = Instant::now() + delay;
+            let due = Instant::now() + delay();
             if sender.send((due, buffer[..read].to_vec())).is_err() {
                 break;
             }

@@ -49,6 +49,8 @@ export interface NodeOptions extends ClusterOptions {
   id: string;
   /** In place of `voters`: joins the cluster that is there, or founds it. Two that do not hear each other found two. */
   auto?: boolean;
+  /** As `auto`, but waits for a cluster instead of founding one: for every machine but the first. */
+  join?: boolean;
   /** The nodes that found the cluster and vote, the same list on each. Their first start needs all of them. */
   voters?: string[];
   /** In place of `voters`: so many of the nodes that expect this number found the cluster. */

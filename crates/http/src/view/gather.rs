@@ -142,7 +142,7 @@ impl Gatherer {
                 feeds.spawn(again(move || agreed_feed(kv.clone(), news.clone())));
             }
         }
-        feeds.spawn(members_feed(kv.with_timeout(ASK), news.clone()));
+        feeds.spawn(members_feed(kv.with_timeout_or_longer(ASK), news.clone()));
         let (source, news) = (self.source.clone(), news.clone());
         feeds.spawn(again(move || status_feed(source.clone(), news.clone())));
         feeds

@@ -27,9 +27,12 @@ struct IdentityArgs {
     expect: Option<u32>,
     /// Joins the cluster that is there or forms one, without a list: the node with the smallest
     /// name begins, and up to five get a vote. Nodes that cannot reach each other at their first
-    /// start may form two clusters; where that must not happen, use --voters.
+    /// start may form two clusters; where that must not happen, use --join or --voters.
     #[arg(long, conflicts_with_all = ["voters", "expect"])]
     auto: bool,
+    /// As --auto, but waits for a cluster instead of forming one: for every machine but the first.
+    #[arg(long, conflicts_with_all = ["voters", "expect"])]
+    join: bool,
     /// Data directory of this node alone [default: /var/lib/mqraft for root, else
     /// ~/.local/state/mqraft]
     #[arg(long, value_name = "DIR")]
@@ -117,8 +120,8 @@ pub(crate) struct NodeArgs {
     homeassistant_prefix: Option<String>,
     #[command(flatten)]
     http: HttpArgs,
-    /// For a rolling upgrade or downgrade: the newest frame version to speak, 1 or 2 [default: 2]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=2))]
+    /// For a rolling upgrade or downgrade: the newest frame version to speak, 1 to 3 [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=3))]
     frame_version: Option<u8>,
     /// Shuts down when stdin ends: how a child does not outlive its parent, however that dies.
     #[arg(long, hide = true)]
@@ -155,6 +158,7 @@ impl IdentityArgs {
             voters: self.voters.into(),
             expect: self.expect,
             auto: self.auto.then_some(true),
+            join: self.join.then_some(true),
             data_dir: self.data_dir,
             metric: self.metric,
             ..connection.layer()

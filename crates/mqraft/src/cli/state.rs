@@ -107,9 +107,9 @@ pub(crate) enum StateCommand {
         /// Closes the barrier again, without waiting.
         #[arg(long, conflicts_with = "parties")]
         reset: bool,
-        /// How long a party still counts after it disappeared.
-        #[arg(long, value_name = "TIME", default_value = "10s")]
-        ttl: Span,
+        /// How long a party still counts after it disappeared [default: 10s, more on a slow link]
+        #[arg(long, value_name = "TIME")]
+        ttl: Option<Span>,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -124,9 +124,9 @@ pub(crate) enum StateCommand {
         /// Name of this process in the group [default: the one of MQRAFT_ID or the file]
         #[arg(long, value_name = "ID")]
         id: Option<String>,
-        /// How long a process still counts after it disappeared.
-        #[arg(long, value_name = "TIME", default_value = "10s")]
-        ttl: Span,
+        /// How long a process still counts after it disappeared [default: 10s, more on a slow link]
+        #[arg(long, value_name = "TIME")]
+        ttl: Option<Span>,
         #[command(flatten)]
         connection: ConnectionArgs,
     },

@@ -144,7 +144,7 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
 struct Patient {
     id: String,
     voters: Vec<String>,
-    election_timeout: Duration,
+    election_timeout: Option<Duration>,
     heartbeat_interval: Option<Duration>,
     auto: bool,
     requests: bool,
@@ -153,7 +153,7 @@ struct Patient {
     data_dir: Option<PathBuf>,
     one_session: bool,
     force_login: bool,
-    timeout: Duration,
+    timeout: Option<Duration>,
 }
 
 impl Patient {
@@ -162,22 +162,21 @@ impl Patient {
             Some(id) => id.clone(),
             None => places::node_name()?,
         };
-        let usual = if thorough { THOROUGH_TIMEOUT } else { TIMEOUT };
         let span = |span: Option<Span>| span.map(|span| span.0);
         let requests = layer.requests.as_ref();
         Ok(Patient {
             id,
             voters: layer.voters.texts(),
-            election_timeout: span(layer.election_timeout).unwrap_or(ELECTION_TIMEOUT),
+            election_timeout: span(layer.election_timeout),
             heartbeat_interval: span(layer.heartbeat_interval),
-            auto: layer.auto == Some(true),
+            auto: layer.is_auto(),
             requests: requests.is_some_and(|section| section.enabled),
             mirror: layer.mirror.is_some(),
             thorough,
             data_dir: layer.data_dir.clone(),
             one_session: layer.one_session == Some(true),
             force_login,
-            timeout: span(layer.timeout).unwrap_or(usual),
+            timeout: span(layer.timeout),
         })
     }
 
@@ -186,16 +185,23 @@ impl Patient {
             Some(dir) => doctor.data_dir(dir),
             None => doctor,
         };
+        let doctor = match (self.election_timeout, self.heartbeat_interval) {
+            (None, None) => doctor,
+            (timeout, heartbeat) => doctor.timing(timeout.unwrap_or(ELECTION_TIMEOUT), heartbeat),
+        };
+        let doctor = match self.timeout {
+            Some(timeout) => doctor.timeout(timeout),
+            None if self.thorough => doctor.timeout_or_longer(THOROUGH_TIMEOUT),
+            None => doctor.timeout_or_longer(TIMEOUT),
+        };
         doctor
             .one_session(self.one_session)
             .force_login(self.force_login)
             .voters(self.voters.iter().cloned())
-            .timing(self.election_timeout, self.heartbeat_interval)
             .auto(self.auto)
             .requests(self.requests)
             .mirror(self.mirror)
             .thorough(self.thorough)
-            .timeout(self.timeout)
     }
 }
 

@@ -143,7 +143,7 @@ fn acl(layer: &mut Layer, print: Print) -> Result<String, Failure> {
         .legacy(layer.legacy.take().map(|section| section.prefix));
     let mut nodes = layer.voters.texts();
     // Where any node may join, that of this machine's configuration is one of many.
-    let joins = layer.auto == Some(true) || layer.expect.is_some();
+    let joins = layer.is_auto() || layer.expect.is_some();
     nodes.extend(layer.id.take().filter(|_| !joins));
     nodes.extend(print.observers);
     let mut users = Users::default();

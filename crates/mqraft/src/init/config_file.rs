@@ -63,9 +63,15 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
     file.part("What this node stores. Never copy it to another machine.");
     file.set("data-dir", path(&layer.data_dir)?);
     match layer.expect {
+        _ if layer.join == Some(true) => {
+            file.part("Joins the cluster of the first machine, and forms none: also not with a new disk, while the others are off.");
+            file.set("join", Some("true".to_owned()));
+        }
         _ if layer.auto == Some(true) => {
             file.part("Joins the cluster that is there, or forms one. Where two machines may first start without reaching each other, name the voters instead, the same list on each.");
             file.set("auto", Some("true".to_owned()));
+            file.about("On every machine but the first, so that it forms none:");
+            file.set_or_show("join", None, "true");
             file.set_or_show("voters", None, "[\"gw-1\", \"gw-2\", \"gw-3\"]");
         }
         Some(expect) => {

@@ -111,8 +111,7 @@ fn complete(mut layer: Layer) -> Result<Layer, Failure> {
         None => places::data_dir()?,
     };
     layer.data_dir = Some(data_dir);
-    let is_told_voters = layer.expect.is_some() || !matches!(layer.voters, Texts::None);
-    if !is_told_voters {
+    if !layer.is_told_voters() {
         layer.auto = Some(true);
     }
     if matches!(layer.broker, Texts::None) {
@@ -271,7 +270,7 @@ fn holds_secret(url: &str) -> bool {
     url.contains(['@', '?'])
 }
 
-/// The same for the next machine: what all nodes have in common.
+/// The same for the next machine: what all nodes have in common. Only the first one founds a cluster.
 fn next_machine(layer: &Layer, key: &Key) -> String {
     let mut words = vec!["mqraft".to_owned(), "init".to_owned()];
     let mut flag = |name: &str, value: Option<String>| {
@@ -304,6 +303,9 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
         Key::Insecure => words.push("--insecure".to_owned()),
         Key::Broker => words.push("--trust-broker".to_owned()),
         Key::Kept(_) | Key::New { .. } => flag("cluster-key-file", Some(CLUSTER_KEY.to_owned())),
+    }
+    if layer.is_auto() {
+        words.push("--join".to_owned());
     }
     words.join(" ")
 }

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::Settings;
-use super::holder::{name_lock_holders, name_winners};
+use super::holder::{lock_holders, name_lock_holders, name_winners, sign_lock};
 use super::supervisor::{Grant, Input};
 use super::timing::{Moment, Timing};
 use crate::exit::{Exit, Failure};
@@ -31,6 +31,9 @@ const LONGEST_REQUEST: Duration = Duration::from_secs(8);
 
 /// How many commit times it may take to have a claim that is free: two requests of two each, and as many for jitter.
 const CLAIM_COMMITS: u32 = 8;
+
+/// Each try to find the cluster gets more time, up to so many timeouts: TLS over a slow link may need them.
+const MAX_TRIES_LONGER: u32 = 3;
 
 /// How long to wait before what failed is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -145,15 +148,17 @@ impl Contact {
     pub(crate) async fn find(access: &Access, settings: &Settings) -> Result<Contact, Failure> {
         let patience = settings.claim.patience(access);
         let mut outage = Outage::default();
-        let mut is_first = true;
+        let mut tries = 0;
         loop {
             let left = match (patience, access) {
                 (Some(patience), _) => patience.left(),
                 // What keeps us waiting is said soon; after that, a slow connection gets its time.
-                (None, Access::Connection(connection)) if !is_first => connection.timeout.limit(),
+                (None, Access::Connection(connection)) if tries > 0 => {
+                    tries.min(MAX_TRIES_LONGER) * connection.timeout.limit()
+                }
                 (None, _) => REQUEST,
             };
-            is_first = false;
+            tries = u32::saturating_add(tries, 1);
             match Contact::try_find(access, settings, left).await {
                 Ok(contact) => return Ok(contact),
                 Err(error) => {
@@ -375,10 +380,14 @@ impl Contender {
                     }
                 }
                 Ok(None) => {
-                    let message = format!(
-                        "{} is held by another client",
-                        self.wanted.called(&self.name)
-                    );
+                    let holders = match (&self.session, self.wanted) {
+                        (Some(session), Wanted::Lock { permits, .. }) => {
+                            lock_holders(session, &self.name, permits).await
+                        }
+                        _ => String::new(),
+                    };
+                    let what = self.wanted.called(&self.name);
+                    let message = format!("{what} is held by another client{holders}");
                     return Err(Failure::new(Exit::Negative, message));
                 }
                 Err(error @ Error::Refused(_)) => return Err(error.into()),
@@ -518,13 +527,22 @@ impl Contender {
             match self.wanted {
                 Wanted::Election => taken_away(&self.kv, &self.name, held.token()).await,
                 // Of several holders none is the first.
-                Wanted::Lock { .. } => std::future::pending().await,
+                Wanted::Lock { .. } => match sign_lock(held.session(), &self.node).await {},
             }
         };
         tokio::pin!(taken_away);
-        let mut told = false;
+        let (mut told, mut before) = (false, None);
         while let Some(until) = held.until() {
             let until = Moment::from(until);
+            if before
+                .replace(until)
+                .is_some_and(|before| self.is_outgrown(&held, before))
+            {
+                // The program has been told to stop already. The session stays until it has.
+                self.tell(Input::Lost).await?;
+                tokio::time::sleep(self.timing.stopping_time()).await;
+                return Ok(());
+            }
             let input = match std::mem::replace(&mut told, true) {
                 true => Input::Renewed { until },
                 false => Input::Granted(Grant {
@@ -545,6 +563,19 @@ impl Contender {
             true => self.tell(Input::Lost).await,
             false => Ok(()),
         }
+    }
+
+    /// Whether a renewal came too late for the claim that lasted `until`, and the next ones would too: the link has
+    /// become slow since the session began. A new session gets a longer time to live.
+    fn is_outgrown(&self, held: &Held, until: Moment) -> bool {
+        let ttl = held.session().ttl();
+        let timing = Timing { ttl, ..self.timing };
+        let is_late = Moment::now() >= timing.limits(until).term_at;
+        let is_election = self.wanted == Wanted::Election;
+        is_election
+            && is_late
+            && !self.is_ttl_set
+            && !timing.allows(self.kv.commit_time(), self.drift_ppm)
     }
 
     async fn tell(&self, input: Input) -> Result<(), Unheard> {

@@ -84,7 +84,11 @@ pub(crate) fn descendants() -> io::Result<Vec<Process>> {
     with_descendants(&children()?)
 }
 
-fn with_descendants(roots: &[Process]) -> io::Result<Vec<Process>> {
+/// These processes and all below them.
+///
+/// # Errors
+/// As [`children`].
+pub(crate) fn with_descendants(roots: &[Process]) -> io::Result<Vec<Process>> {
     let (mut found, mut rest) = (roots.to_vec(), processes()?);
     let mut next = 0;
     while let Some(parent) = found.get(next).map(|process| process.pid) {

@@ -3,7 +3,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, KeyEvent, KeyRange, KeyValue, Session};
+use raft_over_mqtt::{Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Session};
+
+/// After how long the holder of a lock writes its site's name.
+const SIGN_AFTER: Duration = Duration::from_millis(500);
+
+/// How many holders of a semaphore are named.
+const MAX_NAMED: usize = 8;
 
 /// How long to wait before a queue that could not be read is read again.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -37,25 +43,7 @@ pub(super) async fn name_lock_holders<T>(
     acquire: impl Future<Output = T>,
 ) -> T {
     let tell = async {
-        let range = KeyRange::Prefix(format!("_/lock/{name}/").into());
-        let mut queue = session
-            .kv()
-            .list(range)
-            .await
-            .map_or(Vec::new(), |list| list.pairs);
-        queue.retain(|entry| entry.lease != session.lease());
-        queue.sort_by_key(|entry| entry.created);
-        // The entries of a lock have no names of sites.
-        let holders: String = queue
-            .iter()
-            .take(permits as usize)
-            .map(|entry| {
-                format!(
-                    "; held under lease {}, fencing token {}",
-                    entry.lease, entry.created
-                )
-            })
-            .collect();
+        let holders = lock_holders(session, name, permits).await;
         tracing::warn!("waiting for lock {name:?}{holders}");
         std::future::pending::<Infallible>().await
     };
@@ -64,6 +52,42 @@ pub(super) async fn name_lock_holders<T>(
         outcome = acquire => outcome,
         never = tell => match never {},
     }
+}
+
+/// The holders of a lock, to be appended to a message; nothing if they cannot be read.
+pub(super) async fn lock_holders(session: &Session, name: &str, permits: u32) -> String {
+    let range = KeyRange::Prefix(format!("_/lock/{name}/").into());
+    let listed = session.kv().list(range).await;
+    let mut queue = listed.map_or(Vec::new(), |list| list.pairs);
+    queue.retain(|entry| entry.lease != session.lease());
+    queue.sort_by_key(|entry| entry.created);
+    let mut holders = String::new();
+    for KeyValue { lease, created, .. } in queue.iter().take(MAX_NAMED.min(permits as usize)) {
+        let site = session.kv().get(site_key(*lease)).await.ok();
+        let site = site.and_then(|reading| reading.value);
+        let by = site.map(|site| format!("by {:?} ", String::from_utf8_lossy(&site.0)));
+        let by = by.unwrap_or_default();
+        holders += &format!("; held {by}under lease {lease}, fencing token {created}");
+    }
+    holders
+}
+
+/// Says which site holds a lock under this session, once it has done so for a moment: the entries of a lock have no
+/// room for names, and most locks are gone before anyone asks. Never ends.
+pub(super) async fn sign_lock(session: &Session, site: &str) -> Infallible {
+    tokio::time::sleep(SIGN_AFTER).await;
+    let put = Action::Put {
+        key: site_key(session.lease()),
+        value: site.to_owned().into(),
+        lease: Some(session.lease()),
+    };
+    // Without it the holder is named by its lease.
+    let _ = session.kv().act([], [put]).await;
+    std::future::pending().await
+}
+
+fn site_key(lease: LeaseId) -> Bytes {
+    format!("_/holder/{lease}").into()
 }
 
 struct Winners<'a> {

@@ -176,6 +176,11 @@ impl Timing {
         self.ttl >= least_ttl(RENEWAL_COMMITS * commit_time, stopping, drift_ppm)
     }
 
+    /// From SIGTERM until the program and its demotion have certainly ended.
+    pub(crate) fn stopping_time(&self) -> Duration {
+        2 * (self.grace + KILL_MARGIN)
+    }
+
     /// When a process group has to end whose claim ends at `until`.
     pub(crate) fn limits(&self, until: Moment) -> Limits {
         let kill_at = until - KILL_MARGIN - self.demotion;

@@ -13,7 +13,7 @@ use crate::exit::{self, Failure};
 use crate::spelling;
 
 /// What `MQRAFT_` may stand before: each setting's name in the environment, earlier ones included.
-const VARIABLES: [&str; 47] = [
+const VARIABLES: [&str; 48] = [
     "ALPN",
     "AUTO",
     "AUTOPILOT",
@@ -40,6 +40,7 @@ const VARIABLES: [&str; 47] = [
     "HTTP_TOKEN_FILE",
     "ID",
     "INSECURE",
+    "JOIN",
     "KEY",
     "KEY_FILE",
     "LEGACY_PREFIX",
@@ -113,6 +114,7 @@ impl Layer {
             voters: input::words(&variable("VOTERS").unwrap_or_default()).into(),
             expect: parsed("EXPECT")?,
             auto: switch("AUTO")?,
+            join: switch("JOIN")?,
             data_dir: path("DATA_DIR"),
             metric: parsed("METRIC")?,
             tags: tags(list("TAGS").into_vec())?,

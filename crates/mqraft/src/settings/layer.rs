@@ -58,6 +58,7 @@ pub(crate) struct Layer {
     pub(crate) voters: Texts,
     pub(crate) expect: Option<u32>,
     pub(crate) auto: Option<bool>,
+    pub(crate) join: Option<bool>,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) metric: Option<f64>,
     #[serde(default)]
@@ -239,6 +240,7 @@ impl Layer {
     pub(super) fn over(self, below: Layer) -> Layer {
         let (secret, password) = (self.names_secret(), self.names_password());
         let voters = self.names_voters();
+        let is_told_voters = self.is_told_voters();
         Layer {
             broker_from: match self.broker {
                 Texts::None => below.broker_from,
@@ -272,6 +274,8 @@ impl Layer {
             id: self.id.or(below.id),
             expect: self.expect.or(below.expect.filter(|_| !voters)),
             auto: self.auto.or(below.auto.filter(|_| !voters)),
+            // `--auto` in a unit does not undo the `join` of a file.
+            join: self.join.or(below.join.filter(|_| !is_told_voters)),
             voters: match voters {
                 true => self.voters,
                 false => below.voters,
@@ -340,7 +344,16 @@ impl Layer {
     }
 
     pub(super) fn names_voters(&self) -> bool {
-        self.auto == Some(true) || self.expect.is_some() || !matches!(self.voters, Texts::None)
+        self.is_auto() || self.is_told_voters()
+    }
+
+    /// Whether the node is to get its vote by itself.
+    pub(crate) fn is_auto(&self) -> bool {
+        self.auto == Some(true) || self.join == Some(true)
+    }
+
+    pub(crate) fn is_told_voters(&self) -> bool {
+        self.expect.is_some() || !matches!(self.voters, Texts::None)
     }
 
     fn names_password(&self) -> bool {

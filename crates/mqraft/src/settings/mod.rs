@@ -93,6 +93,7 @@ pub(crate) struct NodeSettings {
     pub(crate) voters: Vec<String>,
     pub(crate) expect: Option<u32>,
     pub(crate) auto: bool,
+    pub(crate) join: bool,
     pub(crate) data_dir: PathBuf,
     pub(crate) metric: Option<f64>,
     pub(crate) tags: BTreeMap<String, String>,
@@ -156,7 +157,7 @@ impl NodeSettings {
         if layer.expect.is_some() && !voters.is_empty() {
             return Err(Failure::usage("choose one of --voters and --expect"));
         }
-        let auto = layer.auto == Some(true);
+        let auto = layer.is_auto();
         if auto && (layer.expect.is_some() || !voters.is_empty()) {
             return Err(Failure::usage(
                 "choose one of --auto, --voters and --expect",
@@ -167,6 +168,7 @@ impl NodeSettings {
             voters,
             expect: layer.expect,
             auto,
+            join: layer.join == Some(true),
             data_dir,
             metric: layer.metric,
             tags: layer.tags.clone(),

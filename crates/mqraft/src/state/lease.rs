@@ -74,7 +74,10 @@ async fn keep_alive(kv: &Kv, lease: LeaseId, once: bool, format: Format) -> Resu
                     return Ok(());
                 }
                 until = Some(granted.until());
-                tokio::time::sleep(Duration::from_millis(granted.grant.ttl_ms) / 3).await;
+                // The time that the answer took counts.
+                let left = granted.until().since(raft_over_mqtt::now());
+                let ttl = Duration::from_millis(granted.grant.ttl_ms);
+                tokio::time::sleep(left.saturating_sub(ttl * 2 / 3).max(ttl / 12)).await;
             }
             // As long as it may live, the next try may reach a leader.
             Err(Error::TimedOut(_) | Error::Busy)

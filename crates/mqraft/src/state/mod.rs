@@ -111,7 +111,7 @@ async fn ask(
         }
         StateCommand::Barrier {
             name, parties, ttl, ..
-        } => recipes::barrier(&kv, &name, parties, ttl.0, format).await,
+        } => recipes::barrier(&kv, &name, parties, session_ttl(&kv, ttl), format).await,
         StateCommand::Work {
             group,
             shards,
@@ -122,7 +122,7 @@ async fn ask(
             let me = me
                 .or(id)
                 .ok_or_else(|| Failure::usage("--id is missing: who takes part"))?;
-            recipes::work(&kv, &group, &me, shards, ttl.0, format).await
+            recipes::work(&kv, &group, &me, shards, session_ttl(&kv, ttl), format).await
         }
         StateCommand::IsLeader { .. } | StateCommand::Events { .. } | StateCommand::Txn { .. } => {
             Ok(())
@@ -246,4 +246,10 @@ pub(crate) async fn delete_prefix(
 /// A number that stands for what cannot be told.
 pub(crate) fn not_to_be_told(why: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, why)
+}
+
+/// The time to live of a party at a barrier, or of a process in a group.
+fn session_ttl(kv: &raft_over_mqtt::Kv, set: Option<crate::duration::Span>) -> std::time::Duration {
+    const DEFAULT: std::time::Duration = std::time::Duration::from_secs(10);
+    set.map_or(kv.ttl_or_longer(DEFAULT), |span| span.0)
 }

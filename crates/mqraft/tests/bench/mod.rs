@@ -8,6 +8,7 @@
 
 pub mod choices;
 pub mod http;
+pub mod machines;
 pub mod page;
 pub mod recorded;
 #[cfg(target_os = "linux")]

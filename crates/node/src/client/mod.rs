@@ -103,9 +103,12 @@ impl Client {
         })
     }
 
-    /// The same, with every request to be done by the end of an overall timeout.
+    /// The same, with every request to be done by the end of an overall timeout that a user has set. Otherwise the
+    /// nodes' links and disks decide how long a change of several steps takes.
     pub(crate) fn bounded_for_good(mut self) -> Client {
-        self.first_answer = self.first_answer.map(FirstAnswer::and_all_others);
+        if !self.timeout.follows_link() {
+            self.first_answer = self.first_answer.map(FirstAnswer::and_all_others);
+        }
         self
     }
 

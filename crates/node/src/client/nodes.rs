@@ -145,7 +145,7 @@ impl Client {
         export: Export,
         complete: bool,
     ) -> Result<Option<SavedSnapshot>> {
-        let mut download = Download::new(export);
+        let mut download = Download::new(export).with_link_time(self.commit_time.get());
         // What goes on arriving is not cut off: a large copy takes its time.
         let mut deadline = deadline_in(self.timeout.limit());
         loop {

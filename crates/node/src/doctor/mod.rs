@@ -70,6 +70,10 @@ const HELLO_PATIENCE: Duration = Duration::from_millis(200);
 /// How long a process that has our name may take to say so.
 const NAME_PATIENCE: Duration = Duration::from_millis(250);
 
+/// On a slow link an examination takes as long as so many connects, at most.
+const EXAMINATION_CONNECTS: u32 = 60;
+const SLOW_CONNECT: Duration = Duration::from_millis(400);
+
 /// How long a broker may count a session that has ended, and how often to ask.
 const ROOM_PATIENCE: Duration = Duration::from_millis(500);
 const ROOM_PAUSE: Duration = Duration::from_millis(20);
@@ -99,6 +103,8 @@ pub struct Doctor {
     keys: KeyRing,
     voters: Vec<String>,
     election_timeout: Duration,
+    /// Otherwise the node's timing follows the link.
+    is_timing_set: bool,
     heartbeat_interval: Option<Duration>,
     auto: bool,
     requests: bool,
@@ -108,6 +114,7 @@ pub struct Doctor {
     one_session: bool,
     force_login: bool,
     timeout: Duration,
+    is_timeout_set: bool,
 }
 
 impl Doctor {
@@ -127,6 +134,8 @@ impl Doctor {
             keys: keys.into(),
             voters: Vec::new(),
             election_timeout: Duration::from_secs(1),
+            is_timing_set: false,
+            is_timeout_set: false,
             heartbeat_interval: None,
             auto: false,
             requests: false,
@@ -148,6 +157,7 @@ impl Doctor {
     /// The node's election timeout (default 1 s) and heartbeat interval (default two fifths of it).
     pub fn timing(mut self, election_timeout: Duration, heartbeat: Option<Duration>) -> Doctor {
         self.election_timeout = election_timeout;
+        self.is_timing_set = true;
         self.heartbeat_interval = heartbeat;
         self
     }
@@ -202,6 +212,13 @@ impl Doctor {
     /// named.
     pub fn timeout(mut self, timeout: Duration) -> Doctor {
         self.timeout = timeout;
+        self.is_timeout_set = true;
+        self
+    }
+
+    /// The same as a minimum: a broker that is far away gets more.
+    pub fn timeout_or_longer(mut self, least: Duration) -> Doctor {
+        (self.timeout, self.is_timeout_set) = (least, false);
         self
     }
 
@@ -449,6 +466,9 @@ impl Examination {
             match self.try_open(&[]).await? {
                 Ok(test) => {
                     let took = since.elapsed();
+                    if !self.doctor.is_timeout_set && took > SLOW_CONNECT {
+                        self.deadline += EXAMINATION_CONNECTS * took;
+                    }
                     test.close().await;
                     self.is_in = true;
                     self.version = match version {

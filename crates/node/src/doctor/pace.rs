@@ -41,7 +41,10 @@ impl Examination {
             round_trip: round_trip.max,
             large_frame,
         };
-        if round_trip.samples > 0 {
+        // A node that was given no timing waits three link times, of two round trips each.
+        let follows_link =
+            !self.doctor.is_timing_set && 6 * round_trip.p50 > self.doctor.election_timeout;
+        if round_trip.samples > 0 && !follows_link {
             let (timeout, heartbeat) = (self.doctor.election_timeout, self.doctor.heartbeat());
             let mut timeouts = Timeouts::of(timeout, heartbeat, pace);
             if timeouts.severity() == Severity::Fault {

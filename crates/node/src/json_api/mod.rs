@@ -151,7 +151,7 @@ impl JsonApi {
                 let status = node.status();
                 (status.leader, status.term, status.leader_metric)
             }
-            Asked::Client(client) => match client.leading(LEADER_WAIT).await? {
+            Asked::Client(client) => match client.leading(client.status_wait(LEADER_WAIT)).await? {
                 Some(status) => {
                     let metric = status.metric_if_set().unwrap_or_default();
                     (Some(status.node), status.term, Some(metric))

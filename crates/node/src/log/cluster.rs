@@ -345,7 +345,7 @@ impl ClusterLog {
             }
             Event::Waiting { missing } if missing.is_empty() => {
                 let message = format!(
-                    "cluster {} is not formed yet, and this node forms none: start a node with --auto, or all voters with --voters",
+                    "cluster {} is not formed yet, and this node forms none: start a node with --auto and without --join, or all voters with --voters",
                     self.cluster
                 );
                 self.say("waiting", now, Level::WARN, &message, Fields::default());
@@ -478,7 +478,9 @@ impl ClusterLog {
                 self.is_outage_told = true;
                 Level::ERROR
             }
+            Trouble::Yields { .. } => Level::ERROR,
             Trouble::OtherCluster { .. }
+            | Trouble::Fork { .. }
             | Trouble::Superseded { .. }
             | Trouble::Supersedes { .. }
             | Trouble::Twin { .. } => {
@@ -505,6 +507,7 @@ impl ClusterLog {
         let was_conflict = matches!(
             trouble,
             Trouble::OtherCluster { .. }
+                | Trouble::Fork { .. }
                 | Trouble::TakesIn { .. }
                 | Trouble::GivesWay { .. }
                 | Trouble::Superseded { .. }

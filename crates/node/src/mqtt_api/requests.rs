@@ -176,6 +176,7 @@ impl Requests {
     }
 
     pub(super) fn step(&mut self, input: ApiInput) {
+        self.server.set_commit_time(self.shared.commit_time.get());
         for effect in self.server.step([input], clock::now()) {
             match effect {
                 ApiEffect::Publish { reply, payload } => {

@@ -312,6 +312,7 @@ impl Pair {
         let hard_state = HardState {
             term: Term(1),
             voted_for: None,
+            ..HardState::default()
         };
         let durable = Durable {
             hard_state,

@@ -290,6 +290,7 @@ impl Pair {
             hard_state: HardState {
                 term: Term(7),
                 voted_for: None,
+                ..HardState::default()
             },
             snapshot: None,
             entries,

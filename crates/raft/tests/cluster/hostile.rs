@@ -200,6 +200,7 @@ fn run(seed: u64) {
         hard_state: HardState {
             term: Term(1),
             voted_for: None,
+            ..HardState::default()
         },
         snapshot: None,
         entries: vec![first],

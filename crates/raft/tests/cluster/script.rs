@@ -274,6 +274,7 @@ impl Stage {
         let hard_state = HardState {
             term: Term(arguments.number("term", 1)?),
             voted_for: arguments.key("vote").map(node).transpose()?,
+            ..HardState::default()
         };
         self.world().preset(key, hard_state, &terms);
         self.start(key);
@@ -749,9 +750,17 @@ impl Stage {
                     return;
                 }
                 let mut told = "writes".to_owned();
-                if let Some(HardState { term, voted_for }) = write.hard_state {
+                if let Some(HardState {
+                    term,
+                    voted_for,
+                    committed,
+                }) = write.hard_state
+                {
                     let vote = voted_for.map_or("none".to_owned(), |vote| vote.to_string());
                     write!(told, " term {term} vote {vote}").expect("writes");
+                    if committed > Index(0) {
+                        write!(told, " commit {committed}").expect("writes");
+                    }
                 }
                 if let Some(save) = &write.snapshot {
                     let last = position(save.snapshot.meta.last);

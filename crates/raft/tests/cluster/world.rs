@@ -84,6 +84,7 @@ impl World {
             hard_state: HardState {
                 term: Term(1),
                 voted_for: None,
+                ..HardState::default()
             },
             snapshot: None,
             entries: vec![Entry {

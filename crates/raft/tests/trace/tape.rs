@@ -55,6 +55,7 @@ impl<'a> From<&'a Input> for Told<'a> {
             | Input::Transfer { .. }
             | Input::Relinquished
             | Input::RoundTrip(_)
+            | Input::SkipTerms(_)
             | Input::FetchSnapshot => {
                 panic!("the recorded runs have neither changes nor transfers: {input:?}")
             }

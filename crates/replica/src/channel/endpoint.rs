@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use raft::NodeKey;
 
-use crate::channel::frame::{Destination, OLDEST, Sealer, VERSION};
+use crate::channel::frame::{Destination, OLDEST, Sealer, USUAL, VERSION};
 use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use crate::channel::link::Session;
 use crate::channel::parts::{self, ANY_PACKET, Assembly, LEAST_PACKET};
@@ -164,7 +164,7 @@ impl Endpoint {
 
     /// From now on broadcasts go in this version, where they can and we speak it.
     pub(crate) fn set_broadcast_version(&mut self, version: u8) {
-        self.broadcast_version = version.min(self.newest);
+        self.broadcast_version = version.min(self.newest).min(USUAL);
     }
 
     /// Whether the process that was last admitted as `to`, or this one, is too old for this.

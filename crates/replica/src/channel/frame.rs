@@ -27,7 +27,10 @@ use crate::topic::ALL;
 /// The versions have one header and one seal. What they differ in is what a body may say, which
 /// `Body::version` in `wire` tells: a process must not be told in a version that it reads what
 /// it would not understand.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
+
+/// The version that frames have where both sides speak it. A newer one is used only for a body that needs it.
+pub(crate) const USUAL: u8 = 2;
 
 /// The oldest frame version, which every build reads.
 pub(crate) const OLDEST: u8 = 1;

@@ -550,6 +550,7 @@ impl Client {
                 witness: false,
                 auto: false,
                 standing: None,
+                report: None,
             };
             self.endpoint.broadcast_in_lobby(&Body::Hello(hello));
         }

@@ -10,8 +10,11 @@
 //! - frames of a formed cluster are heard, or frames under another cluster key;
 //! - the broker does not take what this node says, so that no other node would answer.
 //!
+//! A cluster without a leader and without keys of users is not joined but waited for. If half of its voters are back
+//! with empty disks it can never decide again: then a new one is founded, and its remaining nodes join that.
+//!
 //! Two nodes that do not hear each other may both found. Each cluster is sound by itself, and when they
-//! meet neither claims exclusive leadership (`strangers.rs`).
+//! meet only one makes claims (`replica/precedence.rs`).
 
 use super::*;
 use crate::channel::link::Link;
@@ -39,9 +42,85 @@ pub(super) struct Signs {
     other_key_at: Option<Time>,
     /// The brokers that do not let this node say that it is there, and the topic.
     forbidden: BTreeMap<Link, String>,
+    only_joins: bool,
+    awaited: Option<Awaited>,
+    /// The record of the cluster that this node has decided to found, while the disk takes it.
+    founds: Option<Formation>,
+}
+
+impl Signs {
+    pub(super) fn new(only_joins: bool) -> Signs {
+        Signs {
+            only_joins,
+            ..Signs::default()
+        }
+    }
+
+    fn is_cluster_lost(&self) -> bool {
+        self.awaited.as_ref().is_some_and(Awaited::is_lost)
+    }
+}
+
+/// The voters of a cluster that is there, without a leader and without keys of users.
+struct Awaited {
+    voters: BTreeMap<NodeKey, String>,
+    /// Those of them whose names were heard under another key.
+    replaced: BTreeSet<NodeKey>,
+    heard_at: Time,
+}
+
+impl Awaited {
+    fn note(&mut self, name: &Name, key: NodeKey) {
+        let voters = self.voters.iter();
+        let former = voters.filter(|(former, voter)| *voter == name.as_str() && **former != key);
+        self.replaced.extend(former.map(|(former, _)| *former));
+    }
+
+    fn is_lost(&self) -> bool {
+        2 * self.replaced.len() >= self.voters.len()
+    }
 }
 
 impl Lobby {
+    /// Whether it would found a cluster if nothing spoke against that.
+    pub(crate) fn may_found(&self) -> bool {
+        let signs = self.auto.as_ref();
+        signs.is_some_and(|signs| !signs.only_joins || signs.is_cluster_lost())
+    }
+
+    /// Takes note of a hello. Whether it is of a cluster that this node waits for instead of joining it.
+    pub(super) fn waits_for_voters(
+        &mut self,
+        from: &Name,
+        key: NodeKey,
+        hello: &Hello,
+        now: Time,
+    ) -> bool {
+        let Some(signs) = self.auto.as_mut().filter(|_| self.holds == Holds::Nothing) else {
+            return false;
+        };
+        let was_lost = signs.is_cluster_lost();
+        let voters = hello.report.as_ref().map(|report| &report.awaited);
+        let voters = voters.filter(|voters| !voters.is_empty() && !voters.contains_key(&self.key));
+        if let Some(voters) = voters {
+            let known = signs.awaited.take().filter(|known| known.voters == *voters);
+            signs.awaited = Some(Awaited {
+                voters: voters.clone(),
+                replaced: known.map(|known| known.replaced).unwrap_or_default(),
+                heard_at: now,
+            });
+        }
+        if let Some(awaited) = &mut signs.awaited {
+            awaited.note(&self.me, self.key);
+            awaited.note(from, key);
+        }
+        if signs.is_cluster_lost() && !was_lost {
+            // Another of its nodes may hold keys, and another empty node have a smaller name.
+            signs.listens_since = None;
+        }
+        voters.is_some()
+    }
+
     /// Whether the node was started to found or join a cluster by itself.
     pub(crate) fn is_auto(&self) -> bool {
         self.auto.is_some()
@@ -128,6 +207,9 @@ impl Lobby {
             Holds::Formed(_) => return None,
         }
         let signs = self.auto.as_mut()?;
+        signs
+            .awaited
+            .take_if(|awaited| now.since(awaited.heard_at) >= SIGN);
         let since = *signs.listens_since.get_or_insert(now);
         let listens = if signs.was_cut_off {
             LISTEN_LONG
@@ -138,19 +220,34 @@ impl Lobby {
             return None;
         }
         if let Some(trouble) = self.obstacle(now).or_else(|| self.shared_key()) {
+            // A cluster that is heard is not stopped: its answer is under way.
+            if matches!(trouble, Trouble::Stopped { .. }) && self.is_formed_nearby(now) {
+                return None;
+            }
             return self.trouble(trouble);
         }
         self.last_trouble = None;
-        if self.witness || self.is_formed_nearby(now) || self.is_for_another() {
+        if self.witness || !self.may_found() || self.is_formed_nearby(now) || self.is_for_another()
+        {
             return None;
         }
         let voters = BTreeMap::from([(self.key, self.me.to_string())]);
-        Some(Step::Save(Holds::Formed(Formation {
+        let record = Formation {
             voters,
             settings: self.settings,
             origin: Some(Origin::AUTO),
             witnesses: BTreeSet::new(),
-        })))
+        };
+        self.auto.as_mut()?.founds = Some(record.clone());
+        Some(Step::Save(Holds::Formed(record)))
+    }
+
+    /// What others are told of the disk. A decision to found is told at once: a slow disk takes longer than they listen.
+    pub(super) fn told_holds(&self) -> Holds {
+        match self.auto.as_ref().and_then(|signs| signs.founds.clone()) {
+            Some(record) if self.holds == Holds::Nothing => Holds::Accepted(record),
+            _ => self.holds.clone(),
+        }
     }
 
     /// What an operator has to see to before a cluster may be founded.
@@ -170,6 +267,11 @@ impl Lobby {
             let other = other.clone();
             return Some(Trouble::Listed { other });
         }
+        if let Some(awaited) = &signs.awaited {
+            let mut voters: Vec<String> = awaited.voters.values().cloned().collect();
+            voters.sort();
+            return (!awaited.is_lost()).then_some(Trouble::Leaderless { voters });
+        }
         let (leader, topic) = signs.leader.clone()?;
         let is_empty_leader = |(name, heard): (&Name, &Heard)| {
             name.as_str() == leader && heard.hello.holds == Holds::Nothing
@@ -182,14 +284,17 @@ impl Lobby {
 
     /// Whether a formed cluster speaks that has not answered yet.
     fn is_formed_nearby(&self, now: Time) -> bool {
-        let heard = self.auto.as_ref().and_then(|signs| signs.formed_at);
+        let signs = self.auto.as_ref().filter(|signs| !signs.is_cluster_lost());
+        let heard = signs.and_then(|signs| signs.formed_at);
         heard.is_some_and(|at| now.since(at) < SIGN)
     }
 
-    /// Whether a node with a smaller name is there that may found.
+    /// Whether a node is there that has decided to found, or may found and has a smaller name.
     fn is_for_another(&self) -> bool {
-        let mut smaller = self.heard.iter().filter(|(name, _)| **name < self.me);
-        smaller.any(|(_, heard)| heard.hello.auto && !heard.hello.witness)
+        self.heard.iter().any(|(name, Heard { hello, .. })| {
+            let is_first = *name < self.me || hello.holds != Holds::Nothing;
+            is_first && hello.auto && !hello.witness
+        })
     }
 }
 
@@ -267,6 +372,16 @@ mod tests {
         b.on_hello(&named("a"), a.key, a.hello(true), at(900));
         assert_eq!(advance(&mut b, 1_500), Ok(false), "a is there");
         assert_eq!(advance(&mut b, 2_900), Ok(true), "a has gone silent");
+    }
+
+    #[test]
+    fn a_node_whose_slow_disk_takes_its_record_is_left_to_found() {
+        let (mut a, mut b) = (lobby("a"), lobby("b"));
+        assert_eq!(advance(&mut b, 0), Ok(false));
+        assert_eq!(advance(&mut b, 1_000), Ok(true));
+        assert_eq!(advance(&mut a, 1_100), Ok(false));
+        a.on_hello(&named("b"), b.key, b.hello(true), at(1_500));
+        assert_eq!(advance(&mut a, 2_100), Ok(false));
     }
 
     #[test]

@@ -213,6 +213,7 @@ mod tests {
             witness: false,
             auto: false,
             standing: None,
+            report: None,
         };
         lobby.on_hello(&named(from), key(from), hello, Time(at_ms * 1_000))
     }

@@ -20,6 +20,7 @@
 mod auto;
 mod expect;
 pub(crate) mod strangers;
+pub(crate) mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -100,6 +101,16 @@ pub enum Plan {
     Expect(u32),
     /// Alone, if no cluster is there and no node with a smaller name; else it joins.
     Auto,
+    /// With none: it joins as with [`Plan::Auto`]. It founds a cluster only in the place of one that it hears, and that
+    /// has lost its voters and holds no keys.
+    Join,
+}
+
+impl Plan {
+    /// Whether the node asks for a vote by itself.
+    pub fn is_auto(&self) -> bool {
+        matches!(self, Plan::Auto | Plan::Join)
+    }
 }
 
 /// What formation asks for.
@@ -120,11 +131,11 @@ impl Lobby {
         witness: bool,
         holds: Holds,
     ) -> Lobby {
-        let auto = (plan == Plan::Auto).then(Signs::default);
+        let auto = plan.is_auto().then(|| Signs::new(plan == Plan::Join));
         let (mut voters, expect) = match plan {
             Plan::Voters(voters) => (voters, None),
             Plan::Expect(expect) => (Vec::new(), Some(expect)),
-            Plan::Auto => (Vec::new(), None),
+            Plan::Auto | Plan::Join => (Vec::new(), None),
         };
         voters.sort();
         voters.dedup();
@@ -183,7 +194,7 @@ impl Lobby {
     pub(crate) fn hello(&self, question: bool) -> Hello {
         Hello {
             question,
-            holds: self.holds.clone(),
+            holds: self.told_holds(),
             voters: self.voters.iter().map(Name::to_string).collect(),
             settings: self.settings,
             heard: match self.expect {
@@ -192,8 +203,9 @@ impl Lobby {
             },
             expect: self.expect,
             witness: self.witness,
-            auto: self.is_auto(),
+            auto: self.may_found(),
             standing: None,
+            report: None,
         }
     }
 
@@ -256,6 +268,15 @@ impl Lobby {
         hello: Hello,
         now: Time,
     ) -> Option<Step> {
+        let is_yielding = hello
+            .report
+            .as_ref()
+            .is_some_and(|report| report.is_yielding);
+        if (is_yielding && self.holds == Holds::Nothing)
+            || self.waits_for_voters(from, key, &hello, now)
+        {
+            return None;
+        }
         if let Holds::Formed(formation) = &hello.holds {
             // A record without voters cannot have been formed by any node.
             return self
@@ -462,6 +483,9 @@ impl Lobby {
             | Trouble::Stopped { .. }
             | Trouble::SharedKey { .. }
             | Trouble::OtherCluster { .. }
+            | Trouble::Leaderless { .. }
+            | Trouble::Yields { .. }
+            | Trouble::Fork { .. }
             | Trouble::TakesIn { .. }
             | Trouble::GivesWay { .. }
             | Trouble::Superseded { .. }
@@ -469,6 +493,7 @@ impl Lobby {
             | Trouble::Twin { .. }
             | Trouble::SharedName { .. }
             | Trouble::Wiped { .. }
+            | Trouble::NewDisk { .. }
             | Trouble::NoQuorum { .. }
             | Trouble::OldDisk
             | Trouble::Filling { .. }

@@ -24,8 +24,12 @@ use crate::outside::rate_limit::{Admission, Senders};
 use crate::replica::{LeaderTask, Mark, TaskEnd, Work};
 use crate::state::{Cursor, KeyRange};
 
-/// How long after it has reached the broker a request may be begun.
+/// How long after it has reached the broker a request may be begun, on a fast link.
 pub const LIFETIME: Duration = Duration::from_secs(5);
+
+/// The same on a slow link or disk, in commit times. It stays below the 30 s for which a copy of a request is known.
+const LIFETIME_COMMITS: u32 = 5;
+const LONGEST_LIFETIME: Duration = Duration::from_secs(25);
 
 /// How many requests, watches not counted, are worked on at once.
 const MAX_WORKING: usize = 64;
@@ -47,6 +51,7 @@ pub struct ApiServer {
     is_one_of_several: bool,
     senders: Senders,
     age: Age,
+    lifetime: Duration,
     last_token: u64,
     working: BTreeMap<Token, Asked>,
     /// Writes that were refused for now, and until when their copies are as well.
@@ -190,6 +195,7 @@ impl ApiServer {
             is_one_of_several: false,
             senders: Senders::default(),
             age: Age::new(tag),
+            lifetime: LIFETIME,
             last_token: 0,
             working: BTreeMap::new(),
             put_off: VecDeque::new(),
@@ -204,6 +210,11 @@ impl ApiServer {
             is_one_of_several: true,
             ..self
         }
+    }
+
+    /// Gives requests more time where a commit takes so long.
+    pub fn set_commit_time(&mut self, commit_time: Duration) {
+        self.lifetime = (LIFETIME_COMMITS * commit_time).clamp(LIFETIME, LONGEST_LIFETIME);
     }
 
     /// Takes what has happened by `now` and returns what is to be done, in order.
@@ -256,7 +267,7 @@ impl ApiServer {
             return;
         };
         let since = self.age.since(now);
-        let Some(since) = since.filter(|since| now < *since + LIFETIME) else {
+        let Some(since) = since.filter(|since| now < *since + self.lifetime) else {
             return self.refused("a request that may be too old");
         };
         let (reply, wrong) = self.reply(&message);
@@ -347,7 +358,7 @@ impl ApiServer {
             token,
             work,
             since,
-            until: since + LIFETIME,
+            until: since + self.lifetime,
         }));
     }
 

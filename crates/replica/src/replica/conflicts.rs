@@ -18,7 +18,8 @@
 //! them acknowledged then, or voted while the two could not hear each other, counts as the other's.
 
 use super::*;
-use crate::wire::Twin;
+use crate::formation::suspects::{Sign, Suspects};
+use crate::wire::{Hello, Twin};
 
 /// How long a process must have known a leader to have stood.
 const STANDING: Duration = Duration::from_secs(10);
@@ -37,6 +38,7 @@ const NAMESAKE_SILENT: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Conflicts {
     pub(super) strangers: Strangers,
+    pub(super) suspects: Suspects,
     /// Heard under our name and another key.
     namesake: Option<Time>,
     contest: Option<Contest>,
@@ -60,7 +62,7 @@ struct Contest {
 impl Replica {
     /// Whether no exclusive claim may be made, whatever consensus says.
     pub(super) fn is_barred(&self) -> bool {
-        self.conflicts.strangers.first().is_some() || self.is_silent()
+        self.is_opposed() || self.is_silent()
     }
 
     /// Whether nothing may be said in consensus.
@@ -80,6 +82,7 @@ impl Replica {
         [
             twin.map(|other| Trouble::Twin { other }),
             strangers.map(|other| self.other_cluster(other)),
+            self.yielding(),
             namesake.then_some(Trouble::SharedName { name }),
             self.wiped(),
         ]
@@ -98,6 +101,9 @@ impl Replica {
         let sender = self.endpoint.foreign_sender(topic, payload);
         // What a member of ours sealed it sealed before it was one.
         if let Some((name, key)) = sender.filter(|(_, key)| !self.is_member(*key)) {
+            if matches!(topic, Topic::Broadcast { .. }) {
+                self.suspect(&name, key, Sign::Frame);
+            }
             self.ask(&name, key);
         }
     }
@@ -108,6 +114,7 @@ impl Replica {
         if !claim.is_online() {
             let (key, incarnation) = claim.process();
             self.endpoint.peers.on_end(key, incarnation);
+            self.conflicts.suspects.forget(key);
             return self.conflicts.strangers.on_end(key, now);
         }
         let ours = node.name == self.endpoint.name || node.key == self.endpoint.key;
@@ -116,6 +123,9 @@ impl Replica {
                 self.ask(&node.name, node.key);
             }
             return;
+        }
+        if node.role == "leader" {
+            self.suspect(&node.name, node.key, Sign::Status);
         }
         // Voters alone: each observer would ask every other. They get the sign of the leader.
         let asks = self.is_voter(self.endpoint.key);
@@ -133,20 +143,47 @@ impl Replica {
         raft.is_some_and(|raft| raft.configuration().is_member(key))
     }
 
+    fn suspect(&mut self, name: &Name, key: NodeKey, sign: Sign) {
+        if self.conflicts.strangers.said(key).is_none() {
+            self.conflicts.suspects.note(name, key, sign, self.now);
+        }
+    }
+
     fn ask(&mut self, name: &Name, key: NodeKey) {
         let speaks = self.phase == Phase::Running && !self.is_retiring();
         if speaks && self.conflicts.strangers.may_ask(key, self.now) {
-            let hello = Body::Hello(self.hello(true));
-            self.endpoint.send_in_lobby(name, &hello);
+            self.say_hello(name, key, true);
         }
     }
 
     // What was heard, and is fresh.
 
-    /// A hello of a node of another formed cluster.
-    pub(super) fn on_stranger(&mut self, from: &Name, key: NodeKey) {
-        if self.conflicts.strangers.meet(from, key, self.now) {
-            self.event(Event::Trouble(self.other_cluster(from.clone())));
+    /// A hello of a node of another formed cluster, or of another history of ours.
+    pub(super) fn on_stranger(
+        &mut self,
+        from: &Name,
+        process: (NodeKey, Incarnation),
+        hello: &Hello,
+        is_fork: bool,
+    ) {
+        let Some(said) = self.read_stranger(from, process, hello, is_fork) else {
+            return;
+        };
+        let (cluster, rank) = (said.cluster, said.rank);
+        let first = self.conflicts.strangers.first().cloned();
+        let before = first.clone().map(|other| self.other_cluster(other));
+        self.conflicts
+            .strangers
+            .meet(from, process.0, said, self.now);
+        // Its leader speaks for a cluster.
+        let leader = self.conflicts.strangers.leader_of(cluster);
+        if leader.is_none_or(|(leader, _)| leader == process.0) {
+            self.compare_clusters(from, hello, rank);
+        }
+        self.take_stance();
+        let trouble = self.other_cluster(first.unwrap_or_else(|| from.clone()));
+        if before.as_ref() != Some(&trouble) {
+            self.event(Event::Trouble(trouble));
             self.event(Event::StatusChanged);
         }
     }
@@ -236,13 +273,15 @@ impl Replica {
     // As time passes.
 
     pub(super) fn check_conflicts(&mut self) {
-        if let Some(other) = self.conflicts.strangers.expire(self.now) {
-            self.event(Event::TroubleEnded(self.other_cluster(other)));
+        let first = self.conflicts.strangers.first().cloned();
+        let trouble = first.map(|other| self.other_cluster(other));
+        let are_gone = self.conflicts.strangers.expire(self.now);
+        if let Some(trouble) = trouble.filter(|_| are_gone) {
+            self.event(Event::TroubleEnded(trouble));
             self.event(Event::StatusChanged);
         }
-        for name in self.conflicts.strangers.due(self.now) {
-            let hello = Body::Hello(self.hello(true));
-            self.endpoint.send_in_lobby(&name, &hello);
+        for (name, key) in self.conflicts.strangers.due(self.now) {
+            self.say_hello(&name, key, true);
         }
         self.wait_for_twin();
         self.tell_wiped();
@@ -289,9 +328,22 @@ impl Replica {
         is_there.then(|| Trouble::Wiped { name: name.clone() })
     }
 
+    /// The same with `--auto`, which mends it. Storage that forgets at each boot shows only so, whatever its kind.
+    fn new_disk(&self) -> Option<Trouble> {
+        let raft = self
+            .raft
+            .as_ref()
+            .filter(|_| self.lobby.is_auto() && self.is_led())?;
+        let (configuration, name) = (raft.configuration(), &self.endpoint.name);
+        let is_namesake = |key| configuration.name(key) == Some(name.as_str());
+        let is_new =
+            !configuration.is_member(raft.me()) && configuration.all_members().any(is_namesake);
+        is_new.then(|| Trouble::NewDisk { name: name.clone() })
+    }
+
     fn tell_wiped(&mut self) {
         if !self.conflicts.told_wiped
-            && let Some(trouble) = self.wiped()
+            && let Some(trouble) = self.wiped().or_else(|| self.new_disk())
         {
             self.conflicts.told_wiped = true;
             self.event(Event::Trouble(trouble));

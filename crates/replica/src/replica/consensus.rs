@@ -3,6 +3,7 @@
 use raft::Payload;
 
 use super::*;
+use crate::wire::Hello;
 
 impl Replica {
     /// The name is free: the node takes part from now on.
@@ -38,7 +39,11 @@ impl Replica {
         if let Some(formation) = self.lobby.formation().cloned() {
             // The others may be waiting for our word, if it counts.
             if formation.voters.contains_key(&self.endpoint.key) {
-                let hello = self.lobby.hello(true);
+                // Without a report it would be taken for an older build, which yields to no other cluster.
+                let hello = Hello {
+                    report: Some(Box::default()),
+                    ..self.lobby.hello(true)
+                };
                 self.endpoint.broadcast_in_lobby(&Body::Hello(hello));
             }
             if self.phase == Phase::Running {
@@ -60,6 +65,7 @@ impl Replica {
             let hard_state = HardState {
                 term: Term(1),
                 voted_for: None,
+                ..HardState::default()
             };
             durable = Durable {
                 hard_state,

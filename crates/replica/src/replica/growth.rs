@@ -64,6 +64,8 @@ pub(super) struct Growth {
     farewell: Option<(NodeKey, Time)>,
     /// When another voter was last seen to stop in good order.
     voter_stopped_at: Option<Time>,
+    /// The machine shuts down, as all do under a UPS.
+    is_system_stopping: bool,
 }
 
 struct Departure {
@@ -509,7 +511,19 @@ impl Replica {
 
     fn is_shut_down_with_others(&self) -> bool {
         let stopped_at = self.growth.voter_stopped_at;
-        stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
+        self.growth.is_system_stopping || stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
+    }
+
+    /// Whether a voter is offline in a cluster whose votes follow the nodes: a stop may then leave fewer voters.
+    pub fn misses_voter(&self) -> bool {
+        let voters = self.voters();
+        self.grows() && voters.iter().any(|(key, name)| !self.reaches(*key, name))
+    }
+
+    /// Tells a node, before [`Input::Leave`], that its machine shuts down. It then gives its vote to a learner as usual,
+    /// but does not leave a last voter to decide alone: that one may be next.
+    pub fn set_system_stopping(&mut self) {
+        self.growth.is_system_stopping = true;
     }
 
     // Requests of the node's own.

@@ -38,6 +38,8 @@ pub(super) struct LeaseClock {
     deadlines: BTreeMap<LeaseId, Time>,
     order: BTreeSet<(Time, LeaseId)>,
     ending: Option<Ending>,
+    /// Leases with claims that are due while no claim may begin: their end would let the next in the queue in.
+    postponed: BTreeSet<LeaseId>,
 }
 
 /// Leases whose end is proposed: it may be in the log until the command was refused.
@@ -48,6 +50,7 @@ struct Ending {
 
 impl LeaseClock {
     fn set(&mut self, lease: LeaseId, deadline: Time) {
+        self.postponed.remove(&lease);
         if let Some(before) = self.deadlines.insert(lease, deadline) {
             self.order.remove(&(before, lease));
         }
@@ -146,7 +149,8 @@ impl Replica {
         // Its end is on its way into the log: whether it gets there is to be seen.
         if self.lease_clock.term != Some(self.term())
             || self.lease_clock.is_ending(lease)
-            || self.ends_its_leases()
+            || self.yields()
+            || (self.has_outdated_claims() && self.store.holds_claim(lease))
         {
             return Answer::Busy;
         }
@@ -178,11 +182,30 @@ impl Replica {
         if self.lease_clock.term.is_none() || self.lease_clock.ending.is_some() {
             return;
         }
-        let leases = self.lease_clock.due(self.store.leases(), self.now);
+        let mut leases = self.lease_clock.due(self.store.leases(), self.now);
+        self.postpone_claims(&mut leases);
         if !leases.is_empty() {
             let write = Write::Expire(leases.iter().copied().collect());
             let by = self.propose_own(write);
             self.lease_clock.ending = Some(Ending { by, leases });
+        }
+    }
+
+    /// While claims are frozen they end only all together, so that no waiting one begins.
+    fn postpone_claims(&mut self, due: &mut BTreeSet<LeaseId>) {
+        if due.is_empty() && self.lease_clock.postponed.is_empty() {
+            return;
+        }
+        let (now, deadlines) = (self.now, &self.lease_clock.deadlines);
+        let is_alive = |lease| deadlines.get(&lease).is_some_and(|at| now < *at);
+        let must_wait =
+            self.are_claims_frozen() && self.store.claims().any(|claim| is_alive(claim.lease));
+        if must_wait {
+            let claims = due.extract_if(.., |lease| self.store.holds_claim(*lease));
+            return self.lease_clock.postponed.extend(claims);
+        }
+        for lease in std::mem::take(&mut self.lease_clock.postponed) {
+            self.lease_clock.set(lease, now);
         }
     }
 

@@ -17,9 +17,11 @@ mod confirmed_reads;
 mod conflicts;
 mod consensus;
 mod export;
+mod forks;
 mod founding;
 mod growth;
 mod hand_over;
+mod hellos;
 mod hung_disk;
 mod interface;
 mod lease_clock;
@@ -29,6 +31,7 @@ mod members;
 mod metric_updates;
 mod name_probe;
 mod pace;
+mod precedence;
 mod quorum;
 mod retirement;
 pub(crate) mod roll_call;
@@ -127,6 +130,8 @@ pub struct Replica {
     presence: Presence,
     roll_call: roll_call::RollCall,
     conflicts: Conflicts,
+    precedence: precedence::Precedence,
+    forks: forks::Forks,
     quorum: Quorum,
     voter_reports: VoterReports,
     requests: Requests,
@@ -310,6 +315,8 @@ impl Replica {
             presence: Presence::default(),
             roll_call: roll_call::RollCall::default(),
             conflicts: Conflicts::default(),
+            precedence: precedence::Precedence::default(),
+            forks: forks::Forks::default(),
             quorum: Quorum::default(),
             voter_reports: VoterReports::default(),
             requests: Requests::new(client),
@@ -415,6 +422,7 @@ impl Replica {
                 .filter(|_| running && !self.live.is_empty()),
             self.conflicts_deadline()
                 .filter(|_| running && !self.live.is_empty()),
+            self.precedence_deadline().filter(|_| running),
             self.quorum_deadline()
                 .filter(|_| running && !self.live.is_empty()),
             match self.is_led() {
@@ -725,29 +733,14 @@ impl Replica {
             (Body::Twin(twin), true) if key == self.endpoint.key => {
                 self.on_twin(&from, incarnation, twin);
             }
-            (Body::Hello(hello), true) => {
-                if self.lobby.is_foreign(&hello) {
-                    self.compare_clusters(&from, &hello);
-                    self.on_stranger(&from, key);
-                }
-                let is_client = hello.voters.is_empty() && hello.expect.is_none() && !hello.auto;
-                let wants_answer = hello.question
-                    && (self.endpoint.has_joined() || is_client)
-                    && !self.is_retiring();
-                let step = self.lobby.on_hello(&from, key, hello, self.now);
-                self.form(step);
-                if wants_answer {
-                    let answer = self.hello(false);
-                    self.endpoint.send_in_lobby(&from, &Body::Hello(answer));
-                }
-            }
+            (Body::Hello(hello), true) => self.on_hello(&from, (key, incarnation), hello),
             (Body::Consensus(_, Some(to)), false) if to != self.endpoint.key => {}
             (Body::Consensus(..), false) if self.is_silent() => {}
             (Body::Consensus(message, _), false) => {
                 if let raft::message::Body::TimeoutNow(_) = message.body {
                     self.hand_over.offered(key);
                 }
-                self.consensus(raft::Input::Message { from: key, message });
+                self.on_consensus(&from, (key, incarnation), message);
             }
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),
             (Body::Reply(reply), false) => {
@@ -765,8 +758,10 @@ impl Replica {
     }
 
     fn answer_status_request(&mut self, from: &Name, lobby: bool) {
-        let status = Body::Status(self.status());
-        self.answer_where_asked(from, lobby, &status);
+        let mut status = self.status();
+        // Clients go to whichever leader is named, and are to find that of the cluster that goes on.
+        status.leader.take_if(|_| self.senior().is_some());
+        self.answer_where_asked(from, lobby, &Body::Status(status));
     }
 
     /// Tells what our own copy says; before anything is applied, it would deny what is there.
@@ -790,6 +785,8 @@ impl Replica {
 
     fn settle(&mut self) {
         self.pass_time();
+        self.take_stance();
+        self.rise_above_others();
         self.ask_to_join();
         self.send_requests();
         self.confirm_reads();
@@ -825,6 +822,7 @@ impl Replica {
                 self.event(Event::Presence(event));
             }
         }
+        self.announce_stance();
         self.update_rank();
         self.update_limits();
         self.update_broadcast_version();
@@ -850,7 +848,8 @@ impl Replica {
         self.measure();
         if !self.is_formed() {
             let is_admitting = self.endpoint.peers.is_admitting(self.now);
-            self.lobby.set_pace(self.link_time(), is_admitting);
+            let link_time = self.link_time().max(2 * self.unanswered_probe());
+            self.lobby.set_pace(link_time, is_admitting);
         }
         let step = self.lobby.on_time(self.now);
         self.form(step);

@@ -98,6 +98,14 @@ impl Replica {
         }
     }
 
+    /// What the round trip is at least while the first probe is under way. Bounded, since a broker may not return it.
+    pub(super) fn unanswered_probe(&self) -> Duration {
+        let first = self.probes.front().filter(|_| self.pace.broker.is_zero());
+        first.map_or(Duration::ZERO, |(_, at)| {
+            self.now.since(*at).min(PROBE_GIVEN_UP)
+        })
+    }
+
     /// Our own probe came back, so any other process of this name has it as well.
     pub(super) fn on_own_probe(&mut self) {
         if let Phase::Probing { since, until } = self.phase

@@ -1,23 +1,19 @@
 //! Two clusters that were founded out of each other's hearing, and meet: one of them ends by itself where
 //! nothing is lost by it.
 //!
-//! A cluster may end so if a node founded it by itself (`--auto`) and it holds no keys of users. Of two such
-//! clusters the one whose founder has the greater name ends.
+//! A cluster may end so if a node founded it by itself (`--auto`), it holds no keys of users, and it ranks second
+//! (`precedence.rs`).
 //!
 //! ```text
 //! a (leads the one that ends)                      x (of the other)
 //!   │ ◄── Hello { their record, led, bare } ─────────│  for some seconds
-//!   │     renews no lease and grants none, until the last has ended: locks and elections end for their holders
+//!   │     yields meanwhile, until its last lease has ended
 //!   │ ─── put _/retired ──► log ──► every node that applies it forgets its disk, and joins as a new node
 //! ```
 //!
 //! Whether it is *bare* (it holds nothing but the list of nodes) is decided where the entry is applied, which
 //! is the same state on every node. No node applies what comes after it, so no write is acknowledged and
 //! lost. A cluster that holds keys of users stays, and its operator is told (`conflicts.rs`).
-//!
-//! A cluster that another one was recovered from is superseded: the recovered one is to go on in its place. If
-//! it comes back and holds keys of users, it keeps them, but renews and grants no leases while the recovered one
-//! is there, so that no lock and no election has a holder in each.
 //!
 //! A node that finds no leader of its cluster, and has seen no key of users in it, leaves by itself where the
 //! cluster does not need it: it has no vote, or its cluster ended while it was offline, which shows by the
@@ -28,8 +24,10 @@ use std::sync::{Mutex, PoisonError};
 use raft::{LogPosition, Payload};
 
 use super::*;
+use crate::formation::strangers::Rank;
+use crate::state::claims::TOKEN_FLOOR;
 use crate::state::{Action, NODES};
-use crate::wire::{Hello, Standing, Write};
+use crate::wire::{Hello, Write};
 
 /// The key that names a node of the cluster that this one gave way to.
 const RETIRED: &[u8] = b"_/retired";
@@ -42,6 +40,9 @@ const STANDS_FOR: Duration = Duration::from_secs(12);
 
 /// How soon to try again where something was written meanwhile.
 const AGAIN: Duration = Duration::from_secs(10);
+
+/// For how long a lease of a caller in this process is taken for a claim that the log lacks.
+const OWN_LEASE_COUNTS: Duration = Duration::from_secs(60);
 
 /// How long a leader stays to tell the others.
 const LINGERS: Duration = Duration::from_secs(1);
@@ -85,7 +86,8 @@ impl Retirement {
 
 /// Whether a state holds nothing but the list of nodes.
 fn is_bare(store: &Store) -> bool {
-    let is_presence = |key: &Bytes| key.starts_with(NODES) || *key == RETIRED;
+    let is_presence =
+        |key: &Bytes| key.starts_with(NODES) || *key == RETIRED || *key == TOKEN_FLOOR;
     store.leases().len() == 0 && store.keys().all(is_presence)
 }
 
@@ -97,16 +99,21 @@ fn retired_for(store: &Store) -> Option<Bytes> {
 }
 
 /// What the state comes to with all that the log holds, committed or not.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Whole {
     is_free_of_keys: bool,
     longest_lease: Duration,
+    /// The longest of the leases that hold a claim.
+    longest_claim: Duration,
+    highest_token: u64,
 }
 
 impl Whole {
     fn of(store: &Store) -> Whole {
         let longest = store.leases().iter().map(|(_, held)| held.ttl_ms).max();
         Whole {
+            longest_claim: store.longest_claim(),
+            highest_token: store.highest_token(),
             is_free_of_keys: store.is_free_of_user_keys(),
             longest_lease: Duration::from_millis(longest.unwrap_or(0)),
         }
@@ -128,28 +135,48 @@ enum Lineage {
     #[default]
     None,
     /// The other one from ours; it has had a leader since then.
-    Superseded { since: Time },
+    Superseded,
     /// Ours from the other one.
     Supersedes,
 }
 
 impl Replica {
-    /// What this node says of itself in the lobby.
-    pub(super) fn hello(&self, question: bool) -> Hello {
-        let is_formed = self.is_formed() && !self.witness;
-        Hello {
-            standing: is_formed.then(|| Standing {
-                is_led: self.is_led(),
-                is_bare: self.is_free_of_keys(),
-            }),
-            ..self.lobby.hello(question)
+    /// Whether users have written nothing that is still there. Locks and elections end with their leases.
+    pub(super) fn is_free_of_keys(&self) -> bool {
+        match self.is_led() {
+            true => self.store.is_free_of_user_keys(),
+            false => self.is_log_free_of_keys(),
         }
     }
 
-    /// Whether users have written nothing that is still there. Locks and elections end with their leases.
-    fn is_free_of_keys(&self) -> bool {
-        let is_free = self.store.is_free_of_user_keys();
-        is_free && (self.is_led() || self.whole().is_free_of_keys)
+    /// The same, also of what the log holds and is not applied.
+    pub(super) fn is_log_free_of_keys(&self) -> bool {
+        self.store.is_free_of_user_keys() && self.whole().is_free_of_keys
+    }
+
+    /// No fencing token that this node knows of is higher.
+    pub(super) fn highest_token(&self) -> u64 {
+        match self.is_led() {
+            true => self.store.highest_token(),
+            false => self.whole().highest_token,
+        }
+    }
+
+    /// A copy of the state that the log goes on from; `None` if a witness cannot read its snapshot.
+    pub(super) fn saved_state(&self) -> Option<Store> {
+        match self.raft.as_ref().and_then(Raft::snapshot) {
+            Some(kept) if self.witness => Store::restore(&kept.data).ok(),
+            _ => Some(self.store.clone()),
+        }
+    }
+
+    /// For how long a claim of this cluster may still be alive if all its nodes stop now.
+    pub(super) fn longest_claim(&self) -> Duration {
+        match self.is_led() {
+            true => self.store.longest_claim(),
+            false if self.have_claims_run_out() => Duration::ZERO,
+            false => self.whole().longest_claim,
+        }
     }
 
     /// What the state comes to with all that the log holds: without a leader a node that was restarted has
@@ -166,11 +193,7 @@ impl Replica {
         {
             return whole;
         }
-        let base = match raft.snapshot() {
-            Some(kept) if self.witness => Store::restore(&kept.data).ok(),
-            _ => Some(self.store.clone()),
-        };
-        let whole = match base {
+        let whole = match self.saved_state() {
             Some(mut store) => {
                 for entry in raft.entries(store.applied() + 1) {
                     store.apply(&entry);
@@ -184,10 +207,7 @@ impl Replica {
                 Whole::of(&store)
             }
             // What cannot be read may be all that is left.
-            None => Whole {
-                is_free_of_keys: false,
-                longest_lease: Duration::ZERO,
-            },
+            None => Whole::default(),
         };
         *found = Some((end, whole));
         whole
@@ -207,7 +227,7 @@ impl Replica {
     }
 
     /// A node of another formed cluster said how that stands.
-    pub(super) fn compare_clusters(&mut self, from: &Name, hello: &Hello) {
+    pub(super) fn compare_clusters(&mut self, from: &Name, hello: &Hello, rank: Rank) {
         let (Some(ours), Holds::Formed(theirs)) = (self.lobby.formation(), &hello.holds) else {
             return;
         };
@@ -215,51 +235,38 @@ impl Replica {
         let Some(standing) = hello.standing else {
             return;
         };
-        let is_from = |copy: &Formation, source: &Formation| {
-            let origin = copy.origin.as_ref();
-            origin.is_some_and(|origin| origin.formation == source.digest())
-        };
         let lineage = match self.retirement.lineage {
-            Lineage::None if is_from(ours, theirs) => Lineage::Supersedes,
-            Lineage::None if standing.is_led && is_from(theirs, ours) => {
-                Lineage::Superseded { since: self.now }
+            Lineage::None if ours.is_recovered_from(theirs) => Lineage::Supersedes,
+            Lineage::None if standing.is_led && theirs.is_recovered_from(ours) => {
+                Lineage::Superseded
             }
             // Also while the other one has no leader for a moment.
             known => known,
         };
-        let founder = |record: &Formation| {
-            let founders = record.voters.iter().map(|(key, name)| (name.clone(), *key));
-            founders.min()
-        };
         let ours_may_end = ours.is_auto() && self.is_free_of_keys();
         let theirs_may_end = theirs.is_auto() && standing.is_bare;
-        let outcome = match (ours_may_end, theirs_may_end) {
-            _ if !standing.is_led => Outcome::Neither,
-            (true, _) if self.is_stranded() => Outcome::Ours,
-            (true, true) if founder(ours) > founder(theirs) => Outcome::Ours,
-            (true, false) => Outcome::Ours,
+        let outcome = match rank {
+            Rank::Unled => Outcome::Neither,
+            _ if ours_may_end && (rank == Rank::Second || self.is_stranded()) => Outcome::Ours,
             // The other cluster joins none that has no leader.
-            (_, true) if self.is_led() => Outcome::Theirs,
+            Rank::First | Rank::FirstByName if theirs_may_end && self.is_led() => Outcome::Theirs,
             _ => Outcome::Neither,
         };
-        let stranger = self.conflicts.strangers.first().cloned();
-        let trouble = |of: &Replica| stranger.clone().map(|other| of.other_cluster(other));
-        let before = trouble(self);
         self.retirement
             .note_outcome(outcome, theirs.digest(), from, self.now);
         self.retirement.lineage = lineage;
-        if let Some(trouble) = trouble(self).filter(|now| before.as_ref() != Some(now)) {
-            self.event(Event::Trouble(trouble));
-            self.event(Event::StatusChanged);
-        }
     }
 
     /// What there is to say of another cluster of our name.
     pub(super) fn other_cluster(&self, other: Name) -> Trouble {
+        let mut strangers = self.conflicts.strangers.all();
+        if strangers.any(|(name, _, said)| *name == other && said.is_fork) {
+            return Trouble::Fork { other };
+        }
         match (self.retirement.outcome, self.retirement.lineage) {
             (Outcome::Ours, _) => Trouble::GivesWay { other },
             (Outcome::Theirs, _) => Trouble::TakesIn { other },
-            (Outcome::Neither, Lineage::Superseded { .. }) => Trouble::Superseded { other },
+            (Outcome::Neither, Lineage::Superseded) => Trouble::Superseded { other },
             (Outcome::Neither, Lineage::Supersedes) => Trouble::Supersedes { other },
             (Outcome::Neither, Lineage::None) => Trouble::OtherCluster { other },
         }
@@ -272,13 +279,9 @@ impl Replica {
         (is_time && self.is_free_of_keys()).then_some(other)
     }
 
-    /// Whether the leases of this cluster are to run out: it ends when none is left, or it is superseded.
-    pub(super) fn ends_its_leases(&self) -> bool {
-        let is_superseded = match self.retirement.lineage {
-            Lineage::Superseded { since } => self.now.since(since) >= MET_FOR,
-            Lineage::None | Lineage::Supersedes => false,
-        };
-        self.leads() && (is_superseded || self.gives_way().is_some())
+    /// Whether [`Replica::other_cluster`] says that this cluster yields.
+    pub(super) fn is_ending_or_superseded(&self) -> bool {
+        self.retirement.outcome == Outcome::Ours || self.retirement.lineage == Lineage::Superseded
     }
 
     /// The leader of a cluster that is to give way has it decided.
@@ -298,7 +301,7 @@ impl Replica {
         let Some(other) = self.gives_way().cloned() else {
             return;
         };
-        if self.is_stranded() && self.have_leases_run_out() {
+        if self.is_stranded() && self.have_leases_run_out() && self.have_claims_run_out() {
             self.retirement.decided = Some((other, self.now));
             return;
         }
@@ -321,6 +324,17 @@ impl Replica {
         let since = self.conflicts.leaderless_since;
         let in_log = longest.is_zero() || since.is_some_and(|at| self.now.since(at) >= longest);
         in_log && self.now >= self.retirement.leased_until
+    }
+
+    /// The same of claims alone. A caller's lease may be for anything and last a year, so it counts only for a while.
+    pub(super) fn have_claims_run_out(&self) -> bool {
+        let Some(since) = self.conflicts.leaderless_since else {
+            return false;
+        };
+        let own = self.retirement.leased_until.min(since + OWN_LEASE_COUNTS);
+        // An ordinary election is no time without a leader.
+        let least = self.whole().longest_claim.max(3 * self.campaign_timeout());
+        self.now >= own.max(since + least)
     }
 
     /// Whether the cluster has ended: nothing more of it is applied, and no node is let in.

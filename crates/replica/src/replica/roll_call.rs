@@ -153,7 +153,7 @@ impl Replica {
     /// disk of this cluster, and that node would found another one beside the state that is held here. Where another
     /// cluster is there already, such as the one that was recovered from this, a new node belongs to that.
     fn is_left_alone(&self) -> bool {
-        let is_member = self.is_member(self.endpoint.key);
+        let is_member = self.is_member(self.endpoint.key) || self.lobby.is_auto();
         is_member && !self.is_led() && self.conflicts.strangers.first().is_none()
     }
 

@@ -55,6 +55,10 @@ impl Replica {
             let leader = self.leader().filter(|leader| leader != me);
             return Some(Answer::NotLeader(leader.map(|name| name.to_string())));
         }
+        // Clients cannot tell two histories of one cluster apart.
+        if let Some((leader, _)) = self.senior().filter(|(_, said)| said.is_fork) {
+            return Some(Answer::NotLeader(Some(leader.to_string())));
+        }
         if !fits(operation) {
             return Some(Answer::TooLarge(MAX_VALUE as u64));
         }
@@ -73,9 +77,11 @@ impl Replica {
             let why = why.unwrap_or_else(|| "a node runs an older build".to_owned());
             return Some(Answer::NotYet(why));
         }
-        // The cluster gives way to another one when the last lease has ended.
-        let is_late = matches!(write, Write::Grant { .. }) && self.ends_its_leases();
-        is_late.then_some(Answer::Busy)
+        let has_to_wait = match write {
+            Write::Grant { .. } => self.yields(),
+            _ => write.may_begin_claim() && self.are_claims_frozen(),
+        };
+        has_to_wait.then_some(Answer::Busy)
     }
 
     /// The answer follows once a quorum has confirmed that we lead.

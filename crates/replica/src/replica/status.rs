@@ -158,8 +158,11 @@ impl Replica {
     }
 
     /// A status lists voters by name. So a witness that lost its disk is called a learner until it has its vote again,
-    /// or it would be counted as the voter of its name.
+    /// or it would be counted as the voter of its name. A node whose disk hangs cannot vote either.
     fn role_for_operators(&self) -> &'static str {
+        if self.disk.trouble().is_some() && !self.leads() {
+            return "stalled";
+        }
         match self.witness && !self.is_voter(self.endpoint.key) && self.is_missed() {
             true => "learner",
             false => self.condition().role,
@@ -347,7 +350,7 @@ impl Replica {
     /// (`--auto`). A changed metric goes with the status, and so no more often.
     pub(super) fn publish_leader(&mut self) {
         let leads = self.role() == Some(Role::Leader);
-        if !leads || self.phase != Phase::Running || self.live.is_empty() {
+        if !leads || self.phase != Phase::Running || self.live.is_empty() || self.yields() {
             return;
         }
         if let Some(until) = self.doubtful_until {

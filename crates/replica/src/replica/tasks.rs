@@ -250,7 +250,7 @@ impl Replica {
             since,
             until,
         } = task;
-        let leads = self.leads() && !self.witness;
+        let leads = self.leads() && !self.witness && !self.yields();
         let is_ours = since >= self.tasks.leads_since && self.now < until;
         if !leads || !is_ours || self.tasks.tasks.len() >= MAX_TASKS {
             return self.task_ended(token, TaskEnd::NotLeader);

@@ -6,12 +6,12 @@
 //! build, it refuses what it cannot read and says so.
 
 use super::*;
-use crate::channel::frame::{OLDEST, VERSION};
+use crate::channel::frame::{OLDEST, USUAL};
 
 impl Replica {
-    /// Why what only the newest frame version has cannot be used now.
+    /// Why what frame version 1 lacks cannot be used now.
     pub(super) fn older_build(&self) -> Option<String> {
-        if self.endpoint.speaks() < VERSION {
+        if self.endpoint.speaks() < USUAL {
             let me = &self.endpoint.name;
             return Some(format!("{me} is kept at an older frame version"));
         }
@@ -28,7 +28,7 @@ impl Replica {
         }
         let name = self.called(key);
         match self.endpoint.peers.speaks(key) {
-            Some(speaks) if speaks >= VERSION => None,
+            Some(speaks) if speaks >= USUAL => None,
             Some(_) => Some(format!("{name} runs an older build: upgrade it first")),
             None => Some(format!("{name} has not said yet which build it runs")),
         }
@@ -38,6 +38,17 @@ impl Replica {
     /// so the members are looked at only if an older build was found when their versions last changed.
     pub(super) fn is_mixed(&self) -> bool {
         self.mixed && self.older_build().is_some()
+    }
+
+    /// Whether this node and all members that are online speak this frame version.
+    pub(super) fn all_speak(&self, version: u8) -> bool {
+        let Some(raft) = &self.raft else { return false };
+        let is_behind = |key: NodeKey| {
+            let speaks = self.endpoint.peers.speaks(key);
+            key != raft.me() && speaks.is_none_or(|speaks| speaks < version) && self.is_there(key)
+        };
+        let mut members = raft.configuration().all_members();
+        self.endpoint.speaks() >= version && !members.any(is_behind)
     }
 
     pub(super) fn is_there(&self, key: NodeKey) -> bool {
@@ -57,7 +68,7 @@ impl Replica {
             .filter(|key| *key != self.endpoint.key)
             .map(|key| peers.speaks(key).unwrap_or(OLDEST))
             .chain(peers.all_speak());
-        let lowest = spoken.min().unwrap_or(VERSION);
+        let lowest = spoken.min().unwrap_or(USUAL);
         self.endpoint.set_broadcast_version(lowest);
         self.mixed = self.older_build().is_some();
     }

@@ -78,7 +78,8 @@ impl Replica {
         if is_new || now.since(waiting.reported_at) >= REMINDER {
             waiting.reported_at = now;
             waiting.missing = Some(missing.clone());
-            let founds_nothing = self.lobby.observes() || (self.witness && self.lobby.is_auto());
+            let founds_nothing = self.lobby.observes()
+                || (self.lobby.is_auto() && (self.witness || !self.lobby.may_found()));
             if !missing.is_empty() || founds_nothing {
                 self.event(Event::Waiting { missing });
             }

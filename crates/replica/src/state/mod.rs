@@ -1,5 +1,6 @@
 //! What may be asked of the replicated state, and what it answers. CBOR as in `wire`.
 
+pub(crate) mod claims;
 pub(crate) mod draft;
 pub(crate) mod encoding;
 pub(crate) mod history;

@@ -28,7 +28,7 @@ pub const TERM_RAISE: u64 = 1 << 20;
 pub const INDEX_RAISE: u64 = 1 << 32;
 
 /// A node takes no term that is 2^32 ahead of its own, and a node that joins begins at zero.
-const MAX_TERM: u64 = 1 << 31;
+pub(crate) const MAX_TERM: u64 = 1 << 31;
 
 /// Half of the largest index of a snapshot that a node takes.
 const MAX_INDEX: u64 = 1 << 61;
@@ -131,6 +131,7 @@ fn found(
         hard_state: Some(HardState {
             term,
             voted_for: None,
+            ..HardState::default()
         }),
         snapshot: Some(SaveSnapshot {
             snapshot,
@@ -294,6 +295,7 @@ mod tests {
             hard_state: HardState {
                 term: Term(5),
                 voted_for: Some(NodeKey(2)),
+                ..HardState::default()
             },
             snapshot: None,
             entries: vec![

@@ -159,6 +159,18 @@ impl Sessions {
         })
     }
 
+    /// The client that wrote last, and at which index; index 0 if there is none.
+    pub(crate) fn last_writer(&self) -> (ClientId, Index) {
+        let last = self.by_last_write.last_key_value();
+        last.map_or((ClientId(0), Index(0)), |(index, client)| (*client, *index))
+    }
+
+    /// Whether the client can have written at this index, which is applied.
+    pub(crate) fn may_have_written(&self, client: ClientId, index: Index) -> bool {
+        let session = self.sessions.get(&client);
+        session.map_or(self.forgotten, |session| session.last_write) >= index
+    }
+
     /// Keeps what came of a request that was admitted.
     pub(crate) fn remember(&mut self, client: ClientId, request: RequestNumber, answer: Answer) {
         let answer = Kept::from(answer);

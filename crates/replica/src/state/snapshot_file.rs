@@ -220,7 +220,7 @@ pub(crate) const CHUNK: usize = 64 << 10;
 /// How many chunks are under way at once: a broker may drop the tail of a burst.
 const IN_FLIGHT: usize = 4;
 
-/// How long a chunk may take before it is asked for again.
+/// How long a chunk may take on a fast link before it is asked for again.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 /// A state on its way from a node to us.
@@ -231,6 +231,7 @@ pub struct Download {
     data: BytesMut,
     /// What was asked for, and when; `Some` once it is here.
     asked: BTreeMap<u64, (Time, Option<Bytes>)>,
+    ask_again: Duration,
 }
 
 impl Download {
@@ -240,7 +241,15 @@ impl Download {
             export,
             data: BytesMut::new(),
             asked: BTreeMap::new(),
+            ask_again: ASK_AGAIN,
         }
+    }
+
+    /// The same over a link where a question and its answer take so long.
+    #[must_use]
+    pub fn with_link_time(self, link_time: Duration) -> Download {
+        let ask_again = ASK_AGAIN.max(2 * link_time);
+        Download { ask_again, ..self }
     }
 
     /// Which copy it is.
@@ -261,7 +270,7 @@ impl Download {
         for offset in places.filter(|offset| *offset < self.export.size) {
             match self.asked.get_mut(&offset) {
                 Some((_, Some(_))) => {}
-                Some((at, None)) if now.since(*at) < ASK_AGAIN => {}
+                Some((at, None)) if now.since(*at) < self.ask_again => {}
                 Some((at, None)) => {
                     *at = now;
                     due.push(offset);
@@ -278,7 +287,7 @@ impl Download {
     /// When to ask again if nothing arrives.
     pub fn deadline(&self) -> Option<Time> {
         let missing = self.asked.values().filter(|(_, chunk)| chunk.is_none());
-        missing.map(|(at, _)| *at + ASK_AGAIN).min()
+        missing.map(|(at, _)| *at + self.ask_again).min()
     }
 
     /// Takes a chunk; one that was not asked for, or has another length than it must, is nothing.

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::{ClientId, Command, Entry, Index, Payload, RequestNumber, Settings, Term};
 
+use crate::state::claims::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
 use crate::state::draft::{Draft, Failed, SizeChange};
 use crate::state::encoding::Encoding;
 use crate::state::history::{History, MAX_HISTORY, MAX_HISTORY_BYTES};
@@ -215,6 +216,9 @@ pub(crate) const OWN: ClientId = ClientId(0);
 /// The lowest frame version in which a command may be said: an older build would apply it to nothing,
 /// and have another state from then on. It looks at the least that tells.
 pub(crate) fn command_version(command: &Command) -> u8 {
+    if command.client == OWN {
+        return LoggedWrite::read(&command.data).map_or(2, |logged| logged.write.version().max(2));
+    }
     older(&command.data).map_or(2, |older| if older { 1 } else { 2 })
 }
 
@@ -465,6 +469,8 @@ impl Store {
         } = command;
         let answer = match LoggedWrite::read(data) {
             Ok(logged) if logged.write.is_own() => {
+                let raised = logged.write.raises_revision_to();
+                self.revision = self.revision.max(raised.unwrap_or(0));
                 self.write(logged.write, term);
                 return None;
             }
@@ -771,9 +777,6 @@ impl Store {
             _ => return Err(wrong("snapshot of another version")),
         }
         let (revision, applied, digest): (u64, Index, u32) = decoder.decode()?;
-        if revision > applied.0 {
-            return Err(wrong("more revisions than entries"));
-        }
         let mut store = Store {
             revision,
             applied,
@@ -792,6 +795,13 @@ impl Store {
             if let Some(twice) = store.pairs.insert(key.clone(), pair) {
                 store.bytes -= cost(&key, &twice);
             }
+        }
+        let raised = match store.pairs.contains_key(TOKEN_FLOOR) {
+            true => 2 * MAX_TOKEN_FLOOR,
+            false => 0,
+        };
+        if revision > applied.0.saturating_add(raised) {
+            return Err(wrong("more revisions than entries"));
         }
         for _ in 0..leases {
             let (lease, ttl_ms): (LeaseId, u64) = decoder.decode()?;

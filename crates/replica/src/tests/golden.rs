@@ -23,7 +23,7 @@ use super::frames;
 use super::world::{World, cluster_key, name};
 use crate::Refused;
 use crate::channel::frame::{
-    Destination, FrameError, HEADER, Header, OLDEST, Opener, Sealer, VERSION,
+    Destination, FrameError, HEADER, Header, OLDEST, Opener, Sealer, USUAL, VERSION,
 };
 use crate::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
 use crate::channel::link::Session;
@@ -31,13 +31,14 @@ use crate::name::Metric;
 use crate::presence::{Condition, Speaker, Status};
 use crate::state::Watched;
 use crate::state::snapshot_file::{SavedMeta, SavedSnapshot};
+use crate::state::store::own_command;
 use crate::state::store::{self, Store};
 use crate::tags::Tags;
 use crate::wire::{
-    Answer, Body, Change, Chunk, ChunkRequest, Export, Formation, Handshake, Hello, Holds, Member,
-    MemberOperation, Members, NodeStatus, Occupied, Operation, Origin, Part, Present, Reading,
-    Reply, Request, RollCall, Save, SaveRequest, Stale, StaleRead, Transfer, Twin, Value, Write,
-    Written, from_slice, to_vec,
+    Answer, Body, Change, Chunk, ChunkRequest, Committed, Export, Formation, Handshake, Hello,
+    Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin, Part,
+    Present, Reading, Reply, Report, Request, RollCall, Save, SaveRequest, Stale, StaleRead,
+    Transfer, Twin, Value, Write, Written, from_slice, to_vec,
 };
 
 const ROOT: &str = "raft/plant-a";
@@ -144,6 +145,7 @@ fn hello(holds: Holds) -> Body {
         witness: false,
         auto: false,
         standing: None,
+        report: None,
     })
 }
 
@@ -238,7 +240,7 @@ fn handshake_without_parts() -> Body {
     Body::Handshake(Handshake {
         challenge: Some(u64::MAX),
         echo: Some(u64::MAX - 1),
-        speaks: Some(VERSION),
+        speaks: Some(USUAL),
         takes: None,
         leaving: false,
         several: false,
@@ -249,7 +251,7 @@ fn handshake_with_parts() -> Body {
     Body::Handshake(Handshake {
         challenge: Some(u64::MAX),
         echo: Some(u64::MAX - 1),
-        speaks: Some(VERSION),
+        speaks: Some(USUAL),
         takes: Some(20_480),
         leaving: false,
         several: false,
@@ -260,7 +262,7 @@ fn handshake_of_this_build() -> Body {
     Body::Handshake(Handshake {
         challenge: Some(u64::MAX),
         echo: Some(u64::MAX - 1),
-        speaks: Some(VERSION),
+        speaks: Some(USUAL),
         takes: Some(20_480),
         leaving: false,
         several: true,
@@ -805,7 +807,7 @@ fn rings() -> [(&'static str, KeyRing); 2] {
 fn written_in(body: &Body) -> u8 {
     match is_lobby(body) {
         true => body.version(),
-        false => VERSION,
+        false => USUAL,
     }
 }
 
@@ -829,12 +831,12 @@ fn file(version: u8, name: &str) -> PathBuf {
 fn pinned_in(name: &str) -> u8 {
     match file(OLDEST, name).exists() {
         true => OLDEST,
-        false => VERSION,
+        false => USUAL,
     }
 }
 
 fn may_update(version: u8) -> bool {
-    version == VERSION && std::env::var_os("UPDATE_GOLDEN").is_some()
+    version > OLDEST && std::env::var_os("UPDATE_GOLDEN").is_some()
 }
 
 /// Compares `lines` with what is pinned under `name` for this frame version.
@@ -898,9 +900,60 @@ fn frames() {
     let mut seen = BTreeSet::new();
     for (label, body) in bodies() {
         seen.insert(variant(&body));
-        assert_pinned(VERSION, written_in(&body), label, &body);
+        assert_pinned(USUAL, written_in(&body), label, &body);
     }
     assert_eq!(seen.len(), VARIANTS, "one frame of each: {seen:?}");
+}
+
+/// Version 3 has one more entry. A report may be skipped, so a hello with one is of any version.
+#[test]
+fn frames_about_other_clusters() {
+    let command = own_command(RequestNumber(1), Write::raise_tokens(7));
+    let fetched = Fetched::Entries(CommittedEntries {
+        prev: LogPosition::default(),
+        ends: true,
+        entries: vec![Entry {
+            index: Index(1),
+            term: Term(2),
+            payload: Payload::Command(command),
+        }],
+    });
+    let message = raft::Message {
+        term: Term(2),
+        body: raft::message::Body::Fetched(fetched),
+    };
+    let raise = Body::Consensus(message, None);
+    assert_eq!(raise.version(), VERSION);
+    assert_pinned(VERSION, VERSION, "raise-tokens", &raise);
+
+    let mut body = hello(Holds::Nothing);
+    if let Body::Hello(hello) = &mut body {
+        hello.report = Some(Box::new(Report {
+            leads: true,
+            is_led: true,
+            term: Term(4),
+            members: 3,
+            committed: Some(Committed {
+                position: LogPosition::default(),
+                entries: 1,
+                checksum: 5,
+                last_writer: Some((ClientId(2), Index(3))),
+            }),
+            awaited: BTreeMap::from([(NodeKey(1), "gw-1".into())]),
+            highest_token: 6,
+            knows_founder: true,
+            bid: Some(7),
+            echo: Some(8),
+            is_yielding: true,
+            highest_term: Term(3),
+            longest_claim_ms: 15_000,
+            active_members: 2,
+            has_compared: true,
+            forked_from: Some([9; 16].into()),
+        }));
+    }
+    assert_eq!(body.version(), OLDEST);
+    assert_pinned(VERSION, OLDEST, "hello-report", &body);
 }
 
 /// To a node that speaks version 1 alone, what it knows is still written byte for byte as its own build wrote
@@ -1045,7 +1098,7 @@ fn records() {
         (store.applied(), store.revision(), store.digest())
     );
     assert!(first.iter().eq(store.iter()));
-    let pinned = compare(VERSION, "state", &[("store", store.snapshot().to_vec())]);
+    let pinned = compare(USUAL, "state", &[("store", store.snapshot().to_vec())]);
     let restored = Store::restore(&pinned[0].1).unwrap();
     assert_eq!(restored.snapshot(), store.snapshot());
     let meta = SavedMeta {
@@ -1240,7 +1293,7 @@ fn the_documented_overhead_is_the_pinned_one() {
     let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/wire.md");
     let docs = std::fs::read_to_string(docs).expect("docs/wire.md");
     for (label, body) in bodies() {
-        let sizes = rings().map(|(_, ring)| seal(&ring, VERSION, &body).len());
+        let sizes = rings().map(|(_, ring)| seal(&ring, USUAL, &body).len());
         let row = format!(
             "| `{label}` | {} | {} | {} |",
             to_vec(&body).len(),

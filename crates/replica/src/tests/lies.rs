@@ -35,8 +35,11 @@ fn at(index: u64, term: u64) -> LogPosition {
 fn lie(world: &mut World, to: &str, ahead: u64, body: Raft) -> Option<Rejection> {
     let term = world.node(to).replica.term();
     let term = Term(term.0.saturating_add(ahead));
-    let outcome = world.say(to, &Body::Consensus(Message { term, body }, None));
+    let before = world.node(to).events.len();
+    let mut outcome = world.say(to, &Body::Consensus(Message { term, body }, None));
+    // A new leader may be asked about its history first.
     world.run(Duration::from_millis(1));
+    outcome.events = world.node(to).events[before..].to_vec();
     outcome.rejected()
 }
 
@@ -256,6 +259,15 @@ fn other_lies() {
             witness: true,
             auto: false,
             standing: None,
+            report: Some(Box::new(crate::wire::Report {
+                leads: true,
+                is_led: true,
+                term: Term(u64::MAX),
+                members: u32::MAX,
+                awaited: [(NodeKey(0), "#".into())].into(),
+                highest_token: u64::MAX,
+                ..Default::default()
+            })),
         })
     };
     let mut other = world.formation();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::{Durable, Entry, Index, Payload, Term, Time};
 
 use super::world::{World, name};
-use crate::channel::frame::{FrameError, OLDEST, VERSION};
+use crate::channel::frame::{FrameError, OLDEST, USUAL, VERSION};
 use crate::client::requests::{Done, RequestError};
 use crate::replica::{Config, Input, Replica, StartError};
 use crate::wire::{Body, Change, MemberOperation, Operation, SaveRequest, Transfer, to_vec};
@@ -154,7 +154,7 @@ fn a_newer_frame_is_a_counted_refusal() {
     let request = Body::SaveRequest(SaveRequest { revision: 0 });
     world.admit_member("z");
     let outcome = world.say("b", &request);
-    let expected = Refused::Frame(FrameError::Version(VERSION, OLDEST));
+    let expected = Refused::Frame(FrameError::Version(USUAL, OLDEST));
     assert_eq!(outcome.refused(), Some(expected));
     assert_eq!(world.say("a", &request).refused(), None);
     world.assert_alive("b");

@@ -15,11 +15,12 @@ use crate::channel::frame::{Destination, Header, Sealer, VERSION};
 use crate::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
 use crate::client::requests::{Done, RequestError, Token};
+use crate::formation::Lobby;
 use crate::name::Name;
 use crate::replica::{Config, Effect, Event, Input, Replica, StopReason, TaskEnd};
 use crate::state::Watched;
 use crate::topic::{Topic, Topics};
-use crate::wire::{Body, Formation, Holds, Operation, Write, from_slice};
+use crate::wire::{Body, Formation, Hello, Holds, Operation, Write, from_slice};
 use crate::{Plan, Publish, Refused};
 
 pub(super) const HOP: Duration = Duration::from_micros(100);
@@ -80,6 +81,8 @@ pub(super) struct Member {
     pub(super) endpoint: Endpoint,
     /// The challenges of others are answered.
     topics: Topics,
+    /// The hello that it answers questions with.
+    hello: Option<Hello>,
 }
 
 impl World {
@@ -510,6 +513,16 @@ impl World {
         let config = self.nodes.values().next().unwrap().config.clone();
         let mut member = Member::new(&config, who, NodeKey(0xbad << 100), 99);
         member.endpoint.join(&self.formation());
+        let holds = Holds::Formed(self.formation());
+        let lobby = Lobby::new(
+            name(who),
+            member.endpoint.key,
+            Plan::Auto,
+            config.settings,
+            false,
+            holds,
+        );
+        member.hello = Some(lobby.hello(false));
         member.endpoint.broadcast_in_lobby(&Body::StatusRequest);
         let out = member.endpoint.take_out();
         self.member = Some(member);
@@ -584,7 +597,11 @@ impl Member {
             config.ring.clone(),
             nonces,
         );
-        Member { endpoint, topics }
+        Member {
+            endpoint,
+            topics,
+            hello: None,
+        }
     }
 
     fn seal(&mut self, formation: &Formation, version: u8, to: &str, bytes: &[u8]) -> Publish {
@@ -619,7 +636,15 @@ impl Member {
         if let Some(topic @ (Topic::Broadcast { .. } | Topic::Unicast { .. })) =
             self.topics.parse(&publish.topic)
         {
-            let _ = self.endpoint.receive(&topic, &publish.payload, now);
+            let received = self.endpoint.receive(&topic, &publish.payload, now);
+            for incoming in received.into_iter().flatten() {
+                if let (Body::Hello(asked), Some(hello)) = (incoming.body, &self.hello)
+                    && asked.question
+                {
+                    self.endpoint
+                        .send_in_lobby(&incoming.from, &Body::Hello(hello.clone()));
+                }
+            }
         }
         self.endpoint.take_out()
     }

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
-use raft::{Configuration, Entry, Index, NodeKey, Payload, Settings, Term};
+use raft::{ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Payload, Settings, Term};
 
 use crate::channel::keys::sha256;
 use crate::wire::to_vec;
@@ -39,6 +40,76 @@ pub(crate) struct Hello {
     /// How the cluster stands that it is of.
     #[n(8)]
     pub(crate) standing: Option<Standing>,
+    /// How the sender stands in consensus. Older builds, clients and nodes without a cluster send none.
+    #[n(9)]
+    pub(crate) report: Option<Box<Report>>,
+}
+
+/// What decides whether two nodes are of one history, and which of two clusters may hold claims.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Report {
+    /// The sender is its cluster's leader.
+    #[n(0)]
+    pub(crate) leads: bool,
+    /// It knows a leader.
+    #[n(1)]
+    pub(crate) is_led: bool,
+    #[n(2)]
+    pub(crate) term: Term,
+    /// How many voters and learners its cluster has.
+    #[n(3)]
+    pub(crate) members: u32,
+    /// Its last entry that it knows to be committed.
+    #[n(4)]
+    pub(crate) committed: Option<Committed>,
+    /// The voters, if the cluster has no leader and no keys of users.
+    #[cbor(n(5), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) awaited: BTreeMap<NodeKey, String>,
+    /// To another cluster: no fencing token of the sender's cluster is higher.
+    #[cbor(n(6), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) highest_token: u64,
+    /// The receiver's founder has the name of a member of the sender's cluster.
+    #[cbor(n(7), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) knows_founder: bool,
+    /// The sender leads, and wants claims to begin in its cluster.
+    #[n(8)]
+    pub(crate) bid: Option<u64>,
+    /// The receiver's bid, once no claim of the sender's cluster is alive.
+    #[n(9)]
+    pub(crate) echo: Option<u64>,
+    /// The receiver's incarnation, if the two have committed different entries.
+    #[n(10)]
+    pub(crate) forked_from: Option<ByteArray<16>>,
+    /// Another cluster goes on in the place of the sender's: an empty node is to join that one.
+    #[cbor(n(11), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) is_yielding: bool,
+    /// To another cluster: the term of the sender's last entry.
+    #[cbor(n(12), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) highest_term: Term,
+    /// To another cluster: for how many milliseconds a claim may outlive the sender's cluster.
+    #[cbor(n(13), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) longest_claim_ms: u64,
+    /// To another cluster: how many members take part in the sender's history now.
+    #[cbor(n(14), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) active_members: u32,
+    /// In an answer: the sender leads, and its log holds the committed entry of the question.
+    #[cbor(n(15), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) has_compared: bool,
+}
+
+/// A committed entry, told from another at the same position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Committed {
+    #[n(0)]
+    pub(crate) position: LogPosition,
+    /// How many entries up to it the checksum covers; none if it was compacted.
+    #[n(1)]
+    pub(crate) entries: u64,
+    #[n(2)]
+    pub(crate) checksum: u32,
+    /// For a leader that has compacted the entry: the client that wrote last up to it, and where.
+    #[n(3)]
+    pub(crate) last_writer: Option<(ClientId, Index)>,
 }
 
 /// What another cluster has to know to choose which of the two ends.
@@ -132,6 +203,18 @@ impl Formation {
             .iter()
             .find(|(_, voter)| *voter == name)
             .map(|(key, _)| *key)
+    }
+
+    /// The first voter with the smallest name.
+    pub(crate) fn founder(&self) -> Option<(String, NodeKey)> {
+        let founders = self.voters.iter().map(|(key, name)| (name.clone(), *key));
+        founders.min()
+    }
+
+    /// Whether this cluster was restored or recovered from `source`.
+    pub(crate) fn is_recovered_from(&self, source: &Formation) -> bool {
+        let origin = self.origin.as_ref();
+        origin.is_some_and(|origin| origin.formation == source.digest())
     }
 
     /// Whether no key is in both.

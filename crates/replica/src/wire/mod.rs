@@ -18,8 +18,8 @@ use raft::NodeKey;
 use crate::name::Name;
 
 pub(crate) use cbor::{append_to, from_slice, several, to_vec};
+pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
-pub(crate) use formation::{Hello, Standing};
 pub use members::{Change, Member, MemberOperation, Members, Transfer};
 pub use request::{Answer, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written};
 pub(crate) use request::{Stale, StaleRead};

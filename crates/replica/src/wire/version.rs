@@ -1,7 +1,8 @@
 //! The oldest frame version that has a body. A process that reads only older ones would refuse it or, worse,
 //! take it for something else.
 
-use raft::{Configuration, Payload};
+use raft::message::Fetched;
+use raft::{Configuration, Entry, Payload};
 
 use crate::state::store::command_version;
 use crate::wire::{Answer, Body, Operation, Write};
@@ -71,9 +72,13 @@ impl Body {
 }
 
 impl Write {
+    /// The frame version that has [`Write::raise_tokens`]: an older build would store the key, and leave its revision.
+    pub(crate) const RAISE_VERSION: u8 = 3;
+
     /// The lowest frame version that has it.
     pub(crate) fn version(&self) -> u8 {
         match self {
+            Write::Own(_) if self.raises_revision_to().is_some() => Write::RAISE_VERSION,
             Write::Put { lease, .. } if lease.is_some() => 2,
             Write::Put { .. } | Write::Delete { .. } | Write::CompareAndSwap { .. } => 1,
             Write::Transaction(_)
@@ -88,13 +93,7 @@ impl Write {
 fn message_version(message: &raft::message::Body) -> u8 {
     use raft::message::Body as Raft;
     match message {
-        Raft::Append(append) => {
-            let payloads = append
-                .entries
-                .iter()
-                .map(|entry| payload_version(&entry.payload));
-            payloads.max().unwrap_or(1)
-        }
+        Raft::Append(append) => entries_version(&append.entries),
         Raft::SnapshotChunk(chunk) => snapshot_version(&chunk.meta),
         // A voter that does not know that the leader asked for this would not vote.
         Raft::RequestVote(request) if request.transfer => 2,
@@ -105,8 +104,14 @@ fn message_version(message: &raft::message::Body) -> u8 {
         | Raft::Acknowledge(_)
         | Raft::Reject(_)
         | Raft::SnapshotProgress(_) => 1,
+        Raft::Fetched(Fetched::Entries(fetched)) => entries_version(&fetched.entries).max(2),
         Raft::TimeoutNow(_) | Raft::Fetch(_) | Raft::Fetched(_) => 2,
     }
+}
+
+fn entries_version(entries: &[Entry]) -> u8 {
+    let versions = entries.iter().map(|entry| payload_version(&entry.payload));
+    versions.max().unwrap_or(1)
 }
 
 /// The lowest frame version that has this log entry.

@@ -44,6 +44,8 @@ pub(crate) struct Stood {
     pub(super) last: LogPosition,
     pub(super) now: Time,
     pub(super) timeout: Duration,
+    /// It led, and rises above the terms of another cluster.
+    pub(super) skips_terms: bool,
 }
 
 impl Conduct {
@@ -157,7 +159,7 @@ impl Conduct {
             .handed
             .get(&(key, before))
             .map_or(&[][..], Vec::as_slice);
-        if !handed.iter().any(wanted) {
+        if !handed.iter().any(wanted) && !stood.is_some_and(|stood| stood.skips_terms) {
             at.broken(
                 Checker::TakeOver,
                 format_args!(

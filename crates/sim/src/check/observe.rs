@@ -44,9 +44,17 @@ impl World {
         &self.judges[0]
     }
 
+    /// Whether the judges of single clusters apply: Raft promises nothing once a disk has gone back.
+    pub(crate) fn is_judged(&self) -> bool {
+        !self.sites.plant.is_image_restored
+    }
+
     /// Looks at a node after a step.
     pub(crate) fn observe(&mut self, host: usize, effects: &[Effect]) {
         self.note_cluster(host);
+        if !self.is_judged() {
+            return;
+        }
         let h = &mut self.hosts[host];
         let Some(replica) = h.process.as_ref().and_then(|process| process.replica()) else {
             return;
@@ -81,15 +89,19 @@ impl World {
             }
             if let Effect::Persist(Persist {
                 hard_state: Some(state),
+                entries,
                 ..
             }) = effect
                 && state.voted_for == Some(raft.me())
+                && entries.is_empty()
             {
                 let stood = Stood {
                     term: state.term,
                     last: seen.log.last(),
                     now: local,
                     timeout: raft.election_timeout(),
+                    skips_terms: self.plan.profile.has_sites()
+                        && state.term > seen.progress.term.next(),
                 };
                 let key = raft.me();
                 if judge.conduct.is_told(key) && raft.rank() > 0 {
@@ -250,6 +262,9 @@ impl World {
 
     /// What a log takes fits what all other logs took.
     pub(crate) fn check_entries(&mut self, host: usize, persist: &Persist) {
+        if !self.is_judged() {
+            return;
+        }
         let h = &mut self.hosts[host];
         if let Some(SaveSnapshot { snapshot, .. }) = &persist.snapshot {
             self.judges[h.cluster].snapshots += 1;
@@ -279,6 +294,9 @@ impl World {
 
     /// Takes note of when a node may call itself the only leader.
     pub(crate) fn observe_claim(&mut self, host: usize) {
+        if !self.is_judged() {
+            return;
+        }
         let h = &mut self.hosts[host];
         let lease = h.replica().and_then(Replica::lease);
         let connected = h.seen.leading.is_connected();
@@ -332,6 +350,9 @@ impl World {
 
     /// A process is gone, and its claim with it.
     pub(crate) fn claim_ends(&mut self, host: usize) {
+        if !self.is_judged() {
+            return;
+        }
         let at = At {
             now: self.now,
             host,
@@ -406,6 +427,9 @@ impl Host {
 impl World {
     /// A node hands the lead over for the sake of another's metric.
     pub(crate) fn observe_hand_over(&mut self, host: usize) {
+        if !self.is_judged() {
+            return;
+        }
         let h = &self.hosts[host];
         let at = At {
             now: self.now,

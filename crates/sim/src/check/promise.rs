@@ -42,6 +42,9 @@ impl Promise {
 impl World {
     /// Looks at what a node is about to say.
     pub(crate) fn check_promise(&mut self, host: usize, publish: &Publish) {
+        if !self.is_judged() {
+            return;
+        }
         let h = &self.hosts[host];
         let body = self.unsealer.body(&h.name, publish);
         let Some(promise) = body.and_then(Promise::of) else {

@@ -20,7 +20,8 @@ impl Votes {
         let Some(was) = self.stored.insert(key, now) else {
             return;
         };
-        let forgets = now.term == was.term && was.voted_for.is_some() && now != was;
+        let forgets =
+            now.term == was.term && was.voted_for.is_some() && now.voted_for != was.voted_for;
         if now.term < was.term || forgets {
             at.broken(
                 Checker::OneVotePerTerm,

@@ -5,10 +5,14 @@
 //!
 //! - `bridge.rs`: what passes between the brokers;
 //! - `users.rs`: keys and leases, which no retirement may lose;
+//! - `programs.rs`: one program under a claim, whatever the cluster;
+//! - `plant.rs`: one site, with power cuts, new disks and old images;
 //! - `outcome.rs`: what is due once all has healed.
 
 mod bridge;
 mod outcome;
+mod plant;
+mod programs;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +39,8 @@ const GIVES_WAY_AFTER: Duration = Duration::from_secs(8);
 pub(crate) struct Sites {
     pub(crate) bridge: Bridge,
     pub(crate) users: Users,
+    pub(crate) plant: plant::Plant,
+    programs: programs::Programs,
     /// The nodes that a fault has taken the disk from.
     pub(crate) wiped: BTreeSet<NodeKey>,
     /// The number of each cluster, by its formation record.
@@ -51,6 +57,12 @@ pub(crate) enum SiteEvent {
     Write { host: usize },
     /// A user asks for a lease, or for its renewal.
     Renew { holder: usize },
+    /// A host's program asks for what it needs next.
+    ProgramTurn { host: usize },
+    /// A machine is shut down in good order.
+    ShutDown { host: usize },
+    /// The program has to run, if only so many faults have struck.
+    ProgramIsDue { faults: u64 },
 }
 
 impl World {
@@ -60,13 +72,17 @@ impl World {
             host.links.truncate(1);
         }
         self.expect(self.plan.profile.bridged_at, SiteEvent::BridgeConnects);
+        self.begin_programs();
     }
 
     pub(crate) fn live_as_sites(&mut self) {
         let profile = &self.plan.profile;
         self.run_until(profile.troubled.max(profile.bridged_at));
         self.calm();
-        self.check_outcome();
+        match self.plan.profile.is_plant() {
+            true => self.check_plant(),
+            false => self.check_outcome(),
+        }
         for host in 0..self.hosts.len() {
             self.claim_ends(host);
         }
@@ -82,6 +98,9 @@ impl World {
             SiteEvent::Bridged { broker, publish } => self.take_bridged(broker, &publish),
             SiteEvent::Write { host } => self.user_writes(host),
             SiteEvent::Renew { holder } => self.renew(holder),
+            SiteEvent::ProgramTurn { host } => self.program_turn(host),
+            SiteEvent::ShutDown { host } => self.shut_down_machine(host),
+            SiteEvent::ProgramIsDue { faults } => self.program_is_due(faults),
         }
     }
 
@@ -107,6 +126,7 @@ impl World {
         self.trace(host, || "retires".to_owned());
         self.happened("node retires");
         self.check_retirement(host);
+        self.note_retired_tokens(host);
         self.die(host, Death::Process);
         self.bury(host);
         let wait = self.rng.between(MS, 100 * MS);

@@ -34,6 +34,10 @@ impl World {
             Err(why) => self.check_operator_is_needed(&why),
         }
         self.check_written();
+        let is_led = |host| self.role(host) == Some(Role::Leader);
+        if self.plan.profile.has_programs && self.voters().into_iter().any(is_led) {
+            self.check_program();
+        }
     }
 
     /// All nodes hear each other, so at most one calls itself the only leader, of whichever cluster.
@@ -49,7 +53,7 @@ impl World {
     }
 
     /// All nodes follow one exclusive leader, and the right number of them votes; or why not.
-    fn is_one_cluster(&self) -> Result<(), String> {
+    pub(super) fn is_one_cluster(&self) -> Result<(), String> {
         let clusters: Vec<usize> = self
             .voters()
             .iter()
@@ -150,12 +154,14 @@ impl World {
     }
 
     /// Every acknowledged key is in the state of all nodes of its cluster, and there are such nodes.
-    fn check_written(&mut self) {
+    pub(super) fn check_written(&mut self) {
         let written = self.sites.users.written.clone();
         self.run_until(self.now + SECOND);
         for (cluster, key) in written.iter().filter(|(of, _)| !self.is_wiped_out(*of)) {
             let hosts = self.hosts.iter().filter(|h| h.cluster == *cluster);
-            let replicas = hosts.filter_map(|h| h.replica());
+            let replicas = hosts
+                .filter_map(|h| h.replica())
+                .filter(|r| !r.is_witness());
             let held: Vec<bool> = replicas
                 .map(|r| r.store().get(key).value.is_some())
                 .collect();

@@ -97,9 +97,10 @@ impl World {
     }
 
     pub(crate) fn user_is_answered(&mut self, token: Token, result: Result<Done, RequestError>) {
+        self.program_is_answered(token, &result);
         let users = &mut self.sites.users;
         let Some(asked) = users.asked.remove(&token) else {
-            return; // A request of the node's own.
+            return; // A request of a program, or of the node's own.
         };
         match (asked, &result) {
             (Asked::Write { host, key }, Ok(_)) => {
@@ -124,6 +125,12 @@ impl World {
         let h = &self.hosts[host];
         let at = self.at(host);
         let users = &self.sites.users;
+        if self.running_programs().contains(&host) {
+            at.broken(Checker::Retirement, format_args!("runs the program"));
+        }
+        if self.sites.plant.is_image_restored {
+            return;
+        }
         let log = self.judges[h.cluster].committed(Index(1));
         for (_, key) in users.written.iter().filter(|(of, _)| *of == h.cluster) {
             let entry = log.iter().find(|entry| names(entry, key));

@@ -56,6 +56,7 @@ pub fn hard_state(term: u64) -> Persist {
         hard_state: Some(HardState {
             term: Term(term),
             voted_for: Some(KEY),
+            ..HardState::default()
         }),
         ..Persist::default()
     }

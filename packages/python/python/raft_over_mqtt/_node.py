@@ -144,6 +144,7 @@ class RaftNode(State):
         voters: Sequence[str] | None = None,
         expect_voters: int | None = None,
         auto: bool | None = None,
+        join: bool | None = None,
         cluster: str | None = None,
         prefix: str | None = None,
         cluster_key: str | None = None,
@@ -183,9 +184,9 @@ class RaftNode(State):
         """Say what the node is; it does not run yet.
 
         `voters` found the cluster and vote: the same list on each, and the first start needs all of them. With `auto`
-        in its place the node joins the cluster that is there, or founds it. All nodes have the same `cluster_key`:
-        :func:`generate_key` makes one. A program that hangs for `stall_timeout` seconds, 8 by default, gives up the
-        lead; 0 turns that off.
+        in its place the node joins the cluster that is there, or founds it; with `join` it founds none. All nodes have
+        the same `cluster_key`: :func:`generate_key` makes one. A program that hangs for `stall_timeout` seconds, 8 by
+        default, gives up the lead; 0 turns that off.
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, `on_error` when it has stopped by itself, and `log` with each line that it logs. Without `on_error`

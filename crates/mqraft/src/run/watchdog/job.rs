@@ -174,6 +174,12 @@ impl Job {
         });
         // A stopped process would not see the signal.
         self.signal_group(Signal::CONT);
+        // Also those that have left the group and whose parents live.
+        let mut children = family::children().unwrap_or_default();
+        children.retain(|child| Some(child.pid) != self.foreign);
+        for process in family::with_descendants(&children).unwrap_or_default() {
+            self.stop_child(process);
+        }
         self.sweep();
     }
 

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::Endpoint;
-use crate::channel::frame::{Destination, OLDEST, SEAL_TAG};
+use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, USUAL};
 use crate::channel::parts::{self, ANY_PACKET};
 use crate::name::Name;
 use crate::wire::{Body, Handshake, Value, append_to, to_vec};
@@ -105,10 +105,11 @@ impl Endpoint {
         self.send_alone(to, &Body::Several(together));
     }
 
-    /// In a frame of its own, in the newest version that both speak.
+    /// In a frame of its own, in a version that both speak.
     fn send_alone(&mut self, to: &Name, body: &Body) {
         let topic = self.topics.unicast(to, &self.name);
-        let version = self.peers.speaks_as(to).unwrap_or(OLDEST).min(self.newest);
+        let theirs = self.peers.speaks_as(to).unwrap_or(OLDEST);
+        let version = theirs.min(self.newest).min(USUAL);
         let takes = self.takes as u32;
         let is_least = self.takes < ANY_PACKET;
         if self.peers.is_to_be_told(to, takes, is_least) && self.newest > OLDEST {

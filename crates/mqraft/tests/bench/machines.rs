@@ -1,0 +1,83 @@
+//! Machines that each have `mqraft run --auto` and a program which notes when it is alive.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::{Bench, Process, written_so_far};
+
+const PROGRAM: &str = r#"while true; do
+  echo "$MQRAFT_NODE $MQRAFT_FENCING_TOKEN $$ $(date +%s%6N)" >> "$1"; sleep 0.2
+done"#;
+
+/// A program that has written no line for so long has ended.
+const SILENT: Duration = Duration::from_secs(2);
+
+/// One start of the program: from its first line to its last, since the Unix epoch.
+#[derive(Clone, Debug)]
+pub struct Life {
+    pub machine: String,
+    pub token: u64,
+    pub from: Duration,
+    pub until: Duration,
+}
+
+pub fn now() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
+}
+
+impl Bench {
+    /// `flags` name the broker and how the cluster is formed.
+    pub fn machine_command(&self, id: &str, flags: &str) -> Command {
+        let (dir, lives) = (self.path(id), self.path("lives"));
+        let mut command = self.command(&format!("run --id {id} {flags}"));
+        command.arg("--data-dir").arg(dir);
+        command.args(["--", "sh", "-c", PROGRAM, "sh"]).arg(lives);
+        command
+    }
+
+    pub fn machine(&self, id: &str, flags: &str) -> Process {
+        Process::start(self.machine_command(id, flags), self)
+    }
+
+    pub fn replace_disk(&self, id: &str) {
+        fs::remove_dir_all(self.path(id)).unwrap();
+    }
+
+    /// In the order of their starts. Fails if two have overlapped.
+    pub fn lives(&self) -> Vec<Life> {
+        let path = self.path("lives");
+        let text = match path.exists() {
+            true => written_so_far(&path),
+            false => String::new(),
+        };
+        let mut by_process = BTreeMap::new();
+        for line in text.lines() {
+            // A `date` that was ended with its program has printed nothing.
+            let [machine, token, pid, at] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+                continue;
+            };
+            let at = Duration::from_micros(at.parse().unwrap());
+            let life = by_process.entry((pid, token)).or_insert(Life {
+                machine: machine.to_owned(),
+                token: token.parse().unwrap(),
+                from: at,
+                until: at,
+            });
+            life.until = at;
+        }
+        let mut lives: Vec<Life> = by_process.into_values().collect();
+        lives.sort_by_key(|life| life.from);
+        for pair in lives.windows(2) {
+            assert!(pair[0].until < pair[1].from, "two at once: {pair:?}");
+        }
+        lives
+    }
+
+    /// The program that runs now, if it has started after `since`.
+    pub fn running_since(&self, since: Duration) -> Option<Life> {
+        let last = self.lives().pop();
+        last.filter(|life| life.from > since && now() < life.until + SILENT)
+    }
+}

@@ -1,0 +1,178 @@
+//! Real machines after a power cut, with a new disk or an old image: one program, rising tokens, no key lost.
+
+#![cfg(target_os = "linux")]
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use testkit::{Mosquitto, require_mosquitto, wait_for};
+
+use crate::bench::machines::{Life, now};
+use crate::bench::{Bench, PATIENCE, Process};
+
+/// Two claims have to run out, one after the other.
+const TWO_CLAIMS: Duration = Duration::from_secs(60);
+
+fn boot(bench: &Bench, id: &str) -> Process {
+    bench.machine(id, &format!("--auto {}", bench.insecure()))
+}
+
+fn ask(bench: &Bench, words: &str) -> String {
+    bench.run(&format!("{words} {}", bench.insecure())).stdout
+}
+
+fn await_status(bench: &Bench, words: &str) {
+    let says = || ask(bench, "status").contains(words);
+    assert!(wait_for(TWO_CLAIMS, says), "{}", ask(bench, "status"));
+}
+
+fn put(bench: &Bench, key: &str) {
+    let words = format!("put {key} open {}", bench.insecure());
+    bench.run(&words).expect_exit(0);
+}
+
+/// The machines die, and the broker forgets what it had retained.
+fn cut_power(bench: &mut Bench, machines: impl IntoIterator<Item = Process>) {
+    machines.into_iter().for_each(|mut machine| machine.kill());
+    bench.broker = Some(Mosquitto::start());
+}
+
+/// The program runs again, on one of these machines and with a token above all earlier ones.
+fn await_program(bench: &Bench, since: Duration, machines: &[&Process]) -> Life {
+    let is_on = |life: &Life| {
+        machines
+            .iter()
+            .any(|machine| machine.is_called(&life.machine))
+    };
+    let runs = || bench.running_since(since).filter(is_on).is_some();
+    let logs = || {
+        machines
+            .iter()
+            .map(|machine| machine.log())
+            .collect::<String>()
+    };
+    assert!(wait_for(TWO_CLAIMS, runs), "{}", logs());
+    bench.lives().pop().unwrap()
+}
+
+fn assert_highest_token(bench: &Bench) {
+    let lives = bench.lives();
+    let (last, earlier) = lives.split_last().unwrap();
+    assert!(
+        earlier.iter().all(|life| life.token < last.token),
+        "{lives:?}"
+    );
+}
+
+#[test]
+fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
+    require_mosquitto!();
+    let mut bench = Bench::start();
+    let machines = ["a", "b", "c"].map(|id| boot(&bench, id));
+    await_status(&bench, "3 of 3 voters online");
+    put(&bench, "door");
+    cut_power(&mut bench, machines);
+    bench.replace_disk("a");
+    let cut = now();
+    let a = boot(&bench, "a");
+    await_program(&bench, cut, &[&a]);
+    put(&bench, "position");
+
+    let (b, c) = (boot(&bench, "b"), boot(&bench, "c"));
+    await_program(&bench, cut, &[&b, &c]);
+    assert_highest_token(&bench);
+    assert!(
+        a.await_log("goes on in the place of this node's"),
+        "{}",
+        a.log()
+    );
+    for _ in 0..5 {
+        assert_eq!(ask(&bench, "get door").trim(), "open");
+    }
+    drop((b, c));
+    let has_kept = || ask(&bench, "get position").trim() == "open";
+    assert!(wait_for(TWO_CLAIMS, has_kept), "{}", a.log());
+}
+
+#[test]
+fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
+    require_mosquitto!();
+    let mut bench = Bench::start();
+    let mut a = boot(&bench, "a");
+    await_program(&bench, Duration::ZERO, &[&a]);
+    a.signal(Signal::TERM);
+    a.exit_code();
+    let copy = Command::new("cp")
+        .arg("-a")
+        .args([bench.path("a"), bench.path("image")])
+        .status();
+    assert!(copy.unwrap().success());
+    let a = boot(&bench, "a");
+    await_status(&bench, "a is leader");
+    let machines = [a, boot(&bench, "b"), boot(&bench, "c")];
+    await_status(&bench, "3 of 3 voters online");
+    put(&bench, "door");
+    cut_power(&mut bench, machines);
+    bench.replace_disk("a");
+    fs::rename(bench.path("image"), bench.path("a")).unwrap();
+    let cut = now();
+    let a = boot(&bench, "a");
+    await_program(&bench, cut, &[&a]);
+
+    let b = boot(&bench, "b");
+    assert!(b.await_log("put back from an old copy"), "{}", b.log());
+    let (c, met) = (boot(&bench, "c"), now());
+    await_program(&bench, met, &[&a, &b, &c]);
+    assert_highest_token(&bench);
+    await_status(&bench, "3 of 3 voters online");
+    assert_eq!(ask(&bench, "get door").trim(), "open");
+}
+
+#[test]
+fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let mut a = boot(&bench, "a");
+    let b = bench.machine("b", &format!("--join {}", bench.insecure()));
+    await_program(&bench, Duration::ZERO, &[&a, &b]);
+    let is_member = || ask(&bench, "member list").contains("learner");
+    assert!(wait_for(PATIENCE, is_member), "{}", b.log());
+    a.kill();
+    bench.replace_disk("a");
+    let (a, replaced) = (boot(&bench, "a"), now());
+    await_program(&bench, replaced, &[&a, &b]);
+    assert_highest_token(&bench);
+}
+
+/// The second of three machines stops long after the first.
+#[test]
+fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
+    require_mosquitto!();
+    for (state, voters) in [("stopping", "1 of 3"), ("running", "1 of 1")] {
+        let bench = Bench::start();
+        let systemctl = bench.path("systemctl");
+        fs::write(&systemctl, format!("#!/bin/sh\necho {state}\n")).unwrap();
+        fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
+        let path = format!(
+            "{}:{}",
+            bench.path("").display(),
+            std::env::var("PATH").unwrap()
+        );
+        let mut b = bench.machine_command("b", &format!("--auto {}", bench.insecure()));
+        b.env("PATH", path);
+        let (_a, mut b, mut c) = (
+            boot(&bench, "a"),
+            Process::start(b, &bench),
+            boot(&bench, "c"),
+        );
+        await_status(&bench, "3 of 3 voters online");
+        c.kill();
+        assert!(b.await_log("c is offline"), "{}", b.log());
+        b.signal(Signal::TERM);
+        b.exit_code();
+        await_status(&bench, &format!("{voters} voters"));
+    }
+}

@@ -1,0 +1,43 @@
+//! Whether the machine is shutting down, and not only this process.
+
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// How long the init system may take to answer.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
+
+/// Asks systemd, or else a System V init. Blocks for at most [`ANSWER_TIME`]; no answer counts as no.
+pub(crate) fn is_stopping() -> bool {
+    let (sender, answer) = mpsc::channel();
+    let asking = std::thread::Builder::new().spawn(move || {
+        let is_stopping = match output("systemctl", &["is-system-running"]) {
+            Some(state) => state.trim() == "stopping",
+            None => output("runlevel", &[]).is_some_and(|levels| is_halt_or_reboot(&levels)),
+        };
+        let _ = sender.send(is_stopping);
+    });
+    asking.is_ok() && answer.recv_timeout(ANSWER_TIME).unwrap_or(false)
+}
+
+fn output(program: &str, arguments: &[&str]) -> Option<String> {
+    let mut command = Command::new(program);
+    let output = command.args(arguments).stdin(Stdio::null()).output().ok()?;
+    String::from_utf8(output.stdout).ok()
+}
+
+/// `runlevel` prints the previous level and the present one.
+fn is_halt_or_reboot(levels: &str) -> bool {
+    matches!(levels.split_whitespace().nth(1), Some("0" | "6"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_present_run_level_counts() {
+        assert!(is_halt_or_reboot("3 0\n") && is_halt_or_reboot("5 6\n"));
+        assert!(!is_halt_or_reboot("6 3\n") && !is_halt_or_reboot("unknown\n"));
+    }
+}

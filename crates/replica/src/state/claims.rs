@@ -1,0 +1,114 @@
+//! Claims in the state: the keys by which locks, elections and shards are held or waited for, and their fencing tokens.
+//!
+//! A claim's token is the revision at which its key was created. When two clusters meet, the one that goes on writes
+//! the other's highest token to [`TOKEN_FLOOR`], which raises its own revision above it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::store::{Pair, Store};
+use super::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
+use crate::wire::Write;
+
+/// What the keys of claims begin with.
+const PREFIXES: [&[u8]; 3] = [b"_/election/", b"_/group/", b"_/lock/"];
+
+/// The highest token that another cluster is known to have given out, as a decimal number.
+pub(crate) const TOKEN_FLOOR: &[u8] = b"_/token-floor";
+
+/// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
+const MARGIN: u64 = 1 << 20;
+
+/// The highest floor. Above it, tokens would soon not fit a number of JavaScript.
+pub(crate) const MAX_TOKEN_FLOOR: u64 = 1 << 52;
+
+fn is_claim(key: &[u8]) -> bool {
+    PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
+fn parse_floor(value: &[u8]) -> Option<u64> {
+    let floor = std::str::from_utf8(value).ok()?.parse().ok();
+    floor.filter(|floor| *floor <= MAX_TOKEN_FLOOR)
+}
+
+impl Write {
+    /// The leader's write that puts all later tokens above `floor`.
+    pub(crate) fn raise_tokens(floor: u64) -> Write {
+        Write::Own(vec![Action::Put {
+            key: Bytes::from_static(TOKEN_FLOOR),
+            value: floor.to_string().into(),
+            lease: None,
+        }])
+    }
+
+    /// The lowest revision that the state has before this write, if it is one of [`Write::raise_tokens`].
+    pub(crate) fn raises_revision_to(&self) -> Option<u64> {
+        let Write::Own(actions) = self else {
+            return None;
+        };
+        match actions.as_slice() {
+            [Action::Put { key, value, .. }] if *key == TOKEN_FLOOR => {
+                parse_floor(value).map(|floor| floor + MARGIN)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether it may begin a claim: by making one, or by removing one that another waits behind.
+    pub(crate) fn may_begin_claim(&self) -> bool {
+        let touches_claims = |action: &Action| match action {
+            Action::Put { key, .. } | Action::Delete(KeyRange::Key(key)) => is_claim(key),
+            Action::Delete(range) => range.start().starts_with(RESERVED),
+            Action::Get { .. } | Action::Add { .. } => false,
+        };
+        match self {
+            Write::Transaction(transaction) => transaction.actions().any(touches_claims),
+            Write::Revoke(_) => true,
+            _ => false,
+        }
+    }
+}
+
+impl Store {
+    /// All claims that are held or waited for.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = &Pair> {
+        let with_prefix = |prefix: &'static [u8]| {
+            let from = self.pairs.range(Bytes::from_static(prefix)..);
+            from.take_while(move |(key, _)| key.starts_with(prefix))
+        };
+        let pairs = PREFIXES.into_iter().flat_map(with_prefix);
+        pairs
+            .map(|(_, pair)| pair)
+            .filter(|pair| pair.lease != LeaseId::NONE)
+    }
+
+    /// The longest time to live of a claim.
+    pub(crate) fn longest_claim(&self) -> Duration {
+        let leases = self
+            .claims()
+            .filter_map(|claim| self.leases.get(claim.lease));
+        Duration::from_millis(leases.map(|lease| lease.ttl_ms).max().unwrap_or(0))
+    }
+
+    pub(crate) fn holds_claim(&self, lease: LeaseId) -> bool {
+        let held = self.leases.get(lease);
+        held.is_some_and(|held| held.keys.iter().any(|key| is_claim(key)))
+    }
+
+    pub(crate) fn token_floor(&self) -> u64 {
+        let pair = self.pairs.get(TOKEN_FLOOR);
+        pair.and_then(|pair| parse_floor(&pair.value)).unwrap_or(0)
+    }
+
+    /// No token of this cluster, or of one that it has met, is higher. 0 if there was none.
+    pub(crate) fn highest_token(&self) -> u64 {
+        let token = |event: &KeyEvent| match event {
+            KeyEvent::Put(put) if is_claim(&put.key) => Some(put.modified),
+            _ => None,
+        };
+        let newest = self.history.events().iter().rev().find_map(token);
+        let own = newest.unwrap_or(self.history.compacted());
+        own.max(self.token_floor())
+    }
+}

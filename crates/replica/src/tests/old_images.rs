@@ -1,0 +1,180 @@
+//! A data directory is put back from an old copy: no node gives up a committed entry for it.
+
+use raft::Raft;
+
+use super::auto::voters;
+use super::plant::{Disk, Plant, SECOND};
+use super::world::name;
+use crate::Input;
+use crate::wire::{Operation, Write};
+
+/// The founder's image from when it was alone, and the machines `others` that joined after it.
+fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
+    let mut plant = Plant::of(&["a"]);
+    if image_has_keys {
+        plant.put("a", "old");
+    }
+    let image = plant.disk("a");
+    for _ in 0..restarts {
+        plant.kill("a");
+        plant.boot("a");
+        plant.run(3 * SECOND);
+    }
+    others.iter().for_each(|who| plant.boot_empty(who));
+    plant.run(20 * SECOND);
+    plant.put("a", "door");
+    plant.put("a", "gate");
+    (plant, image)
+}
+
+/// With one restart the image leads the same term as the real history did, with three a lower one.
+#[test]
+fn an_intact_majority_goes_on_beside_an_old_image_of_the_founder() {
+    for (has_keys, restarts, writes) in [
+        (false, 0, 0),
+        (false, 1, 0),
+        (true, 1, 40),
+        (true, 3, 0),
+        (true, 0, 40),
+    ] {
+        let (mut plant, image) = grown(&["b", "c"], has_keys, restarts);
+        plant.cut_power();
+        plant.boot_from(image);
+        plant.run(20 * SECOND);
+        // Its log outgrows the intact ones.
+        (0..writes).for_each(|_| plant.put("a", "position"));
+        plant.boot("b");
+        plant.run(3 * SECOND);
+        assert!(plant.trouble("b").contains("put back from an old copy"));
+        plant.boot("c");
+        plant.run(50 * SECOND);
+        let case = format!("{has_keys} {restarts} {writes}");
+        let runner = plant.sole_runner();
+        for who in ["b", "c"] {
+            assert!(plant.holds(who, "gate"), "{who}: {case}");
+            assert!(!plant.holds(who, "position"), "{who}: {case}");
+        }
+        plant.put("c", "after");
+        assert!(plant.holds("b", "after"), "{case}");
+        if has_keys {
+            assert_ne!(runner, "a", "{case}");
+            assert_eq!(plant.holds("a", "position"), writes > 0);
+            assert!(plant.trouble("a").contains("put back from an old copy"));
+        } else {
+            assert!(plant.holds("a", "gate"), "it has joined anew: {case}");
+            assert_eq!(voters(&plant.world, "a"), ["a", "b", "c"]);
+            assert_eq!(plant.trouble("b"), "");
+        }
+    }
+}
+
+#[test]
+fn the_second_machine_of_a_pair_keeps_its_keys() {
+    for restarts in [0, 1] {
+        for is_running in [false, true] {
+            let (mut plant, image) = grown(&["b"], false, restarts);
+            let kept = plant.disk("b").durable.entries;
+            match is_running {
+                true => plant.kill("a"),
+                false => plant.cut_power(),
+            }
+            plant.may_overlap = true;
+            plant.boot_from(image);
+            if !is_running {
+                plant.run(3 * SECOND);
+                (0..40).for_each(|_| plant.put("a", "position"));
+                plant.boot("b");
+            }
+            plant.run(60 * SECOND);
+            assert_eq!(plant.disk("b").durable.entries, kept);
+            for who in ["a", "b"] {
+                let trouble = plant.trouble(who);
+                assert!(trouble.contains("put back from an old copy"), "{trouble}");
+            }
+            assert_eq!(plant.running(), ["a"]);
+        }
+    }
+}
+
+/// It cannot lead alone, so it has committed nothing of its own.
+#[test]
+fn an_old_image_of_one_of_three_voters_catches_up() {
+    let mut plant = Plant::of(&["a", "b", "c"]);
+    let image = plant.disk("c");
+    plant.put("a", "door");
+    plant.put("a", "gate");
+    plant.kill("c");
+    plant.boot_from(image);
+    plant.run(20 * SECOND);
+    assert!(plant.holds("c", "gate"));
+    assert_eq!(plant.trouble("c"), "");
+}
+
+#[test]
+fn the_right_disk_is_followed_again() {
+    let (mut plant, image) = grown(&["b"], true, 1);
+    let right = plant.disk("a");
+    plant.kill("a");
+    plant.boot_from(image);
+    plant.run(10 * SECOND);
+    assert_ne!(plant.trouble("b"), "");
+    plant.kill("a");
+    plant.boot_from(right);
+    plant.run(40 * SECOND);
+    plant.put("a", "after");
+    assert!(plant.holds("b", "after"));
+    assert_eq!((plant.trouble("a"), plant.trouble("b")), Default::default());
+}
+
+/// The image has written so much that it no longer has the entry that it is asked about.
+#[test]
+fn an_old_image_that_has_compacted_its_log_overwrites_nothing() {
+    for restarts in [0, 1] {
+        let (mut plant, mut image) = grown(&["b"], false, restarts);
+        let kept = plant.disk("b").durable.entries;
+        plant.cut_power();
+        image.config.bounds.log_bytes = 500;
+        image.config.raft.trailing_entries = 0;
+        plant.boot_from(image);
+        plant.run(3 * SECOND);
+        let compacted = |plant: &Plant| plant.world.node("a").replica.raft().map(Raft::first_index);
+        while compacted(&plant) <= kept.last().map(|entry| entry.index) {
+            let put = Operation::Write(Write::put("position", "v"));
+            plant.world.ask("a", put, SECOND).expect("it leads alone");
+        }
+        plant.boot("b");
+        plant.run(20 * SECOND);
+        assert_eq!(plant.disk("b").durable.entries, kept);
+        assert!(plant.trouble("b").contains("put back from an old copy"));
+    }
+}
+
+/// The image is of the last machine that was stopped, so it knows all members and is the only voter.
+#[test]
+fn the_history_that_more_nodes_follow_goes_on() {
+    for image_of in ["a", "b", "c"] {
+        let mut plant = Plant::of(&["a", "b", "c"]);
+        plant.put("a", "old");
+        let others: Vec<&str> = ["a", "b", "c"]
+            .into_iter()
+            .filter(|who| *who != image_of)
+            .collect();
+        for who in &others {
+            plant.world.step(&name(who), vec![Input::Leave]);
+            plant.world.run(15 * SECOND);
+            plant.kill(who);
+        }
+        assert_eq!(voters(&plant.world, image_of), [image_of]);
+        let image = plant.disk(image_of);
+        others.iter().for_each(|who| plant.boot(who));
+        plant.run(20 * SECOND);
+        plant.put("a", "door");
+        plant.put("a", "gate");
+        plant.cut_power();
+        plant.boot_from(image);
+        plant.run(3 * SECOND);
+        others.iter().for_each(|who| plant.boot(who));
+        plant.run(50 * SECOND);
+        assert_ne!(plant.sole_runner(), image_of);
+    }
+}

@@ -1,0 +1,248 @@
+//! A plant: machines around one broker, which always hear each other while they are on. What goes wrong there is
+//! power cuts, shutdowns in a row, new disks and old images of disks.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raft::{NodeKey, Role};
+use replica::{Input, Survivor};
+
+use super::SiteEvent;
+use super::programs::TTL;
+use crate::broker::Retained;
+use crate::check::Checker;
+use crate::disk::Disk;
+use crate::event::{Event, MS, Micros, SECOND};
+use crate::faults::Fault;
+use crate::node::Death;
+use crate::quiet::SERVICE_BOUND;
+use crate::world::World;
+
+/// For how long a machine that fails to boot stays off.
+const BROKEN_FOR: Micros = 3 * TTL;
+
+#[derive(Default)]
+pub(crate) struct Plant {
+    off_until: BTreeMap<usize, Micros>,
+    /// A copy of a host's disk, and the cluster on it.
+    image: Option<(usize, Disk, usize)>,
+    /// A disk has gone back, which Raft's own invariants do not allow for.
+    pub(crate) is_image_restored: bool,
+    /// The keys that the other disks knew to be committed at that moment.
+    intact: Vec<(NodeKey, Bytes)>,
+    /// How many faults have struck.
+    faults: u64,
+}
+
+/// What a disk comes to with its entries up to the commit index that it has stored, or with all.
+fn keys_on(disk: &Disk, only_committed: bool) -> Vec<Bytes> {
+    let mut durable = disk.durable.clone();
+    let committed = durable.hard_state.committed;
+    durable
+        .entries
+        .retain(|entry| !only_committed || entry.index <= committed);
+    let state = Survivor::read(disk.formation.as_deref(), &durable);
+    state.map_or(Vec::new(), |state| {
+        state.store.iter().map(|(key, _)| key.clone()).collect()
+    })
+}
+
+impl World {
+    pub(crate) fn is_witness(&self, host: usize) -> bool {
+        self.plan.profile.has_witness && host + 1 == self.spare()
+    }
+
+    pub(crate) fn is_switched_off(&self, host: usize) -> bool {
+        let until = self.sites.plant.off_until.get(&host);
+        !self.faults_end && until.is_some_and(|until| self.now < *until)
+    }
+
+    fn switch_on_at(&mut self, host: usize, at: Micros) {
+        self.sites.plant.off_until.insert(host, at);
+        self.queue.push(at, Event::Start { host });
+    }
+
+    pub(crate) fn strike_plant(&mut self, fault: Fault, node: usize) -> Option<bool> {
+        match fault {
+            Fault::TakeImage => {
+                let host = self.live_leader()?;
+                let h = &self.hosts[host];
+                self.sites.plant.image = Some((host, h.disk.copy()?, h.cluster));
+            }
+            Fault::PowerDown => self.power_down(node),
+            Fault::Blackout => self.blackout(None),
+            Fault::BlackoutAndNewDisk => {
+                self.blackout(Some(node));
+                self.sites.wiped.insert(self.hosts[node].disk.key);
+                self.bury(node);
+            }
+            Fault::BlackoutAndOldImage => self.restore_image()?,
+            _ => unreachable!("{fault:?} is no fault of a plant"),
+        }
+        Some(true)
+    }
+
+    pub(crate) fn count_fault(&mut self) {
+        self.sites.plant.faults += 1;
+    }
+
+    /// All machines and the broker lose their power, and boot in any order; `first` most often before the others.
+    fn blackout(&mut self, first: Option<usize>) {
+        let kept = *self
+            .rng
+            .pick(&[Retained::Lost, Retained::Lost, Retained::Kept])
+            .expect("three");
+        let spread = *self.rng.pick(&[1, 3, 10, 40]).expect("four") * SECOND;
+        for host in self.voters() {
+            self.die(host, Death::Host);
+        }
+        self.kill_broker(0, kept, SECOND);
+        for host in self.voters() {
+            let after = match first == Some(host) {
+                true => self.rng.below(spread / 4),
+                false => self.rng.below(spread),
+            };
+            self.switch_on_at(host, self.now + SECOND + after);
+        }
+    }
+
+    /// The machines are shut down one after the other, as by a UPS, and `broken` does not boot with the others.
+    fn power_down(&mut self, broken: usize) {
+        let nodes = self.voters();
+        let is_sound = nodes.len() >= 3 && self.is_one_cluster().is_ok();
+        let (gap, first) = (
+            self.rng.spread(MS, 2 * SECOND),
+            self.rng.below(nodes.len() as u64) as usize,
+        );
+        let back_at = self.now + 40 * SECOND;
+        for (n, host) in nodes
+            .iter()
+            .cycle()
+            .skip(first)
+            .take(nodes.len())
+            .enumerate()
+        {
+            let host = *host;
+            self.expect(self.now + n as u64 * gap, SiteEvent::ShutDown { host });
+            self.switch_on_at(host, back_at + if host == broken { BROKEN_FOR } else { 0 });
+        }
+        if is_sound {
+            let faults = self.sites.plant.faults;
+            self.expect(
+                back_at + BROKEN_FOR - SECOND,
+                SiteEvent::ProgramIsDue { faults },
+            );
+        }
+    }
+
+    pub(super) fn shut_down_machine(&mut self, host: usize) {
+        if self.faults_end || self.hosts[host].process.is_none() {
+            return;
+        }
+        self.stop_program(host);
+        self.hosts[host].leaves = true;
+        self.arrive(host, Input::Leave);
+    }
+
+    /// Unless something else has gone wrong since, all machines but one are enough.
+    pub(super) fn program_is_due(&mut self, faults: u64) {
+        if self.sites.plant.faults == faults && !self.faults_end {
+            let runs = !self.running_programs().is_empty();
+            assert!(
+                runs,
+                "{}: all but one machine are back from a power-down, and nothing runs",
+                Checker::Convergence
+            );
+            self.happened("the program runs after a power-down");
+        }
+    }
+
+    fn restore_image(&mut self) -> Option<()> {
+        let (host, disk, cluster) = self.sites.plant.image.take()?;
+        self.blackout(Some(host));
+        let h = &mut self.hosts[host];
+        let replaced = std::mem::replace(&mut h.disk, disk);
+        h.cluster = cluster;
+        let plant = &mut self.sites.plant;
+        plant.is_image_restored = true;
+        plant.intact.retain(|(key, _)| *key != replaced.key);
+        for other in self
+            .hosts
+            .iter()
+            .filter(|h| h.disk.key != self.hosts[host].disk.key)
+        {
+            let keys = keys_on(&other.disk, true).into_iter();
+            plant.intact.extend(keys.map(|key| (other.disk.key, key)));
+        }
+        self.trace(host, || "gets an old image of its disk".to_owned());
+        Some(())
+    }
+
+    pub(super) fn check_plant(&mut self) {
+        self.run_until(self.now + SERVICE_BOUND + 3 * TTL);
+        let is_led = self
+            .voters()
+            .into_iter()
+            .any(|host| self.role(host) == Some(Role::Leader));
+        match is_led {
+            true => self.check_program(),
+            false => self.check_plant_needs_operator(),
+        }
+        for (node, key) in &self.sites.plant.intact {
+            let disk = self
+                .hosts
+                .iter()
+                .map(|h| &h.disk)
+                .find(|disk| disk.key == *node);
+            let is_kept = disk.map_or(self.sites.wiped.contains(node), |disk| {
+                keys_on(disk, false).contains(key)
+            });
+            assert!(
+                is_kept,
+                "{}: {node} has given up {key:?}",
+                Checker::AcknowledgedWrites
+            );
+        }
+        if !self.sites.plant.is_image_restored {
+            self.check_written();
+        }
+        self.check_followers_agree();
+    }
+
+    /// Without a leader, keys are at stake or were, or no machine is left that may found a cluster.
+    fn check_plant_needs_operator(&mut self) {
+        let has_keys = self
+            .hosts
+            .iter()
+            .any(|h| !keys_on(&h.disk, false).is_empty());
+        let has_keys = has_keys || !self.sites.users.written.is_empty();
+        let is_empty = self.hosts.iter().all(|h| h.disk.formation.is_none());
+        let mut replicas = self.hosts.iter().filter_map(|h| h.replica());
+        let is_told = replicas.any(|replica| replica.status().trouble.is_some());
+        assert!(
+            (has_keys || is_empty) && is_told,
+            "{}: no node leads",
+            Checker::Convergence
+        );
+        self.happened("a plant needs an operator");
+    }
+
+    /// No node has mixed two histories: those that follow one leader have applied the same.
+    fn check_followers_agree(&self) {
+        let replicas = || self.hosts.iter().filter_map(|h| h.replica());
+        for (one, other) in replicas().flat_map(|one| replicas().map(move |other| (one, other))) {
+            let leader = |of: &replica::Replica| of.raft().and_then(raft::Raft::leader);
+            let (ours, theirs) = (one.store(), other.store());
+            let are_alike = leader(one).is_some()
+                && leader(one) == leader(other)
+                && ours.applied() == theirs.applied();
+            assert!(
+                !are_alike || ours.digest() == theirs.digest(),
+                "{}: {} and {} differ",
+                Checker::StateMachineSafety,
+                one.name(),
+                other.name()
+            );
+        }
+    }
+}
