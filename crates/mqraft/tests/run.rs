@@ -520,7 +520,7 @@ fn a_lock_that_is_waited_for_names_the_lease_of_its_holder() {
     assert!(holder.await_log("program started"), "{}", holder.log());
     let leases = asked(&bench.url(), async |kv| kv.leases().await.expect("a list"));
     let waiting = bench.process(&lock);
-    let named = format!("held under lease {},", leases[0]);
+    let named = format!("\" under lease {},", leases[0]);
     assert!(waiting.await_log(&named), "{}", waiting.log());
 }
 

@@ -116,3 +116,20 @@ fn a_helper_that_is_left_behind_is_ended_with_a_warning() {
     assert!(is_dead(pid_in(&bench, "agent", 0)));
     assert!(lock.log().contains("in the foreground"), "{}", lock.log());
 }
+
+/// Its parent waits for it, so it is no orphan, and it has left the program's group.
+#[test]
+fn a_worker_in_a_session_of_its_own_gets_sigterm_with_the_program() {
+    require_mosquitto!();
+    let bench = Bench::start();
+    let _node = bench.process(&bench.lone_node("gw-1"));
+    let worker = "trap 'touch told; exit' TERM; echo $$ > worker; while true; do sleep 0.05; done";
+    fs::write(bench.path("work"), worker).expect("a script");
+    let mut command = bench.command(&format!("run --grace 20s {} -- sh -c", bench.insecure()));
+    command.arg("setsid sh work & trap '' TERM; wait");
+    let mut run = Process::start(command, &bench);
+    pid_in(&bench, "worker", 0);
+    run.signal(Signal::TERM);
+    run.exit_code();
+    assert!(bench.path("told").exists(), "{}", run.log());
+}

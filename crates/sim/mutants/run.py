@@ -7,11 +7,12 @@
     run.py --check            only whether each patch is complete and still applies; takes a second
 
 The mutants are of the last commit: a clone of it below the target directory is patched, built
-incrementally and patched back. Four kinds of killers are tried in this order:
+incrementally and patched back. Five kinds of killers are tried in this order:
 
     scripts      golden scripts, hostile peers and the tests of the crates that could notice
     stress       the seeded storm of crates/raft/tests/cluster/stress.rs
     sites        the simulator's clusters that are founded apart and meet: for crates/replica alone
+    plant        its machines with programs, power cuts, new disks and old images: likewise
     simulation   a bounded campaign of crates/sim, which has its own brokers and sessions: not for crates/mqtt
 
 Before the mutants, all of them are tried on the tree as it is: a killer that fails there tells
@@ -30,10 +31,10 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 FIELDS = ["Name", "Area", "Bug", "Breaks", "Killed by"]
-KINDS = ["scripts", "stress", "sites", "simulation"]
+KINDS = ["scripts", "stress", "sites", "plant", "simulation"]
 
 # What takes ten times as long as it should has been made to go round in circles.
-LIMITS = {"scripts": 120, "stress": 300, "sites": 900, "simulation": 900}
+LIMITS = {"scripts": 120, "stress": 300, "sites": 900, "plant": 900, "simulation": 900}
 
 PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
@@ -190,7 +191,7 @@ def scripts(scratch, files, options):
             return verdict
     if not files or of("raft") or of("replica"):
         built = scratch.cargo("test", "--no-run", "-p", "mqraft-replica", "--lib")
-        verdict = tests(built["replica"], "replica", [])
+        verdict = tests(built["replica"], "replica", options.tests)
         if verdict.by:
             return verdict
     if not files or of("store"):
@@ -243,6 +244,12 @@ def sites(scratch, files, options):
     return simulate(scratch, "sites", ["--sites", "--seeds", options.sites], options)
 
 
+def plant(scratch, files, options):
+    if files and not any(file.startswith("crates/replica/") for file in files):
+        return Verdict()
+    return simulate(scratch, "plant", ["--plant", "--seeds", options.sites], options)
+
+
 def simulation(scratch, files, options):
     if files and all(file.startswith("crates/mqtt/") for file in files):
         return Verdict()
@@ -281,7 +288,7 @@ def simulate(scratch, kind, words, options):
     return Verdict() if status == 0 else Verdict(kind, first_panic(heard))
 
 
-KILLERS = {"scripts": scripts, "stress": stress, "sites": sites, "simulation": simulation}
+KILLERS = {"scripts": scripts, "stress": stress, "sites": sites, "plant": plant, "simulation": simulation}
 
 
 def try_mutant(scratch, mutant, options):
@@ -388,9 +395,10 @@ def main():
     parser.add_argument("--check", action="store_true", help="only whether each patch applies")
     parser.add_argument("--all", action="store_true", help="every kind of killer on every mutant")
     parser.add_argument("--kinds", default=",".join(KINDS), help=f"default {','.join(KINDS)}")
+    parser.add_argument("--tests", nargs="+", default=[], help="of replica's tests only those with such names")
     parser.add_argument("--stress", type=int, default=2_000, help="seeds of the storm")
     parser.add_argument("--seeds", default="0..300", help="seeds of the simulator")
-    parser.add_argument("--sites", default="0..3000", help="seeds of the simulator's sites")
+    parser.add_argument("--sites", default="0..3000", help="seeds of the simulator's sites and plants")
     parser.add_argument("--seconds", type=int, default=120, help="virtual seconds of faults a seed")
     parser.add_argument("--jobs", type=int, default=2, help="seeds simulated at a time")
     options = parser.parse_args()

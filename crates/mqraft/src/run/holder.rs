@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use raft_over_mqtt::{Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Session};
+use raft_over_mqtt::{
+    Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Session, Transaction,
+};
 
 /// After how long the holder of a lock writes its site's name.
 const SIGN_AFTER: Duration = Duration::from_millis(500);
@@ -63,9 +65,8 @@ pub(super) async fn lock_holders(session: &Session, name: &str, permits: u32) ->
     queue.sort_by_key(|entry| entry.created);
     let mut holders = String::new();
     for KeyValue { lease, created, .. } in queue.iter().take(MAX_NAMED.min(permits as usize)) {
-        let site = session.kv().get(site_key(*lease)).await.ok();
-        let site = site.and_then(|reading| reading.value);
-        let by = site.map(|site| format!("by {:?} ", String::from_utf8_lossy(&site.0)));
+        let site = session.kv().get(site_key(*lease)).await.ok().flatten();
+        let by = site.map(|site| format!("by {:?} ", String::from_utf8_lossy(&site.value)));
         let by = by.unwrap_or_default();
         holders += &format!("; held {by}under lease {lease}, fencing token {created}");
     }
@@ -82,7 +83,12 @@ pub(super) async fn sign_lock(session: &Session, site: &str) -> Infallible {
         lease: Some(session.lease()),
     };
     // Without it the holder is named by its lease.
-    let _ = session.kv().act([], [put]).await;
+    let transaction = Transaction {
+        conditions: Vec::new(),
+        then: vec![put],
+        otherwise: Vec::new(),
+    };
+    let _ = session.kv().transact(transaction).await;
     std::future::pending().await
 }
 

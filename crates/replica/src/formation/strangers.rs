@@ -262,3 +262,31 @@ impl Strangers {
         self.met.values().map(next).chain(self.claims_end_at).min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Since an earlier bid this cluster may have yielded, and the other one have made claims.
+    #[test]
+    fn only_the_echo_of_the_present_bid_counts() {
+        let said = Said {
+            cluster: [1; 32],
+            newcomer: None,
+            incarnation: Incarnation([2; 16]),
+            is_fork: false,
+            is_deliberate: false,
+            rank: Rank::First,
+            needs_no_echo: false,
+            report: Report {
+                leads: true,
+                is_led: true,
+                echo: Some(7),
+                ..Report::default()
+            },
+        };
+        let mut strangers = Strangers::default();
+        strangers.meet(&Name::new("x").unwrap(), NodeKey(3), said, Time(0));
+        assert!(strangers.all_echo(7) && !strangers.all_echo(8));
+    }
+}

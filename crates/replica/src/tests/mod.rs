@@ -24,6 +24,7 @@ mod old_images;
 mod packets;
 mod plant;
 mod power_down;
+mod precedence;
 mod presence;
 mod random_meetings;
 mod random_starts;
