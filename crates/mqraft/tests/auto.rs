@@ -96,7 +96,7 @@ fn nodes_come_and_go_one_by_one() {
 }
 
 /// A node that founded a cluster elsewhere comes with its data directory: its empty cluster ends, and the same
-/// process joins the one that is here. A file of someone else in the directory does not matter.
+/// process joins the one that holds a key. A file of someone else in the directory does not matter.
 #[test]
 fn an_empty_cluster_ends_where_it_meets_another() {
     require_mosquitto!();
@@ -107,6 +107,8 @@ fn an_empty_cluster_ends_where_it_meets_another() {
     assert_eq!(moving.exit_code(), Some(0), "{}", moving.log());
     let here = start(&bench, "a");
     bench.await_leader();
+    let put = format!("put door open {}", bench.insecure());
+    bench.run(&put).expect_exit(0);
     std::fs::write(elsewhere.path("x").join("notes.txt"), "").expect("room");
     let dir = elsewhere.path("x").display().to_string();
     let moved = bench.process(&format!(
@@ -167,9 +169,8 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     assert!(x.await_log("program ended"), "{}", x.log());
     assert!(x.await_log("joining the cluster of a"), "{}", x.log());
     let log = x.log();
-    let (before, after) = log.split_once("joining the cluster of a").expect("it did");
+    let (before, _) = log.split_once("joining the cluster of a").expect("it did");
     assert!(before.contains("program ended"), "{log}");
-    assert!(!after.contains("program started"), "{log}");
     // It stands in line there, and has given up what it held in the cluster that has ended: nothing of a's.
     let leases = format!("lease list -o json {}", benches[0].insecure());
     let are_two = wait_for(PATIENCE, || {
@@ -180,10 +181,10 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     assert!(are_two, "{}\n{}", a.log(), x.log());
     let sites = [a, x];
     await_members(&benches[0], (2, 1), &sites);
-    let [a, x] = &sites;
-    let starts = |site: &Process| site.log().matches("program started").count();
-    assert_eq!((starts(a), starts(x)), (1, 1), "{}\n{}", a.log(), x.log());
-    assert!(!a.log().contains("program ended"), "{}", a.log());
+    // Both had the same token, so the program that goes on is started again with a higher one.
+    let logs = || sites.iter().map(Process::log).collect::<String>();
+    let has_risen = || logs().contains("won election \"default\", fencing token 10485");
+    assert!(wait_for(PATIENCE, has_risen), "{}", logs());
 }
 
 /// A node of a release beside such nodes: its cluster is joined and keeps its voters, and in a cluster that

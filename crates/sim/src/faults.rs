@@ -247,7 +247,7 @@ impl Fault {
     ];
 
     /// What goes wrong in a plant. No fault keeps running machines from hearing each other.
-    pub(crate) const OF_PLANTS: [Fault; 9] = [
+    pub(crate) const OF_PLANTS: [Fault; 10] = [
         Fault::Kill,
         Fault::KillHost,
         Fault::Wipe,
@@ -255,6 +255,7 @@ impl Fault {
         Fault::BlackoutAndNewDisk,
         Fault::BlackoutAndOldImage,
         Fault::TakeImage,
+        Fault::PowerDown,
         Fault::PowerDown,
         Fault::UserWrites,
     ];

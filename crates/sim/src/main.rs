@@ -291,7 +291,7 @@ mod tests {
             scenario: Scenario::Plant,
         };
         let runs =
-            (0..20).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
+            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
         let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
         for what in [
             "node retires",

@@ -142,6 +142,8 @@ impl Place {
         let done = loop {
             match session.kv().transact(transaction.clone()).await {
                 Err(Error::Unknown(_)) if session.is_alive() => is_certain = false,
+                // Another cluster's claims have yet to run out.
+                Err(Error::NotYet(..)) if session.is_alive() && matches!(waits, Waits::Yes) => {}
                 // The first may be more than a transaction reads.
                 Err(Error::Refused(_)) if shows_first => {
                     shows_first = false;

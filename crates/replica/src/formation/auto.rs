@@ -242,6 +242,15 @@ impl Lobby {
         Some(Step::Save(Holds::Formed(record)))
     }
 
+    /// The other nodes that were heard, and that may found a cluster too.
+    pub(crate) fn rivals(&self) -> Vec<Name> {
+        let heard = self
+            .heard
+            .iter()
+            .filter(|(_, heard)| heard.hello.auto && !heard.hello.witness);
+        heard.map(|(name, _)| name.clone()).collect()
+    }
+
     /// What others are told of the disk. A decision to found is told at once: a slow disk takes longer than they listen.
     pub(super) fn told_holds(&self) -> Holds {
         match self.auto.as_ref().and_then(|signs| signs.founds.clone()) {

@@ -46,6 +46,7 @@ pub(super) struct Conflicts {
     led_since: Option<Time>,
     pub(super) leaderless_since: Option<Time>,
     told_wiped: bool,
+    pub(super) started_empty: bool,
 }
 
 /// Which of two processes under one key goes on.
@@ -333,12 +334,11 @@ impl Replica {
         let raft = self
             .raft
             .as_ref()
-            .filter(|_| self.lobby.is_auto() && self.is_led())?;
+            .filter(|_| self.lobby.is_auto() && self.conflicts.started_empty)?;
         let (configuration, name) = (raft.configuration(), &self.endpoint.name);
-        let is_namesake = |key| configuration.name(key) == Some(name.as_str());
-        let is_new =
-            !configuration.is_member(raft.me()) && configuration.all_members().any(is_namesake);
-        is_new.then(|| Trouble::NewDisk { name: name.clone() })
+        let is_namesake = |key| key != raft.me() && configuration.name(key) == Some(name.as_str());
+        let is_known = configuration.all_members().any(is_namesake);
+        is_known.then(|| Trouble::NewDisk { name: name.clone() })
     }
 
     fn tell_wiped(&mut self) {

@@ -39,6 +39,7 @@ impl Replica {
         if let Some(formation) = self.lobby.formation().cloned() {
             // The others may be waiting for our word, if it counts.
             if formation.voters.contains_key(&self.endpoint.key) {
+                self.note_rivals();
                 // Without a report it would be taken for an older build, which yields to no other cluster.
                 let hello = Hello {
                     report: Some(Box::default()),
@@ -61,6 +62,7 @@ impl Replica {
         let (key, now) = (self.endpoint.key, self.now);
         let voter = formation.voters.contains_key(&key);
         let empty = durable.entries.is_empty() && durable.snapshot.is_none();
+        self.conflicts.started_empty = empty;
         if voter && empty {
             let hard_state = HardState {
                 term: Term(1),

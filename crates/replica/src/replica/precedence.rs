@@ -11,6 +11,8 @@
 //!   │     raises its tokens and term above those; claims begin again
 //! ```
 //!
+//! A leader also waits for nodes that may be of another cluster and have not said so yet.
+//!
 //! Safety does not need the two to agree on the rank, which may change at any time. A bid is drawn anew whenever a
 //! leader begins to bid, so an echo was sent after that, by a cluster that needs an echo itself before it claims again.
 //! The model is `spec/Meeting.tla`.
@@ -22,12 +24,17 @@ use raft::Index;
 use super::*;
 use crate::formation::strangers::{Rank, Said, Told};
 use crate::formation::suspects::ANSWER_TIME;
+use crate::presence::agreed::AgreedRole;
 use crate::state::claims::MAX_TOKEN_FLOOR;
 use crate::state::restore::MAX_TERM;
 use crate::wire::{Hello, Report, Write};
 
 /// The term of a cluster's first leader.
 const FIRST_TERM: Term = Term(2);
+
+/// How long a founder waits for the nodes that it has heard to join it, on a fast link and in commits on a slow one.
+const RIVALS_JOIN: Duration = Duration::from_secs(1);
+const RIVALS_JOIN_COMMITS: u32 = 3;
 
 /// How soon the floor of tokens is proposed again if it has not been applied.
 const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
@@ -41,6 +48,8 @@ pub(super) struct Precedence {
     propose_at: Time,
     /// The floor in the state, and whether a claim with a token at or below it is left.
     outdated: (u64, bool),
+    /// The nodes that could have founded a cluster when this one did, and until when they are waited for.
+    rivals: (Vec<Name>, Time),
     was_barred: bool,
     told_yielding: Option<Trouble>,
 }
@@ -172,7 +181,8 @@ impl Replica {
             must_stay: !(ours.is_auto() && self.is_free_of_keys()),
             members: self.member_count(),
             active_members: if is_fork { self.active_members() } else { 0 },
-            term: self.term(),
+            // Without a leader it is about to have its next one.
+            term: Term(self.term().0 + u64::from(!self.is_led())),
             founder: ours.founder(),
         };
         if is_fork {
@@ -324,10 +334,38 @@ impl Replica {
     pub(super) fn are_claims_frozen(&self) -> bool {
         let is_suspicious = self.conflicts.suspects.any(|key| self.is_member(key));
         is_suspicious
+            || self.awaits_rivals()
             || self.conflicts.strangers.may_have_left_claims()
             || !self.is_unopposed()
             || self.lacks_token_floor()
             || self.has_outdated_claims()
+    }
+
+    /// This node has founded its cluster. Others that it has heard may not have heard it, and done the same.
+    pub(super) fn note_rivals(&mut self) {
+        let until = self.now + self.time_limit(RIVALS_JOIN, RIVALS_JOIN_COMMITS);
+        self.precedence.rivals = (self.lobby.rivals(), until);
+    }
+
+    fn awaits_rivals(&self) -> bool {
+        let (rivals, until) = &self.precedence.rivals;
+        let has_joined = |name| {
+            self.agreed()
+                .get(name)
+                .is_some_and(|node| node.role != AgreedRole::Observer)
+        };
+        self.now < *until && !rivals.iter().all(has_joined)
+    }
+
+    /// The answer to a request that has to wait because of another cluster.
+    pub(super) fn not_while_contested(&self) -> Answer {
+        Answer::NotYet(match self.senior() {
+            Some((other, _)) => format!("the cluster of {other} goes on in the place of this one"),
+            None => {
+                "locks and elections wait until those of another cluster of this name have run out"
+                    .to_owned()
+            }
+        })
     }
 
     /// Whether a claim is left whose token another cluster may have given out or passed. Then all claims run out, and

@@ -81,7 +81,7 @@ impl Replica {
             Write::Grant { .. } => self.yields(),
             _ => write.may_begin_claim() && self.are_claims_frozen(),
         };
-        has_to_wait.then_some(Answer::Busy)
+        has_to_wait.then(|| self.not_while_contested())
     }
 
     /// The answer follows once a quorum has confirmed that we lead.

@@ -25,10 +25,21 @@ fn apart(there: &[&str]) -> Sites {
 
 /// Whether a claim with this time to live is made within a second.
 fn claims(sites: &mut Sites, who: &str, key: &'static str, seconds: u64) -> bool {
+    claims_within(sites, who, key, seconds, SECOND / 2)
+}
+
+/// The same where each of its two requests may take `time`.
+fn claims_within(
+    sites: &mut Sites,
+    who: &str,
+    key: &'static str,
+    seconds: u64,
+    time: Duration,
+) -> bool {
     let mut ask = |write| {
         let is_here = sites.here.nodes.contains_key(&name(who));
-        let token = side(sites, is_here).submit(who, Operation::Write(write), SECOND / 2);
-        sites.run(SECOND * 3 / 5);
+        let token = side(sites, is_here).submit(who, Operation::Write(write), time);
+        sites.run(time + time / 5);
         side(sites, is_here).answer(who, token).cloned()
     };
     let ttl_ms = 1_000 * seconds;
@@ -126,4 +137,25 @@ fn a_frame_of_another_leader_delays_claims_once() {
         sites.here.inject("a", &frame.topic, &frame.payload);
         assert_eq!(claims(&mut sites, "a", "_/lock/pump/1", 1), is_made);
     }
+}
+
+/// The other node may not have heard this one, and have founded a cluster too.
+#[test]
+fn a_founder_makes_no_claim_before_the_nodes_that_it_has_heard_have_joined() {
+    let mut sites = Sites::apart();
+    start(&mut sites.here, &["a", "b"], 1);
+    sites.run(SECOND * 9 / 10);
+    sites.here.vanish("b");
+    while sites.here.leader().is_none() {
+        sites.run(SECOND / 100);
+    }
+    assert!(!claims_within(
+        &mut sites,
+        "a",
+        "_/lock/pump/1",
+        5,
+        SECOND / 4
+    ));
+    sites.run(SECOND);
+    assert!(claims(&mut sites, "a", "_/lock/pump/1", 5));
 }
