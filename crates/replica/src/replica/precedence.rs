@@ -51,6 +51,7 @@ pub(super) struct Precedence {
     /// The nodes that could have founded a cluster when this one did, and until when they are waited for.
     rivals: (Vec<Name>, Time),
     was_barred: bool,
+    was_frozen: bool,
     told_yielding: Option<Trouble>,
 }
 
@@ -437,6 +438,11 @@ impl Replica {
             }
         }
         self.ask_suspects();
+        let is_frozen = self.leads() && self.are_claims_frozen();
+        if std::mem::replace(&mut self.precedence.was_frozen, is_frozen) && !is_frozen {
+            // Callers in this process ask again at once, so a founder's own program stays the first.
+            self.requests.on_new_leader(self.now);
+        }
         let is_barred = self.leads() && self.is_barred();
         if std::mem::replace(&mut self.precedence.was_barred, is_barred) != is_barred {
             self.event(Event::StatusChanged);
