@@ -147,7 +147,7 @@ fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     assert_highest_token(&bench);
 }
 
-/// The second of three machines stops long after the first.
+/// The second of three machines stops, and has not seen the first one go.
 #[test]
 fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
     require_mosquitto!();
@@ -161,16 +161,14 @@ fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
             bench.path("").display(),
             std::env::var("PATH").unwrap()
         );
+        let (_a, mut b, mut c) = (boot(&bench, "a"), boot(&bench, "b"), boot(&bench, "c"));
+        await_status(&bench, "3 of 3 voters online");
+        b.kill();
+        c.kill();
         let mut b = bench.machine_command("b", &format!("--auto {}", bench.insecure()));
         b.env("PATH", path);
-        let (_a, mut b, mut c) = (
-            boot(&bench, "a"),
-            Process::start(b, &bench),
-            boot(&bench, "c"),
-        );
-        await_status(&bench, "3 of 3 voters online");
-        c.kill();
-        assert!(b.await_log("c is offline"), "{}", b.log());
+        let mut b = Process::start(b, &bench);
+        await_status(&bench, "is leader, 2 of 3 voters online");
         b.signal(Signal::TERM);
         b.exit_code();
         await_status(&bench, &format!("{voters} voters"));

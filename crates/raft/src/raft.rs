@@ -102,6 +102,9 @@ const MAX_TERM_LEAP: u64 = 1 << 32;
 /// δ grows with the measured round trip to at most this share of the election timeout.
 const MAX_RANK_DELAY_SHARE: u32 = 8;
 
+/// A log that has taken no write for so long rests.
+const RESTS_AFTER: Duration = Duration::from_secs(1);
+
 /// How many messages wait for the disk. Beyond it the newest are not sent: the peers ask again.
 const MAX_WITHHELD: usize = 1_024;
 
@@ -173,6 +176,7 @@ pub struct Raft {
     pending: Persist,
     /// The last write handed out.
     written: PersistSeq,
+    wrote_at: Time,
     /// The last write confirmed.
     durable: PersistSeq,
     /// Messages that speak of writes not yet durable, by write, ascending.
@@ -263,6 +267,7 @@ impl Raft {
             message_room: usize::MAX,
             pending: Persist::default(),
             written: PersistSeq(0),
+            wrote_at: now,
             durable: PersistSeq(0),
             withheld: VecDeque::new(),
             backlog: Backlog::default(),
@@ -666,12 +671,13 @@ impl Raft {
     }
 
     fn flush_pending(&mut self) {
+        self.store_commit_index();
         let pending = &self.pending;
         if pending.hard_state.is_none() && pending.snapshot.is_none() && pending.entries.is_empty()
         {
             return;
         }
-        self.store_commit_index();
+        self.wrote_at = self.now;
         let seq = self.pending_seq();
         self.written = seq;
         self.log.write_begun(seq);
@@ -683,11 +689,19 @@ impl Raft {
         self.effects.push(Effect::Persist(write));
     }
 
-    /// Adds the commit index to a write of entries, so that it costs no sync of its own. It covers only what is on disk
-    /// already: a write may be torn.
+    /// Adds the commit index to a write of entries, so that it costs no sync of its own. Only a learner beside a sole
+    /// voter writes it alone, once the log rests: no other node would notice an old image of that voter. It covers only
+    /// what is on disk already, since a write may be torn.
     fn store_commit_index(&mut self) {
         let committed = self.commit_index.min(self.log.persisted());
-        if committed > self.hard_state.committed && !self.pending.entries.is_empty() {
+        let is_due = || {
+            let configuration = self.configuration();
+            let is_beside_one =
+                configuration.voters.len() == 1 && configuration.learners.contains_key(&self.me);
+            !self.pending.entries.is_empty()
+                || (is_beside_one && self.now.since(self.wrote_at) >= RESTS_AFTER)
+        };
+        if committed > self.hard_state.committed && is_due() {
             self.hard_state.committed = committed;
             self.pending.hard_state = Some(self.hard_state);
         }

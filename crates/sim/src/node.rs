@@ -591,12 +591,15 @@ impl World {
                     // Voters are down or cut off.
                     Trouble::NoQuorum { .. } => {}
                     Trouble::Filling { .. } if self.plan.profile.is_crowded() => {}
+                    Trouble::HungDisk if self.tally.contains_key(Fault::Jump.name()) => {}
                     // The founder is down.
                     Trouble::Stopped { .. } | Trouble::Leaderless { .. } => {}
                     _ => panic!("{}: {trouble}", self.hosts[host].name),
                 }
             }
-            Told::TroubleEnded(Trouble::NoQuorum { .. } | Trouble::Filling { .. }) => {}
+            Told::TroubleEnded(
+                Trouble::NoQuorum { .. } | Trouble::Filling { .. } | Trouble::HungDisk,
+            ) => {}
             Told::TroubleEnded(trouble) => panic!("{trouble} had begun"),
             Told::Rejected { .. } if self.sites.plant.is_image_restored => {}
             Told::Rejected { from, reason } => {

@@ -429,7 +429,9 @@ impl World {
             self.hosts[host].owner = Owner::Prompt;
         }
         self.trace(host, || format!("its owner lets go after {wait:?} us"));
-        if !self.hosts[host].leaves && !self.transfer_may_be_asked() {
+        // In a plant, machines that stop ask for changes of the voters, the leader's vote included.
+        let is_asked = self.transfer_may_be_asked() || self.plan.profile.is_plant();
+        if !self.hosts[host].leaves && !is_asked {
             self.observe_hand_over(host);
             self.happened("hand-over for a metric");
             if self.tally.contains_key(Fault::Swing.name()) {

@@ -16,6 +16,8 @@
 //! Two nodes that do not hear each other may both found. Each cluster is sound by itself, and when they
 //! meet only one makes claims (`replica/precedence.rs`).
 
+use raft::Index;
+
 use super::*;
 use crate::channel::link::Link;
 
@@ -64,6 +66,8 @@ impl Signs {
 /// The voters of a cluster that is there, without a leader and without keys of users.
 struct Awaited {
     voters: BTreeMap<NodeKey, String>,
+    /// How far the log has come that names them: nodes that are behind name earlier voters.
+    committed: Option<Index>,
     /// Those of them whose names were heard under another key.
     replaced: BTreeSet<NodeKey>,
     heard_at: Time,
@@ -100,15 +104,25 @@ impl Lobby {
             return false;
         };
         let was_lost = signs.is_cluster_lost();
-        let voters = hello.report.as_ref().map(|report| &report.awaited);
-        let voters = voters.filter(|voters| !voters.is_empty() && !voters.contains_key(&self.key));
-        if let Some(voters) = voters {
-            let known = signs.awaited.take().filter(|known| known.voters == *voters);
-            signs.awaited = Some(Awaited {
-                voters: voters.clone(),
-                replaced: known.map(|known| known.replaced).unwrap_or_default(),
-                heard_at: now,
-            });
+        let report = hello.report.as_deref();
+        let report = report
+            .filter(|report| !report.awaited.is_empty() && !report.awaited.contains_key(&self.key));
+        if let Some(report) = report {
+            let committed = report.committed.map(|mark| mark.position.index);
+            match &mut signs.awaited {
+                Some(known) if known.voters == report.awaited => {
+                    (known.heard_at, known.committed) = (now, known.committed.max(committed));
+                }
+                Some(known) if known.committed >= committed => {}
+                _ => {
+                    signs.awaited = Some(Awaited {
+                        voters: report.awaited.clone(),
+                        committed,
+                        replaced: BTreeSet::new(),
+                        heard_at: now,
+                    });
+                }
+            }
         }
         if let Some(awaited) = &mut signs.awaited {
             awaited.note(&self.me, self.key);
@@ -118,7 +132,7 @@ impl Lobby {
             // Another of its nodes may hold keys, and another empty node have a smaller name.
             signs.listens_since = None;
         }
-        voters.is_some()
+        report.is_some()
     }
 
     /// Whether the node was started to found or join a cluster by itself.

@@ -62,7 +62,7 @@ pub(super) struct Growth {
     departure: Option<Departure>,
     /// The voter that last asked to lose its own vote, since it stops, and when.
     farewell: Option<(NodeKey, Time)>,
-    /// When another voter was last seen to stop in good order.
+    /// When another voter was last seen to go.
     voter_stopped_at: Option<Time>,
     /// The machine shuts down, as all do under a UPS.
     is_system_stopping: bool,
@@ -502,9 +502,10 @@ impl Replica {
         configuration.all_members().map(operation).collect()
     }
 
-    /// Takes note of a change in a node's presence.
-    pub(super) fn note_stopped_voter(&mut self, node: &ActiveNode) {
-        if self.is_voter(node.key) && self.presence.was_stopped(node.name.as_str(), node.key) {
+    /// Takes note of a voter that has gone. Its will may overtake its farewell, and its network be down before it stops,
+    /// so any end counts.
+    pub(super) fn note_stopped_voter(&mut self, event: &PresenceEvent) {
+        if matches!(event, PresenceEvent::Departed(node) if self.is_voter(node.key)) {
             self.growth.voter_stopped_at = Some(self.now);
         }
     }

@@ -13,6 +13,9 @@ use crate::trouble::Trouble;
 /// A disk that finishes no write for so long hangs. Slow memory cards take a second or two for a sync.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 
+/// The last part of that time counts from when the node notices it: after a pause of the process the answer may wait.
+const LAST_WAIT: Duration = Duration::from_secs(2);
+
 /// How long after a failed transfer a leader with a hung disk tries again: each attempt withdraws its claim.
 const TRANSFER_AGAIN: Duration = Duration::from_secs(10);
 
@@ -23,6 +26,8 @@ pub(super) struct DiskProgress {
     asked: PersistSeq,
     /// Since when the disk has had work and finished none.
     waiting_since: Option<Time>,
+    /// Since when the node knows that only [`LAST_WAIT`] is left.
+    noticed_at: Option<Time>,
     is_hung: bool,
     transfer_at: Time,
 }
@@ -35,15 +40,23 @@ impl DiskProgress {
 
     pub(super) fn on_persisted(&mut self, seq: PersistSeq, now: Time) {
         self.waiting_since = (seq < self.asked).then_some(now);
+        self.noticed_at = None;
     }
 
     /// When the disk counts as hung if it finishes nothing until then.
     fn hung_at(&self) -> Option<Time> {
-        self.waiting_since.map(|since| since + HUNG_AFTER)
+        self.noticed_at.map(|at| at + LAST_WAIT)
+    }
+
+    fn suspect_at(&self) -> Option<Time> {
+        self.waiting_since
+            .map(|since| since + (HUNG_AFTER - LAST_WAIT))
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.hung_at().filter(|_| !self.is_hung)
+        self.hung_at()
+            .or(self.suspect_at())
+            .filter(|_| !self.is_hung)
     }
 
     pub(super) fn trouble(&self) -> Option<Trouble> {
@@ -54,6 +67,9 @@ impl DiskProgress {
 impl Replica {
     /// Reports a disk that hangs or works again, and gives the lead to a voter whose disk works.
     pub(super) fn check_disk_progress(&mut self) {
+        if self.disk.suspect_at().is_some_and(|at| self.now >= at) {
+            self.disk.noticed_at.get_or_insert(self.now);
+        }
         let is_hung = self.disk.hung_at().is_some_and(|at| self.now >= at);
         if is_hung != std::mem::replace(&mut self.disk.is_hung, is_hung) {
             self.event(match is_hung {

@@ -812,7 +812,7 @@ impl Replica {
         self.check_leaving();
         self.follow_agreed();
         for event in self.presence.take_events() {
-            self.note_stopped_voter(event.node());
+            self.note_stopped_voter(&event);
             let of_voter = self.is_voter(event.node().key);
             self.rank_is_stale |= of_voter;
             self.voter_reports.is_stale |= of_voter;

@@ -178,3 +178,18 @@ fn the_history_that_more_nodes_follow_goes_on() {
         assert_ne!(plant.sole_runner(), image_of);
     }
 }
+
+#[test]
+fn a_pair_keeps_the_one_key_that_was_written_after_the_image() {
+    let mut plant = Plant::of(&["a", "b"]);
+    plant.stop_programs();
+    plant.run(20 * SECOND);
+    let image = plant.disk("a");
+    plant.put("a", "door");
+    plant.run(SECOND);
+    plant.cut_power();
+    plant.boot_from(image);
+    plant.boot("b");
+    plant.run(10 * SECOND);
+    assert!(plant.holds("b", "door"));
+}

@@ -94,6 +94,7 @@ impl World {
             }) = effect
                 && state.voted_for == Some(raft.me())
                 && entries.is_empty()
+                && raft.role() != raft::Role::Learner
             {
                 let stood = Stood {
                     term: state.term,

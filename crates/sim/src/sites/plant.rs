@@ -28,6 +28,8 @@ pub(crate) struct Plant {
     image: Option<(usize, Disk, usize)>,
     /// A disk has gone back, which Raft's own invariants do not allow for.
     pub(crate) is_image_restored: bool,
+    /// The nodes whose disks have.
+    pub(super) restored: Vec<NodeKey>,
     /// The keys that the other disks knew to be committed at that moment.
     intact: Vec<(NodeKey, Bytes)>,
     /// How many faults have struck.
@@ -165,6 +167,7 @@ impl World {
         h.cluster = cluster;
         let plant = &mut self.sites.plant;
         plant.is_image_restored = true;
+        plant.restored.push(self.hosts[host].disk.key);
         plant.intact.retain(|(key, _)| *key != replaced.key);
         for other in self
             .hosts
@@ -209,18 +212,21 @@ impl World {
         self.check_followers_agree();
     }
 
-    /// Without a leader, keys are at stake or were, or no machine is left that may found a cluster.
+    /// Without a leader, keys are at stake or were, or no machine is empty that may found a cluster.
     fn check_plant_needs_operator(&mut self) {
         let has_keys = self
             .hosts
             .iter()
             .any(|h| !keys_on(&h.disk, false).is_empty());
         let has_keys = has_keys || !self.sites.users.written.is_empty();
-        let is_empty = self.hosts.iter().all(|h| h.disk.formation.is_none());
+        let is_empty =
+            |host: &usize| self.hosts[*host].disk.formation.is_none() && !self.is_witness(*host);
+        let empty = self.voters().iter().filter(|host| is_empty(host)).count();
+        let none_founds = empty == 0 || self.hosts.iter().all(|h| h.disk.formation.is_none());
         let mut replicas = self.hosts.iter().filter_map(|h| h.replica());
         let is_told = replicas.any(|replica| replica.status().trouble.is_some());
         assert!(
-            (has_keys || is_empty) && is_told,
+            (has_keys || none_founds) && is_told,
             "{}: no node leads",
             Checker::Convergence
         );

@@ -210,7 +210,12 @@ impl World {
 
     /// Whether a token is still on the disk of a node, or was when that node retired beside the cluster `survivor`.
     fn is_token_known(&self, start: &Start, survivor: usize) -> bool {
-        let on_disks = self.disks_of(start.cluster).map(revision_on).max();
+        let is_intact = |disk: &&Disk| !self.sites.plant.restored.contains(&disk.key);
+        let on_disks = self
+            .disks_of(start.cluster)
+            .filter(is_intact)
+            .map(revision_on)
+            .max();
         let retired = self.sites.programs.retired.get(&(start.cluster, survivor));
         on_disks.max(retired.copied()) >= Some(start.token)
     }
