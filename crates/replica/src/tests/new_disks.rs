@@ -178,6 +178,10 @@ fn a_running_program_with_an_outdated_token_is_started_again() {
 
     let store = plant.world.node("b").replica.store();
     assert!(store.get(TOKEN_FLOOR).value.is_some());
+    assert!(
+        plant.starts[2].1 > 1 << 20,
+        "b may have missed later tokens"
+    );
     let restored = Store::restore(&store.snapshot()).expect("a raised state is read");
     assert_eq!(restored.revision(), store.revision());
 }

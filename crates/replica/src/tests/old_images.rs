@@ -4,9 +4,9 @@ use raft::Raft;
 
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
-use super::world::name;
-use crate::Input;
+use super::world::{HOP, name};
 use crate::wire::{Operation, Write};
+use crate::{Input, Replica};
 
 /// The founder's image from when it was alone, and the machines `others` that joined after it.
 fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
@@ -192,4 +192,34 @@ fn a_pair_keeps_the_one_key_that_was_written_after_the_image() {
     plant.boot("b");
     plant.run(10 * SECOND);
     assert!(plant.holds("b", "door"));
+}
+
+/// The image leads the term of the intact node's last entry, so its appends fit, and its answer is lost.
+#[test]
+fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
+    let (mut plant, image) = grown(&["b"], false, 1);
+    let kept = plant.disk("b").durable.entries;
+    plant.cut_power();
+    plant.boot_from(image);
+    plant.stop_programs();
+    plant.run(3 * SECOND);
+    let last = kept.last().expect("entries");
+    assert_eq!(plant.world.node("a").replica.term(), last.term);
+    plant.boot("b");
+    let a = plant.world.node("a");
+    let (key, incarnation) = (a.config.key, a.replica.incarnation());
+    let is_ready = |b: &Replica| b.raft().is_some() && b.peers().is_admitted(key, incarnation);
+    while !is_ready(&plant.world.node("b").replica) {
+        plant.world.run(HOP);
+    }
+    plant.world.loses_every = 1;
+    while plant.world.node("a").replica.status().last_index <= last.index.0 + 1 {
+        let put = Operation::Write(Write::put("position", "v"));
+        plant.world.ask("a", put, SECOND).expect("it leads alone");
+    }
+    assert_eq!(plant.trouble("a"), "", "it has not been asked");
+    plant.world.loses_every = 0;
+    plant.run(3 * SECOND);
+    assert_eq!(plant.disk("b").durable.entries, kept);
+    assert!(plant.trouble("b").contains("put back from an old copy"));
 }
