@@ -59,6 +59,22 @@ fn machines_that_stop_together_survive_the_loss_of_any_one() {
     }
 }
 
+/// Each of the two would give its vote to the one learner.
+#[test]
+fn two_voters_that_stop_at_once_leave_three_votes() {
+    let mut world = World::empty();
+    start(&mut world, &["a", "b", "c", "d"], 1);
+    world.run(12 * SECOND);
+    assert_eq!(voters(&world, "a"), ["a", "b", "c"]);
+    for who in ["b", "c"] {
+        world.step(&name(who), vec![Input::Leave]);
+    }
+    for _ in 0..300 {
+        world.run(SECOND / 100);
+        assert_eq!(voters(&world, "a").len(), 3);
+    }
+}
+
 fn start_witness(world: &mut World, key: u128) {
     let config = Config {
         witness: true,
