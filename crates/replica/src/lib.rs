@@ -22,6 +22,7 @@ mod client;
 mod clock;
 mod dice;
 mod formation;
+mod hash;
 mod name;
 mod outside;
 mod presence;

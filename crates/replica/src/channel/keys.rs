@@ -287,12 +287,6 @@ pub(crate) fn frame_key(
     ]))
 }
 
-/// SHA-256 of `bytes`.
-pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
-    let digest = digest::digest(&digest::SHA256, bytes);
-    digest.as_ref().try_into().expect("SHA-256 yields 32 bytes")
-}
-
 /// Unpredictable numbers from one seed: challenges and the like.
 pub(crate) struct Nonces {
     key: hmac::Key,

@@ -8,7 +8,8 @@ use std::fmt;
 
 use raft::{SessionId, Sessions};
 
-use crate::channel::keys::{Incarnation, sha256};
+use crate::channel::keys::Incarnation;
+use crate::hash::sha256;
 
 /// One of the brokers that a process uses, by its place in the process's own list: 0 for the first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

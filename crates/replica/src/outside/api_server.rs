@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::Time;
 
-use crate::channel::keys::sha256;
 use crate::client::requests::Token;
+use crate::hash::digest;
 use crate::name::Name;
 use crate::outside::age::Age;
 use crate::outside::json_api::{
@@ -173,16 +173,6 @@ impl ApiMessage {
         let is_bare = properties == [None, None];
         (!is_bare).then(|| digest(&properties.map(Option::unwrap_or_default)))
     }
-}
-
-/// Of these, wherever one ends and the next begins.
-pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {
-    let mut bytes = Vec::new();
-    for part in parts {
-        bytes.extend((part.len() as u64).to_be_bytes());
-        bytes.extend_from_slice(part);
-    }
-    sha256(&bytes)
 }
 
 impl ApiServer {

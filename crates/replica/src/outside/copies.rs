@@ -13,7 +13,8 @@ use std::time::Duration;
 use raft::Time;
 
 use crate::channel::link::Link;
-use crate::outside::api_server::{ApiMessage, digest};
+use crate::hash::digest;
+use crate::outside::api_server::ApiMessage;
 
 /// By how much a copy comes later at most: a bridge takes milliseconds, and a client that asks again because
 /// no answer came waits longer.

@@ -21,8 +21,9 @@ use raft::Time;
 use serde_json::{Value, json};
 
 use crate::channel::endpoint::Publish;
-use crate::channel::keys::{hex, sha256};
+use crate::channel::keys::hex;
 use crate::dice::Dice;
+use crate::hash::sha256;
 use crate::name::Name;
 use crate::topic::{OtherPrefixError, Topics, check_other_prefix};
 

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::room::Fits;
 use super::*;
-use crate::outside::api_server::digest;
+use crate::hash::digest;
 use crate::state::store::PAIR_OVERHEAD;
 use crate::state::{Action, KeyRange, RangeReading, Transaction};
 use crate::wire::{Members, Write};

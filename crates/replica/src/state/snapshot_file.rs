@@ -20,7 +20,8 @@ use bytes::{Bytes, BytesMut};
 use minicbor::{Decode, Encode};
 use raft::{Configuration, Index, Term, Time};
 
-use crate::channel::keys::{ClusterId, sha256};
+use crate::channel::keys::ClusterId;
+use crate::hash::sha256;
 use crate::state::store::Store;
 use crate::wire::{Export, Formation, from_slice, to_vec};
 

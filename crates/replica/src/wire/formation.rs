@@ -6,7 +6,7 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 use raft::{ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Payload, Settings, Term};
 
-use crate::channel::keys::sha256;
+use crate::hash::sha256;
 use crate::wire::to_vec;
 
 /// What a node says of itself in the lobby.

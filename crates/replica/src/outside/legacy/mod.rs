@@ -36,8 +36,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{NodeKey, Time};
 
-use crate::channel::keys::sha256;
 use crate::dice::Dice;
+use crate::hash::sha256;
 use crate::name::{MAX_NAME, Metric, Name};
 use crate::presence::{ActiveNode, PresenceEvent};
 use crate::tags::Tags;
