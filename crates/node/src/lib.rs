@@ -47,94 +47,62 @@
 //!
 //! # How it works
 //!
-//! A node is a loop (`driver.rs`) around the pure state machine of the `replica` crate: this crate is the
+//! A node is a loop (`runtime/driver.rs`) around the pure state machine of the `replica` crate: this crate is the
 //! one place in production where its effects are carried out.
 
 #![warn(missing_debug_implementations, unnameable_types)]
 
-mod agreed;
-mod archive;
-mod barrier;
 mod boxed;
-mod builder;
+mod brokers;
 mod client;
-mod client_id;
 mod clock;
-mod command;
-mod commit_time;
-mod connection;
-mod disk_watch;
 pub mod doctor;
-mod driver;
-mod elected;
 mod error;
-mod forbidden_topics;
-mod from_clients;
-mod history;
+mod files;
+mod handle;
 mod integrations;
 mod json_api;
-mod key_file;
-mod kv;
-mod leader_topic;
-mod leadership;
-mod links;
-mod lock;
 mod log;
-mod members;
 mod metrics;
-mod mqtt_api;
-mod node;
-mod observer;
-mod outage;
-mod presence;
-mod probe;
-mod remote;
-mod session;
-mod setup;
-mod shared;
-mod start;
-mod status;
-mod system_state;
+mod recipes;
+mod runtime;
+mod state;
 #[cfg(test)]
 mod testing;
 mod timeout;
-mod told;
-mod volatile_dir;
-mod watchers;
-mod withdraw;
-mod work;
-mod writer;
 
-pub use agreed::{AgreedChange, AgreedChanges, AgreedMembers};
-pub use archive::{
+pub use brokers::connection::Mqtt;
+pub use bytes::Bytes;
+pub use client::Client;
+pub use client::remote::Remote;
+pub use clock::{nap, now, sleep_until};
+pub use doctor::probe::{Probe, Probed};
+pub use error::{Error, KeyFileError, Result};
+pub use files::archive::{
     NewCluster, Recovery, is_unused_data_dir, read_snapshot, recover, replace_file,
     restore_snapshot, write_snapshot,
 };
-pub use builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, NodeBuilder, REQUEST_TIMEOUT};
-pub use bytes::Bytes;
-pub use client::Client;
-pub use clock::{nap, now, sleep_until};
-pub use connection::Mqtt;
-pub use error::{Error, KeyFileError, Result};
+pub use files::key_file::KeyFile;
 pub use getrandom::Error as RandomError;
-pub use history::LogLine;
+pub use handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, NodeBuilder, REQUEST_TIMEOUT};
+pub use handle::leadership::Leadership;
+pub use handle::node::RaftNode;
+pub use handle::observer::Observer;
+pub use handle::presence::{PresenceChange, PresenceChanges, PresenceManager};
+pub use handle::status::{Broker, LegacyLed, LegacyStatus, Status};
+pub use integrations::withdraw::remove_from_home_assistant;
 pub use json_api::{JsonApi, JsonChanges, JsonReply};
-pub use key_file::KeyFile;
-pub use kv::{Granted, Kv, Watch};
-pub use leadership::Leadership;
-pub use lock::{Held, LockToken, MAX_LOCK_NAME};
+pub use log::history::LogLine;
+pub use log::outage::Outage;
 pub use metrics::{BrokerMetrics, Durations, Metrics};
 pub use mqtt::{
     Answer, DisconnectReason, OptionsError, TlsError, TlsFault, UrlError, Version, VersionError,
     input,
 };
-pub use node::RaftNode;
-pub use observer::Observer;
-pub use outage::Outage;
-pub use presence::{PresenceChange, PresenceChanges, PresenceManager};
-pub use probe::{Probe, Probed};
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
-pub use remote::Remote;
+pub use recipes::lock::{Held, LockToken, MAX_LOCK_NAME};
+pub use recipes::session::Session;
+pub use recipes::work::{Assignment, Work};
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
     ClusterKey, Comparison, Condition, Formation, FoundError, HandOver, Incarnation, KeyError,
@@ -144,13 +112,11 @@ pub use replica::{
     SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target, TopicLengthError,
     Transacted, Transaction, Value, Write, WriteAccess, Written,
 };
-pub use session::Session;
-pub use status::{Broker, LegacyLed, LegacyStatus, Status};
+pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
+pub use state::kv::{Granted, Kv, Watch};
 pub use store::{OpenError, WriteError, leave_to_owner};
 pub use timeout::Timeout;
 pub use tokio::sync::watch;
-pub use withdraw::remove_from_home_assistant;
-pub use work::{Assignment, Work};
 
 /// An MQTT broker inside the process, loopback only.
 #[cfg(feature = "broker")]
@@ -161,5 +127,5 @@ pub use mqtt::broker;
 /// # Errors
 /// When the system gives no random bytes.
 pub fn generate_cluster_key() -> Result<ClusterKey> {
-    Ok(ClusterKey::from_bytes(setup::random()?))
+    Ok(ClusterKey::from_bytes(brokers::setup::random()?))
 }

@@ -1,6 +1,6 @@
 //! A data directory: the production store on a disk that crashes, and a twin that checks it.
 //!
-//! Writes queue up. A batch is taken as production's writer takes it (`crates/node/src/writer.rs`):
+//! Writes queue up. A batch is taken as production's writer takes it (`crates/node/src/runtime/writer.rs`):
 //! formation records one by one, then all log writes with one sync; housekeeping when nothing
 //! waits. The store runs when the batch's time is over, so that a death in between can stop it
 //! after any one of its operations.

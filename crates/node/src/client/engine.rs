@@ -7,12 +7,12 @@ use mqtt::{DisconnectReason, Qos};
 use replica::{ClientEffect, ClientEvent, ClientInput, Done, KeyRing, Link, Name, Publish};
 use tokio::sync::watch;
 
+use crate::brokers::connection::Mqtt;
+use crate::brokers::links::{Links, Reached};
+use crate::brokers::setup::{checked, random, subscriptions};
 use crate::clock;
-use crate::commit_time::CommitTime;
-use crate::connection::Mqtt;
 use crate::error::{Error, Result};
-use crate::links::{Links, Reached};
-use crate::setup::{checked, random, subscriptions};
+use crate::state::commit_time::CommitTime;
 use crate::timeout::{Timeout, deadline_in};
 
 /// How long the farewell may take after the time is up: a broker that answers needs a part of it.

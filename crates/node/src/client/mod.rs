@@ -5,6 +5,7 @@
 
 mod engine;
 mod nodes;
+pub(crate) mod remote;
 mod task;
 
 use std::collections::BTreeMap;
@@ -15,11 +16,11 @@ use replica::{Change, KeyRing, Members};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::Boxed;
-use crate::command::Ask;
-use crate::commit_time::CommitTime;
-use crate::connection::Mqtt;
+use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
-use crate::kv::{Asks, FirstAnswer, Kv};
+use crate::state::command::Ask;
+use crate::state::commit_time::CommitTime;
+use crate::state::kv::{Asks, FirstAnswer, Kv};
 use crate::timeout::Timeout;
 use engine::{Contact, Engine};
 use task::{Order, Task};

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::Client;
 use super::task::Order;
+use crate::brokers::setup::checked;
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::setup::checked;
 use crate::timeout::deadline_in;
 
 /// How long a node may take before it is asked again: a frame may be lost.

@@ -6,8 +6,8 @@ use replica::{ClientEffect, ClientEvent, ClientInput, Done, KeyRing, RequestErro
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::Engine;
-use crate::command::Ask;
-use crate::watchers::Watchers;
+use crate::state::command::Ask;
+use crate::state::watchers::Watchers;
 
 /// How many questions are taken at once: thousands that hear of one change ask for the next together.
 const ASKS: usize = 256;

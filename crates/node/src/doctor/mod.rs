@@ -23,6 +23,7 @@ mod findings;
 mod login;
 mod pace;
 mod packets;
+pub(crate) mod probe;
 mod retained;
 mod rights;
 mod test_messages;
@@ -42,9 +43,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::boxed::Boxed;
-use crate::connection::Mqtt;
+use crate::brokers::connection::Mqtt;
+use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
-use crate::setup::checked;
 
 pub use findings::{Finding, Outcome, Pace, Purpose, Report, RoundTrip, Severity};
 pub use rights::{Access, Right, Rights};

@@ -6,8 +6,8 @@
 
 use replica::{Name, Topics, request_filter};
 
+use crate::brokers::setup::checked;
 use crate::error::Result;
-use crate::setup::checked;
 
 /// The kind of access to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -23,10 +23,10 @@ use replica::{
     SessionPlan, StopReason, Topics,
 };
 
-use crate::client_id::ClientId;
+use crate::brokers::client_id::ClientId;
+use crate::brokers::setup::random;
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::setup::random;
 
 /// Longer than a starting node waits for its own probe.
 const PROBED: Duration = Duration::from_secs(3);

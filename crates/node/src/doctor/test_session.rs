@@ -43,7 +43,7 @@ impl TestSession {
         filters: &[String],
     ) -> Result<std::result::Result<TestSession, DisconnectReason>> {
         (options.backoff_min, options.backoff_max) = (NEVER, NEVER);
-        let subscriptions = crate::setup::subscriptions(filters);
+        let subscriptions = crate::brokers::setup::subscriptions(filters);
         let (publisher, mut events) = mqtt::connect(options, move |_| SessionSetup {
             client_id: client_id.clone(),
             will: will.clone(),

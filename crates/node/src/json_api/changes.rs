@@ -7,7 +7,7 @@ use replica::{ApiAnswer, Cursor, KeyRange};
 use tokio::time::{Instant, timeout_at};
 
 use super::in_words;
-use crate::kv::{Kv, Watch};
+use crate::state::kv::{Kv, Watch};
 
 /// Answers a watch until its time is over.
 #[derive(Debug)]

@@ -20,8 +20,8 @@ use replica::{
 use crate::client::Client;
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::kv::Kv;
-use crate::node::RaftNode;
+use crate::handle::node::RaftNode;
+use crate::state::kv::Kv;
 
 pub use changes::JsonChanges;
 

@@ -1,0 +1,261 @@
+//! Where the broker is and how to be let in.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use mqtt::{BrokerUrl, Credentials, TlsFiles, Version};
+
+use crate::brokers::client_id::ClientId;
+use crate::brokers::setup::random;
+use crate::error::{Error, Result};
+use crate::timeout::Timeout;
+
+/// The longest pause between attempts of a command, which a person waits for.
+const SHORT_BACKOFF: Duration = Duration::from_secs(1);
+
+/// A broker to meet at, or several that are used at once.
+///
+/// ```
+/// use raft_over_mqtt::Mqtt;
+///
+/// let mqtt = Mqtt::new("mqtts://broker.example:8883")?
+///     .credentials("plant-a", "secret")
+///     .load_certificates("authority.pem", "certificate.pem", "key.pem");
+/// # Ok::<(), raft_over_mqtt::Error>(())
+/// ```
+///
+/// With several, everything goes out on each of them and the first copy of it counts, so the end of
+/// one of two costs neither an election nor a write. They need know nothing of each other, and nodes may
+/// list them in different orders; but each node must share one with each other node.
+///
+/// ```
+/// # use raft_over_mqtt::Mqtt;
+/// let mqtt = Mqtt::new("mqtt://10.0.0.1")?.and(Mqtt::new("mqtt://10.0.0.2")?);
+/// # Ok::<(), raft_over_mqtt::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Mqtt {
+    /// At least one.
+    pub(crate) brokers: Vec<mqtt::Options>,
+    pub(crate) client_id: Option<ClientId>,
+    /// They stand for the cluster key.
+    is_trusted: bool,
+}
+
+impl Mqtt {
+    /// The broker at `url`: `mqtt://`, `mqtts://`, `ws://` or `wss://`, with a host, and where
+    /// they are not the usual ones a port and, for WebSockets, a path.
+    ///
+    /// # Errors
+    /// When the URL is none of these.
+    pub fn new(url: &str) -> Result<Mqtt> {
+        let url: BrokerUrl = url
+            .parse()
+            .map_err(|error| Error::Mqtt(mqtt::OptionsError::Url(error)))?;
+        Ok(Mqtt {
+            brokers: vec![mqtt::Options::new(url)],
+            client_id: None,
+            is_trusted: false,
+        })
+    }
+
+    /// These brokers and those at once; at most four.
+    pub fn and(mut self, others: Mqtt) -> Mqtt {
+        self.brokers.extend(others.brokers);
+        self.client_id = self.client_id.or(others.client_id);
+        self.is_trusted &= others.is_trusted;
+        self
+    }
+
+    /// Each of these brokers by itself, with what was said of all.
+    pub fn split(self) -> impl Iterator<Item = Mqtt> {
+        let (client_id, is_trusted) = (self.client_id, self.is_trusted);
+        let one = move |options| Mqtt {
+            brokers: vec![options],
+            client_id: client_id.clone(),
+            is_trusted,
+        };
+        self.brokers.into_iter().map(one)
+    }
+
+    fn each(mut self, set: impl Fn(&mut mqtt::Options)) -> Mqtt {
+        self.brokers.iter_mut().for_each(set);
+        self
+    }
+
+    /// User name and password; they win over those in the URL. As all that follows, for each of the
+    /// brokers given so far.
+    pub fn credentials(self, username: &str, password: &str) -> Mqtt {
+        self.each(|options| options.credentials = Some(Credentials::new(username, password)))
+    }
+
+    /// The MQTT client id, for brokers that know their clients by it. It is that of the session with the
+    /// first broker; the others have it with `-b2` to `-b4` behind it, and the second session of a node
+    /// that leads with `-out`. Give no two processes the same: each would end the other's sessions.
+    ///
+    /// Without it ids are drawn for each session and begin with the name of a node, or `client-`.
+    pub fn client_id(mut self, id: impl Into<String>) -> Mqtt {
+        self.client_id = Some(ClientId(id.into()));
+        self
+    }
+
+    /// A client id that begins with this one and goes on by lot: for a process beside one that has it.
+    ///
+    /// # Errors
+    /// When the system gives no random bytes.
+    pub fn client_id_below(self, id: &str) -> Result<Mqtt> {
+        let drawn = u32::from_be_bytes(random()?);
+        Ok(self.client_id(format!("{id}-{drawn:08x}")))
+    }
+
+    /// The same for a second connection of this process: with an id below that of the first, where one was given.
+    ///
+    /// # Errors
+    /// As [`Mqtt::client_id_below`].
+    pub fn beside(self) -> Result<Mqtt> {
+        match self.client_id.clone() {
+            Some(ClientId(id)) => self.client_id_below(&id),
+            None => Ok(self),
+        }
+    }
+
+    /// A file with the password of the user that [`Mqtt::credentials`] or the URL names; it wins over both.
+    /// Like the certificates it is read again at each connect, so that a changed one costs no restart.
+    pub fn password_file(self, file: impl Into<PathBuf>) -> Mqtt {
+        let file = file.into();
+        self.each(|options| options.password_file = Some(file.clone()))
+    }
+
+    /// Whether there are files that are read again at each connect.
+    pub fn has_files(&self) -> bool {
+        let has_files = |options: &mqtt::Options| {
+            options.password_file.is_some() || options.tls != TlsFiles::default()
+        };
+        self.brokers.iter().any(has_files)
+    }
+
+    /// Whether the files with certificates, keys and the password can be used as they are now.
+    ///
+    /// # Errors
+    /// The first that cannot, with what to do about it.
+    pub fn check_files(&self) -> Result<()> {
+        let mut brokers = self.brokers.iter();
+        Ok(brokers.try_for_each(mqtt::Options::check_files)?)
+    }
+
+    /// PEM files: the authority that the broker's certificate must come from, and this client's
+    /// certificate and key.
+    pub fn load_certificates(
+        self,
+        authority: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Mqtt {
+        self.tls(
+            Some(authority.into()),
+            Some(certificate.into()),
+            Some(key.into()),
+        )
+    }
+
+    /// As [`Mqtt::load_certificates`], each file where it is needed: without an authority the
+    /// system's are trusted, without a certificate the broker must not ask for one.
+    pub fn tls(
+        self,
+        authority: Option<PathBuf>,
+        certificate: Option<PathBuf>,
+        key: Option<PathBuf>,
+    ) -> Mqtt {
+        let files = TlsFiles {
+            ca: authority,
+            certificate,
+            key,
+        };
+        self.each(|options| options.tls = files.clone())
+    }
+
+    /// The time that the broker waits for a sign of life before it publishes the will, and the
+    /// client for the broker's before it connects anew. 1 s to 18 h, default 5 s.
+    pub fn keep_alive(self, keep_alive: Duration) -> Mqtt {
+        self.each(|options| options.keep_alive = keep_alive)
+    }
+
+    /// MQTT 5 only or 3.1.1 only; by default 5 is tried first.
+    pub fn version(self, version: Version) -> Mqtt {
+        self.each(|options| options.version = version)
+    }
+
+    /// For a client that hears itself on this topic: where a broker carries no dots in topics, they are
+    /// encoded.
+    pub(crate) fn heard_on(self, topic: &str) -> Mqtt {
+        self.each(|options| {
+            options.test_topic = topic.contains('.').then(|| topic.to_owned());
+            options.adopt_encoding = true;
+        })
+    }
+
+    /// The application protocol to name in the TLS handshake (ALPN), for a port that serves several. By
+    /// default none, and on port 443 of AWS IoT Core `x-amzn-mqtt-ca`, or `mqtt` without a certificate.
+    pub fn alpn(self, name: impl Into<String>) -> Mqtt {
+        let name = name.into();
+        self.each(|options| options.alpn = Some(name.clone()))
+    }
+
+    /// Tries again often enough for a caller that waits no longer than that.
+    pub(crate) fn with_patience(self, timeout: Timeout) -> Mqtt {
+        self.each(|options| {
+            if timeout.is_overall() {
+                options.backoff_max = options.backoff_max.min(SHORT_BACKOFF);
+            }
+        })
+    }
+
+    /// The URL of the broker, or the URLs, without passwords.
+    pub fn url(&self) -> String {
+        self.urls().join(", ")
+    }
+
+    pub(crate) fn urls(&self) -> Vec<String> {
+        let url = |options: &mqtt::Options| options.broker.to_string();
+        self.brokers.iter().map(url).collect()
+    }
+
+    /// The first of them.
+    pub(crate) fn first(&self) -> mqtt::Options {
+        self.brokers[0].clone()
+    }
+
+    /// Each of them by itself.
+    pub(crate) fn each_alone(&self) -> impl Iterator<Item = Mqtt> {
+        let alone = |options: &mqtt::Options| Mqtt {
+            brokers: vec![options.clone()],
+            client_id: self.client_id.clone(),
+            is_trusted: self.is_trusted,
+        };
+        self.brokers.iter().map(alone)
+    }
+
+    /// Lets the brokers given so far stand for the cluster key, as where they know their clients by
+    /// certificates and restrict where each may publish. **A client that may publish below the cluster's
+    /// topics is a member then, and the brokers can read and write everything.** It takes effect with
+    /// [`NodeBuilder::insecure`](crate::NodeBuilder::insecure), or where a client is given no key.
+    ///
+    /// # Errors
+    /// When one of them is reached without TLS: any machine on the way could speak as any node.
+    pub fn trust_broker(mut self) -> Result<Mqtt> {
+        let is_open = |options: &&mqtt::Options| !options.broker.scheme().is_tls();
+        if let Some(open) = self.brokers.iter().find(is_open) {
+            return Err(Error::Untrusted {
+                broker: open.broker.to_string(),
+            });
+        }
+        self.is_trusted = true;
+        Ok(self)
+    }
+
+    /// Whether a cluster may do without a key there: on this machine, or because they are trusted.
+    pub(crate) fn replaces_key(&self) -> bool {
+        let is_loopback = |options: &mqtt::Options| options.broker.is_loopback();
+        self.is_trusted || self.brokers.iter().all(is_loopback)
+    }
+}

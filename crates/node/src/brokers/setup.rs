@@ -1,0 +1,54 @@
+//! What nodes, clients and observers alike need to begin: checked names, random bytes, sessions.
+
+use replica::{Name, Session, SessionPlan};
+
+use crate::brokers::client_id::ClientId;
+use crate::error::{Error, Result};
+
+/// `text` as a name; `what` it names is part of the error.
+pub(crate) fn checked(what: &'static str, text: &str) -> Result<Name> {
+    Name::new(text).map_err(|source| Error::Name {
+        what,
+        name: text.to_owned(),
+        source,
+    })
+}
+
+/// A session of a node or an observer. `client_id` is the one that the user gave, if any.
+pub(crate) fn session(
+    plan: &SessionPlan,
+    client_id: Option<&ClientId>,
+    session: Session,
+    subscriptions: Vec<(String, mqtt::Qos)>,
+) -> mqtt::SessionSetup {
+    let will = plan.will(session);
+    mqtt::SessionSetup {
+        client_id: match client_id {
+            Some(id) => id.of(session.link),
+            None => plan.client_id(session),
+        },
+        will: Some(mqtt::Will {
+            topic: will.topic,
+            payload: will.payload,
+            qos: mqtt::Qos::AtLeastOnce,
+            retain: true,
+        }),
+        subscriptions,
+    }
+}
+
+/// What to subscribe to, with the quality of service.
+pub(crate) fn subscriptions(filters: &[String]) -> Vec<(String, mqtt::Qos)> {
+    // Frames go at QoS 0 and statuses at QoS 1: the subscription allows both.
+    filters
+        .iter()
+        .map(|filter| (filter.clone(), mqtt::Qos::AtLeastOnce))
+        .collect()
+}
+
+/// Bytes that cannot be guessed.
+pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(Error::Random)?;
+    Ok(bytes)
+}

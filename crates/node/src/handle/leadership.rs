@@ -1,0 +1,182 @@
+//! Leadership that can be relied on: a claim with a token and an end.
+//!
+//! [`Leadership`] is held by code that acts as the only leader. As long as one is held, a hand-over of
+//! the lead waits, within bounds, for it to be dropped: so what it protects has stopped here before
+//! it begins elsewhere. When the claim is lost instead, by a cut, a pause or an election,
+//! [`Leadership::lost`] says so in time; what a machine that was paused cannot know, the token
+//! makes harmless.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::{LeadershipToken, Lease, LeaseEpoch};
+
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::handle::node::RaftNode;
+use crate::handle::shared::{Holder, Shared};
+
+/// The claim to be the only leader, as [`RaftNode::leadership`] gives it.
+///
+/// ```no_run
+/// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+/// let leadership = node.leadership().await?;
+/// println!("act with token {}", leadership.token());
+/// tokio::select! {
+///     () = leadership.lost() => println!("stop at once"),
+///     () = async { /* what only one may do */ } => {}
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Leadership {
+    shared: Arc<Shared>,
+    epoch: LeaseEpoch,
+    /// Held back by it: the hand-over of the lead.
+    _holder: Holder,
+}
+
+impl Leadership {
+    /// The fencing token, to be shown to each resource that this leader acts on: greater than the
+    /// token of every leadership before. A resource that refuses smaller ones than it has seen is
+    /// safe even from a leader that was paused and does not know yet that its time is over.
+    pub fn token(&self) -> LeadershipToken {
+        self.epoch.token()
+    }
+
+    /// Whether the claim holds at this moment, by the clock.
+    pub fn is_held(&self) -> bool {
+        self.remaining() > Duration::ZERO
+    }
+
+    /// The time for which the claim holds even if no quorum confirms it again, as things are now: a
+    /// hand-over, or a shorter lease that is being settled, ends it sooner, and
+    /// [`Leadership::lost`] says so. Zero once it is lost.
+    pub fn remaining(&self) -> Duration {
+        let lease = self.shared.current_lease();
+        let lease = lease.filter(|lease| lease.epoch == self.epoch);
+        lease.map_or(Duration::ZERO, |lease| lease.until.since(clock::now()))
+    }
+
+    /// Waits until the claim is lost: at the end of its lease, or as soon as it is known to end
+    /// before. A transfer of leadership waits up to ten seconds for this value to be dropped.
+    pub async fn lost(&self) {
+        let mut leases = self.shared.leases();
+        loop {
+            let lease = *leases.borrow_and_update();
+            let Some(lease) = lease.filter(|lease| self.is_ours(lease)) else {
+                return;
+            };
+            tokio::select! {
+                () = clock::sleep_until(lease.until) => {}
+                changed = leases.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// What `working` comes to; `None` if the claim was lost before.
+    async fn during<T>(&self, working: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.lost() => None,
+            done = working => Some(done),
+        }
+    }
+
+    fn is_ours(&self, lease: &Lease) -> bool {
+        lease.epoch == self.epoch && clock::now() < lease.until
+    }
+}
+
+impl RaftNode {
+    /// Waits until this node is the only leader, for certain.
+    ///
+    /// # Errors
+    /// When the node stops before.
+    pub async fn leadership(&self) -> Result<Leadership> {
+        let mut leases = self.shared().leases();
+        loop {
+            let lease = *leases.borrow_and_update();
+            // Held first, looked at then: a hand-over that begins in between sees the holder.
+            let holder = self.shared().hold();
+            if let Some(lease) = self.shared().current_lease() {
+                return Ok(Leadership {
+                    shared: Arc::clone(self.shared()),
+                    epoch: lease.epoch,
+                    _holder: holder,
+                });
+            }
+            drop(holder);
+            let begins = lease.map(|lease| lease.from);
+            let begins = begins.filter(|from| clock::now() < *from);
+            let wait = async {
+                match begins {
+                    Some(from) => clock::sleep_until(from).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = wait => {}
+                changed = leases.changed() => changed.map_err(|_| Error::Closed)?,
+                stopped = self.stopped() => {
+                    return Err(stopped.err().map_or(Error::Closed, Error::Ended));
+                }
+            }
+        }
+    }
+
+    /// Runs `work` while this node is the only leader: begins when it is, drops the future that
+    /// `work` gave when the claim is lost, and begins anew when it has it again, until one such
+    /// future comes to its end. A future is dropped at its next `.await`: what blocks the thread
+    /// goes on.
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// let mut times = 0;
+    /// node.lead(async |leadership| {
+    ///     times += 1;
+    ///     println!("for the {times}th time, with token {}", leadership.token());
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    ///
+    /// In a task that is spawned, `work` has to own what it uses: `async move |leadership| …`.
+    ///
+    /// # Errors
+    /// When the node stops before.
+    pub fn lead<W, T>(&self, mut work: W) -> impl Future<Output = Result<T>> + use<W, T>
+    where
+        W: AsyncFnMut(&Leadership) -> T,
+    {
+        let node = self.clone();
+        async move {
+            loop {
+                let leadership = node.leadership().await?;
+                if let Some(done) = leadership.during(work(&leadership)).await {
+                    return Ok(done);
+                }
+            }
+        }
+    }
+
+    /// The same as [`RaftNode::lead`], for a closure that returns a future.
+    ///
+    /// # Errors
+    /// When the node stops before.
+    pub async fn while_leader<F, W, T>(&self, mut work: F) -> Result<T>
+    where
+        F: FnMut(Arc<Leadership>) -> W,
+        W: Future<Output = T>,
+    {
+        loop {
+            let leadership = Arc::new(self.leadership().await?);
+            let working = work(Arc::clone(&leadership));
+            if let Some(done) = leadership.during(working).await {
+                return Ok(done);
+            }
+        }
+    }
+}

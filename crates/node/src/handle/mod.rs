@@ -1,0 +1,9 @@
+//! A node as its owner holds it: the builder, the handle, and the status that it shares with its event loop.
+
+pub(crate) mod builder;
+pub(crate) mod leadership;
+pub(crate) mod node;
+pub(crate) mod observer;
+pub(crate) mod presence;
+pub(crate) mod shared;
+pub(crate) mod status;

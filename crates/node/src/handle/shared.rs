@@ -1,0 +1,235 @@
+//! What a node's driver and the handles to the node share.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use raft::Lease;
+use replica::{ActiveNode, KeyRing, Metric, PresenceEvent};
+use tokio::sync::{Notify, broadcast, watch};
+use tokio::time::timeout;
+
+use crate::clock;
+use crate::handle::status::Status;
+use crate::log::history::History;
+use crate::metrics::Counters;
+use crate::state::agreed::AgreedMembers;
+use crate::state::commit_time::CommitTime;
+
+/// How many changes of presence a slow reader may be behind before it misses some.
+const PRESENCE_BACKLOG: usize = 1_024;
+
+/// How long it may take to find out whether a broker allows a second session.
+const SESSION_TRIAL: Duration = Duration::from_secs(10);
+
+/// What driver and handles share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    lease: Mutex<Option<Lease>>,
+    leases: watch::Sender<Option<Lease>>,
+    /// How many act on the lease.
+    holders: Mutex<usize>,
+    let_go: Notify,
+    nodes: Mutex<Vec<ActiveNode>>,
+    agreed: Mutex<Arc<AgreedMembers>>,
+    rejections: Mutex<BTreeMap<String, u64>>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) commit_time: CommitTime,
+    /// How many clusters the node has left, each of which had ended, for another one.
+    pub(crate) clusters_left: Arc<AtomicU64>,
+    pub(crate) history: Arc<History>,
+    pub(crate) status: watch::Sender<Status>,
+    /// `None` once the node has stopped.
+    presence: Mutex<Option<broadcast::Sender<PresenceEvent>>>,
+    sessions: watch::Sender<Sessions>,
+    /// What callers have changed since the start.
+    changed: Mutex<Changed>,
+}
+
+/// Whether the brokers allow the node's user more than one session.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sessions {
+    /// At so many brokers that is being found out.
+    trials: usize,
+    /// At one of them it does not.
+    are_refused: bool,
+    /// At one of them it does.
+    are_allowed: bool,
+    /// The wait for the remaining trials has timed out.
+    is_over: bool,
+}
+
+/// Settings that were changed while the node ran, and hold for one that takes its place in the process.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Changed {
+    pub(crate) metric: Option<Metric>,
+    pub(crate) ring: Option<KeyRing>,
+}
+
+impl Shared {
+    pub(crate) fn new() -> Arc<Shared> {
+        Arc::new(Shared {
+            lease: Mutex::new(None),
+            commit_time: CommitTime::default(),
+            leases: watch::Sender::new(None),
+            holders: Mutex::new(0),
+            let_go: Notify::new(),
+            nodes: Mutex::new(Vec::new()),
+            agreed: Mutex::default(),
+            rejections: Mutex::new(BTreeMap::new()),
+            counters: Arc::default(),
+            clusters_left: Arc::default(),
+            history: Arc::default(),
+            status: watch::Sender::new(Status::default()),
+            presence: Mutex::new(Some(broadcast::Sender::new(PRESENCE_BACKLOG))),
+            sessions: watch::Sender::default(),
+            changed: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn set_lease(&self, lease: Option<Lease>) {
+        *lock(&self.lease) = lease;
+        self.leases.send_if_modified(|shown| {
+            let changed = *shown != lease;
+            *shown = lease;
+            changed
+        });
+    }
+
+    /// Every change of the lease.
+    pub(crate) fn leases(&self) -> watch::Receiver<Option<Lease>> {
+        self.leases.subscribe()
+    }
+
+    /// Counts a caller that acts on the lease.
+    pub(crate) fn hold(self: &Arc<Shared>) -> Holder {
+        *lock(&self.holders) += 1;
+        Holder(Arc::clone(self))
+    }
+
+    /// Whether a caller acts on the lease.
+    pub(crate) fn is_held(&self) -> bool {
+        *lock(&self.holders) > 0
+    }
+
+    /// Waits until a caller has stopped acting on the lease.
+    pub(crate) async fn let_go(&self) {
+        self.let_go.notified().await;
+    }
+
+    /// The lease, if the clock at this moment lies within it.
+    pub(crate) fn current_lease(&self) -> Option<Lease> {
+        let lease = *lock(&self.lease);
+        // The clock is read last: a process that was stopped before it may not claim what has
+        // run out meanwhile.
+        lease.filter(|lease| {
+            let now = clock::now();
+            lease.from <= now && now < lease.until
+        })
+    }
+
+    pub(crate) fn set_nodes(&self, nodes: Vec<ActiveNode>) {
+        *lock(&self.nodes) = nodes;
+    }
+
+    pub(crate) fn set_agreed(&self, agreed: AgreedMembers) {
+        *lock(&self.agreed) = Arc::new(agreed);
+    }
+
+    pub(crate) fn agreed(&self) -> Arc<AgreedMembers> {
+        Arc::clone(&lock(&self.agreed))
+    }
+
+    pub(crate) fn nodes(&self) -> Vec<ActiveNode> {
+        lock(&self.nodes).clone()
+    }
+
+    pub(crate) fn node_count(&self) -> usize {
+        lock(&self.nodes).len()
+    }
+
+    pub(crate) fn tell_presence(&self, change: PresenceEvent) {
+        if let Some(presence) = lock(&self.presence).as_ref() {
+            // Without anyone listening there is no one to tell.
+            let _ = presence.send(change);
+        }
+    }
+
+    /// Changes of presence from now on; the stream ends with the node.
+    pub(crate) fn presence(&self) -> broadcast::Receiver<PresenceEvent> {
+        let presence = lock(&self.presence).clone();
+        let ended = || broadcast::Sender::new(1);
+        presence.unwrap_or_else(ended).subscribe()
+    }
+
+    /// Ends the streams of changes of presence: the node has stopped.
+    pub(crate) fn end_presence(&self) {
+        lock(&self.presence).take();
+    }
+
+    /// At so many brokers it is found out now whether they allow a second session.
+    pub(crate) fn try_sessions(&self, trials: usize) {
+        self.sessions
+            .send_modify(|sessions| sessions.trials = trials);
+    }
+
+    pub(crate) fn tried_session(&self, is_refused: bool) {
+        self.sessions.send_modify(|sessions| {
+            sessions.trials = sessions.trials.saturating_sub(1);
+            sessions.are_refused |= is_refused;
+            sessions.are_allowed |= !is_refused;
+        });
+    }
+
+    /// Waits until it is known, but not for ever: one of several brokers may be down.
+    pub(crate) async fn allows_sessions(&self) -> bool {
+        let mut sessions = self.sessions.subscribe();
+        let is_known = |sessions: &Sessions| {
+            sessions.trials == 0 || sessions.are_refused || sessions.is_over && sessions.are_allowed
+        };
+        let known = timeout(SESSION_TRIAL, sessions.wait_for(is_known)).await;
+        if known.is_err() {
+            self.sessions
+                .send_modify(|sessions| sessions.is_over = true);
+        }
+        let sessions = self.sessions.borrow();
+        !sessions.are_refused && (sessions.trials == 0 || sessions.are_allowed)
+    }
+
+    pub(crate) fn changed(&self) -> Changed {
+        lock(&self.changed).clone()
+    }
+
+    pub(crate) fn on_metric(&self, metric: Metric) {
+        lock(&self.changed).metric = Some(metric);
+    }
+
+    pub(crate) fn on_keys(&self, ring: KeyRing) {
+        lock(&self.changed).ring = Some(ring);
+    }
+
+    pub(crate) fn count_rejection(&self, kind: String) {
+        *lock(&self.rejections).entry(kind).or_default() += 1;
+    }
+
+    pub(crate) fn rejections(&self) -> BTreeMap<String, u64> {
+        lock(&self.rejections).clone()
+    }
+}
+
+/// A caller that acts on the lease, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Holder(Arc<Shared>);
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        *lock(&self.0.holders) -= 1;
+        self.0.let_go.notify_one();
+    }
+}
+
+/// None of these locks is held across anything that can panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,112 @@
+//! Removing a cluster from Home Assistant: what a process that is no node does, without any key.
+
+use mqtt::{Event, Events, PublishError, SessionSetup};
+use replica::{Publish, Topics, Withdrawal};
+
+use crate::brokers::client_id::ClientId;
+use crate::brokers::connection::Mqtt;
+use crate::brokers::setup::{checked, random};
+use crate::error::{Error, Result};
+use crate::timeout::Timeout;
+
+/// Whose prefix a wrong one is.
+pub(crate) const HOME_ASSISTANT: &str = "Home Assistant";
+
+/// Removes the cluster's device, announced below `discovery_prefix`, from Home Assistant, and what its
+/// entities read from the broker. Nodes that run with [`crate::NodeBuilder::home_assistant`] hear it and
+/// do not announce the device again before they are started anew.
+///
+/// # Errors
+/// When something was given that cannot work, no session with the broker came up in `timeout`, or its
+/// ACL forbids it, which brokers tell by MQTT 5 only.
+pub async fn remove_from_home_assistant(
+    mqtt: Mqtt,
+    prefix: &str,
+    cluster: &str,
+    discovery_prefix: &str,
+    timeout: impl Into<Timeout>,
+) -> Result<()> {
+    let timeout = timeout.into();
+    let mqtt = mqtt.with_patience(timeout);
+    let topics = Topics::new(prefix, &checked("cluster", cluster)?)?;
+    let wrong = |source| Error::OtherPrefix {
+        what: HOME_ASSISTANT,
+        prefix: discovery_prefix.to_owned(),
+        source,
+    };
+    let withdrawal = Withdrawal::of(discovery_prefix, &topics).map_err(wrong)?;
+    let id = mqtt.client_id.map_or_else(
+        || Ok::<_, Error>(format!("client-{:016x}", u64::from_be_bytes(random()?))),
+        |ClientId(id)| Ok(id),
+    )?;
+    let mut done = Ok(());
+    for options in mqtt.brokers {
+        // Of several brokers one may be down: the device is removed where it can be.
+        done = done.and(withdraw(options, &withdrawal, &id, timeout).await);
+    }
+    done
+}
+
+async fn withdraw(
+    options: mqtt::Options,
+    withdrawal: &[Publish],
+    id: &str,
+    timeout: Timeout,
+) -> Result<()> {
+    let client_id = id.to_owned();
+    let (publisher, mut events) = mqtt::connect(options, move |_| SessionSetup {
+        client_id: client_id.clone(),
+        will: None,
+        subscriptions: Vec::new(),
+    })?;
+    let mut last = None;
+    match tokio::time::timeout(timeout.left(), connected(&mut events, &mut last)).await {
+        Ok(connected) => connected?,
+        Err(_) => return Err(last.unwrap_or_else(|| timeout.no_session()).into()),
+    }
+    let removed = tokio::time::timeout(timeout.left(), async {
+        for Publish { topic, payload, .. } in withdrawal.iter().cloned() {
+            let sent = publisher.publish_acknowledged(topic.as_str(), payload, true);
+            let taken = match sent {
+                Ok(delivery) => delivery.done().await,
+                Err(error) => Err(error),
+            };
+            taken.map_err(|error| not_taken(&topic, &error))?;
+        }
+        Ok(())
+    });
+    let removed = removed
+        .await
+        .unwrap_or(Err(Error::Unknown(timeout.limit())));
+    let _ = tokio::time::timeout(timeout.left(), publisher.disconnect()).await;
+    removed
+}
+
+fn not_taken(topic: &str, error: &PublishError) -> Error {
+    let hint = match error {
+        // With MQTT 3.1.1 a broker has no other way to say so.
+        PublishError::Unanswered => "; some brokers hang up on what their ACL forbids",
+        PublishError::Refused { .. } => "; allow it in its ACL or limits",
+        _ => "",
+    };
+    Error::Refused(format!(
+        "a message on {topic} was not delivered: {error}{hint}"
+    ))
+}
+
+pub(crate) async fn connected(
+    events: &mut Events,
+    last: &mut Option<mqtt::DisconnectReason>,
+) -> Result<()> {
+    loop {
+        match events.next().await {
+            Some(Event::Connected { .. }) => return Ok(()),
+            Some(Event::Disconnected { reason, .. }) if reason.is_permanent() => {
+                return Err(Error::Connect(reason));
+            }
+            Some(Event::Disconnected { reason, .. }) => *last = Some(reason),
+            Some(_) => {}
+            None => return Err(Error::Closed),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The log of a node: lines for people to `tracing`, with their values as fields, and to the hook where one
+//! was set.
+
+mod cluster;
+pub(crate) mod history;
+pub(crate) mod outage;
+mod repeats;
+pub(crate) mod told;
+mod tolerance;
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use raft::Rejection;
+use tracing::Level;
+
+use crate::log::history::{History, LogLine};
+
+pub(crate) use cluster::{Claim, ClusterLog, Seen};
+
+/// A hook for every line that the node logs, as node-raft-over-mqtt's `logFunction`.
+pub(crate) type LogFunction = Arc<dyn Fn(&str) + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) struct Log {
+    pub(crate) node: Arc<str>,
+    pub(crate) hook: Option<LogFunction>,
+    pub(crate) history: Arc<History>,
+}
+
+/// The values that a line names, as fields for programs that collect logs.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Fields<'a> {
+    /// What the line is about, in a word; not a field of the log.
+    pub(crate) kind: &'a str,
+    pub(crate) term: Option<u64>,
+    pub(crate) leader: Option<&'a str>,
+    /// The other node that the line is about.
+    pub(crate) peer: Option<&'a str>,
+    pub(crate) voters: Option<&'a str>,
+    pub(crate) token: Option<u64>,
+}
+
+impl Log {
+    pub(crate) fn info(&self, message: &str) {
+        self.say(Level::INFO, message, Fields::default());
+    }
+
+    pub(crate) fn warn(&self, message: &str) {
+        self.say(Level::WARN, message, Fields::default());
+    }
+
+    pub(crate) fn error(&self, message: &str) {
+        self.say(Level::ERROR, message, Fields::default());
+    }
+
+    /// One line. The message names all values itself: the fields are for programs, and `mqraft` does not print
+    /// them a second time.
+    fn say(&self, level: Level, message: &str, fields: Fields<'_>) {
+        let Fields {
+            kind,
+            term,
+            leader,
+            peer,
+            voters,
+            token,
+        } = fields;
+        macro_rules! say {
+            ($level:expr) => {
+                tracing::event!(
+                    $level,
+                    node = &*self.node,
+                    term,
+                    leader,
+                    peer,
+                    voters,
+                    token,
+                    "{message}"
+                )
+            };
+        }
+        let name = match level {
+            Level::ERROR => {
+                say!(Level::ERROR);
+                "error"
+            }
+            Level::WARN => {
+                say!(Level::WARN);
+                "warn"
+            }
+            Level::INFO => {
+                say!(Level::INFO);
+                "info"
+            }
+            _ => return say!(Level::DEBUG),
+        };
+        self.history.add(LogLine {
+            number: 0,
+            at: SystemTime::UNIX_EPOCH,
+            level: name,
+            kind: kind.to_owned(),
+            message: message.to_owned(),
+            term,
+            leader: leader.map(str::to_owned),
+            peer: peer.map(str::to_owned),
+        });
+        if let Some(hook) = &self.hook {
+            hook(message);
+        }
+    }
+}
+
+/// A message of a member that no correct member sends, in words.
+pub(crate) fn rejected(from: &str, reason: &Rejection) -> String {
+    let why = match reason {
+        Rejection::SecondLeader { term } => format!("term {term} has another leader"),
+        Rejection::ConflictBelowCommit { index } => {
+            format!("it contradicts the committed entry {index}")
+        }
+        Rejection::DisorderedEntries => "its entries are out of order".to_owned(),
+        Rejection::AcknowledgedTooMuch { match_index } => {
+            format!("it acknowledges entry {match_index}, which was never sent")
+        }
+        Rejection::BadSnapshot => "its snapshot is too large or inconsistent".to_owned(),
+        Rejection::TermTooFar { term } => format!("its term {term} is impossibly high"),
+        Rejection::NoVoters => "it configures a cluster without voters".to_owned(),
+    };
+    format!("ignored a message from {from}: {why}; is its data directory damaged or copied?")
+}
+
+/// A message that a broker did not take, and what to do; `None` where nothing is to be done.
+pub(crate) fn refused(broker: &str, topic: &str, answer: &mqtt::Answer) -> Option<String> {
+    if answer.is_mishap() {
+        tracing::debug!("{broker} did not bring a message on {topic} to everyone: {answer}");
+        return None;
+    }
+    Some(format!(
+        "{broker} refused a message on {topic}: {answer}; allow it in its ACL or limits"
+    ))
+}

@@ -1,0 +1,248 @@
+//! A lease that keeps itself alive, and what is held under it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::Time;
+use replica::{Action, KeyRange, LeaseId};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::state::kv::Kv;
+
+/// How often a session is kept alive within its time to live.
+const RENEWALS: u32 = 3;
+
+/// How many times as often a session is kept alive where answers take long.
+const SLOW_RENEWALS: u32 = 4;
+
+/// A commit time below this never makes keep-alives more frequent: a broker that is busy gets no more to do.
+const SLOW_COMMIT: Duration = Duration::from_millis(500);
+
+/// How soon to try again where no answer came, at least.
+const AGAIN: Duration = Duration::from_millis(50);
+
+/// A lease that is kept alive until it is ended, dropped or lost. Clones are handles to the same.
+///
+/// What is held under it (locks, elections, keys) is certain only while [`Session::is_alive`]: from
+/// the last keep-alive that a quorum confirmed, counted from when it was asked for, on a clock that
+/// counts suspend. Once that time has passed the session stays ended, even if the lease still lives.
+#[derive(Clone, Debug)]
+pub struct Session {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    kv: Kv,
+    lease: LeaseId,
+    ttl: Duration,
+    /// `None` once it has ended.
+    until: Arc<watch::Sender<Option<Time>>>,
+    entries: AtomicU64,
+    keeper: JoinHandle<()>,
+    /// For what is left to do when it, or what is held under it, is dropped, on whatever thread.
+    runtime: Handle,
+}
+
+impl Session {
+    /// Begins a session whose lease lives `ttl` unless it is kept alive, which happens at least
+    /// three times in that time. 100 ms to a year; below a second, a busy broker or disk ends it.
+    ///
+    /// # Errors
+    /// As [`Kv::grant`].
+    pub async fn begin(kv: &Kv, ttl: Duration) -> Result<Session> {
+        // Another cluster may have a lease of the same number, which is another client's.
+        let kv = kv.in_this_cluster();
+        let granted = kv.grant(ttl).await?;
+        let (lease, ttl) = (granted.lease(), Duration::from_millis(granted.grant.ttl_ms));
+        let until = Arc::new(watch::Sender::new(Some(granted.until())));
+        let keeper = tokio::spawn(keep_alive(kv.clone(), lease, ttl, Arc::clone(&until)));
+        Ok(Session {
+            inner: Arc::new(Inner {
+                kv,
+                lease,
+                ttl,
+                until,
+                entries: AtomicU64::new(0),
+                keeper,
+                runtime: Handle::current(),
+            }),
+        })
+    }
+
+    /// The lease that it keeps alive.
+    pub fn lease(&self) -> LeaseId {
+        self.inner.lease
+    }
+
+    /// The time that the lease lives without being kept alive.
+    pub fn ttl(&self) -> Duration {
+        self.inner.ttl
+    }
+
+    /// The state that it is a session of. Should the node's cluster end and the node join another one, this
+    /// fails with [`Error::NoSuchLease`]: the session has ended with its cluster.
+    pub fn kv(&self) -> &Kv {
+        &self.inner.kv
+    }
+
+    /// The time until which it certainly lives, on the clock of [`crate::now`]; `None` once it has
+    /// ended.
+    pub fn until(&self) -> Option<Time> {
+        let until = *self.inner.until.borrow();
+        until.filter(|until| clock::now() < *until)
+    }
+
+    /// Every change of that, to come. What was certain may have passed meanwhile: compare with
+    /// [`crate::now`].
+    pub fn watch_until(&self) -> watch::Receiver<Option<Time>> {
+        self.inner.until.subscribe()
+    }
+
+    /// Whether it certainly lives at this moment.
+    pub fn is_alive(&self) -> bool {
+        self.until().is_some()
+    }
+
+    /// Waits until it no longer certainly lives. After a suspend of the machine this returns a little
+    /// late, while [`Session::is_alive`] is right at once.
+    pub async fn ended(&self) {
+        let mut changes = self.watch_until();
+        while let Some(until) = self.until() {
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = clock::sleep_until(until) => {}
+            }
+        }
+    }
+
+    /// Ends it: what is held under it goes at once. From the call on, no handle takes it for alive.
+    ///
+    /// # Errors
+    /// As [`Kv::revoke`], but for a lease that had ended before; the lease then ends when its time is
+    /// over.
+    pub async fn end(&self) -> Result<()> {
+        self.inner.stop();
+        match self.inner.kv.revoke(self.inner.lease).await {
+            Ok(_) | Err(Error::NoSuchLease) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes a key of this session in the background: again and again, since a client that waits for it
+    /// to go would else wait as long as the session lives. And once more after `late`, where the key may be written
+    /// until then.
+    pub(crate) fn remove_soon(&self, key: Bytes, late: Option<Duration>) {
+        let (kv, until) = (self.inner.kv.clone(), self.watch_until());
+        self.inner.runtime.spawn(async move {
+            remove(&kv, &key, &until).await;
+            if let Some(late) = late {
+                tokio::time::sleep(late).await;
+                remove(&kv, &key, &until).await;
+            }
+        });
+    }
+
+    /// A number that no other entry of this session has.
+    pub(crate) fn next_entry(&self) -> u64 {
+        self.inner.entries.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl Inner {
+    /// It is kept alive no more, and what it was certain of it is no longer: others may be let in.
+    fn stop(&self) {
+        self.keeper.abort();
+        self.until.send_replace(None);
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.stop();
+        // What is held goes soon rather than when its time is over, if the runtime still runs.
+        let (kv, lease) = (self.kv.clone(), self.lease);
+        self.runtime.spawn(async move {
+            let _ = kv.revoke(lease).await;
+        });
+    }
+}
+
+/// Removes a key, unless the session that it goes with ends before that is done.
+async fn remove(kv: &Kv, key: &Bytes, until: &watch::Receiver<Option<Time>>) {
+    let delete = Action::Delete(KeyRange::Key(key.clone()));
+    loop {
+        match kv.act([], [delete.clone()]).await {
+            Ok(_) | Err(Error::Closed) => return,
+            Err(_) => tokio::time::sleep(AGAIN).await,
+        }
+        let lives = until.borrow().is_some_and(|until| clock::now() < until);
+        if !lives {
+            return;
+        }
+    }
+}
+
+/// The wait, shortened so that it ends at a multiple of `step`: leases of one client with the same time to
+/// live are asked for at the same moments, and what is asked for together shares a message.
+fn in_step(now: Time, wait: Duration, step: Duration) -> Duration {
+    let step = step.as_micros().max(1);
+    let beyond = u128::from((now + wait).0) % step;
+    wait.saturating_sub(Duration::from_micros(beyond as u64))
+}
+
+/// Keeps a lease alive until it is lost.
+async fn keep_alive(
+    kv: Kv,
+    lease: LeaseId,
+    ttl: Duration,
+    until: Arc<watch::Sender<Option<Time>>>,
+) {
+    let interval = ttl / RENEWALS;
+    let mut under_way = JoinSet::new();
+    loop {
+        let Some(end) = *until.borrow() else { return };
+        let now = clock::now();
+        if now >= end {
+            until.send_replace(None);
+            return;
+        }
+        while under_way.try_join_next().is_some() {}
+        // If each keep-alive waited for the one before, the session would lose the time of two answers.
+        if kv.commit_time() > SLOW_COMMIT.max(interval / 4) {
+            under_way.spawn(renew(kv.clone(), lease, end, Arc::clone(&until)));
+            tokio::time::sleep(interval / SLOW_RENEWALS).await;
+            continue;
+        }
+        // Of a time to live, two thirds are left when it is next asked for.
+        let left = end.since(now);
+        let wait = left.saturating_sub(interval.saturating_mul(RENEWALS - 1));
+        let wait = in_step(now, wait, interval / 4 * 3);
+        tokio::time::sleep(wait.max(AGAIN.min(interval / 4))).await;
+        renew(kv.clone(), lease, end, Arc::clone(&until)).await;
+    }
+}
+
+/// Asks once for a lease that is certain until `end` to be kept alive.
+async fn renew(kv: Kv, lease: LeaseId, end: Time, until: Arc<watch::Sender<Option<Time>>>) {
+    // An answer that comes late is as good: it counts from when this was asked for.
+    let left = end.since(clock::now()).max(AGAIN);
+    match kv.with_timeout(left).keep_alive(lease).await {
+        Ok(granted) => {
+            let newer = granted.until();
+            until.send_if_modified(|until| {
+                let certain = until.is_some_and(|end| clock::now() < end);
+                *until = certain.then_some(newer).max(until.filter(|_| certain));
+                true
+            });
+        }
+        Err(Error::NoSuchLease | Error::Closed) => drop(until.send_replace(None)),
+        Err(_) => {}
+    }
+}

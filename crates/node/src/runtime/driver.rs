@@ -1,0 +1,824 @@
+//! The one task that runs a node: waits, lets the pure node think, and carries out what it says.
+//!
+//! ```text
+//!  broker ─► events ─┐                                   ┌─► publisher ─► broker
+//!  disk ───► written ├─► inputs ─► Replica::step ─► effects ├─► writer ─► disk
+//!  callers ► commands┘        (all that waits, at once)   └─► answers, status, presence
+//! ```
+//!
+//! Everything that has arrived is taken in one step, so that what came together is answered
+//! together: one append, one sync, one acknowledgement.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use mqtt::{DisconnectReason, PublishError, Qos};
+use raft::Time;
+use replica::{
+    Done, Effect, Event, Input, LeaderTask, Link, Metric, Name, Publish, Replica, RequestError,
+    Session, SessionPlan, StopReason, Token,
+};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::brokers::links::{self, Links, Reached};
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::handle::shared::Shared;
+use crate::handle::status::{Broker, Status};
+use crate::integrations::Integrations;
+use crate::integrations::leader_topic::LeaderTopic;
+use crate::integrations::mqtt_api::own_session::OwnSession;
+use crate::log::outage::Contact;
+use crate::log::told::Told;
+use crate::log::{self, Claim, ClusterLog, Log, Seen};
+use crate::metrics::{BrokerMetrics, CommitTimer, Metrics};
+use crate::runtime::from_clients::FromClients;
+use crate::runtime::writer::{Writer, Written};
+use crate::state::agreed::AgreedMembers;
+use crate::state::command::{Ask, Command, TaskEnds};
+use crate::state::watchers::Watchers;
+
+/// How many inputs are taken in one step: bounds how long a burst delays the first answer.
+const MAX_INPUTS: usize = 256;
+
+/// How old the shown state of the log may be.
+const SHOW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Who is there is shown no sooner again than after this for each of them: a look costs the more the
+/// more there are.
+const SHOW_EACH: Duration = Duration::from_micros(100);
+
+/// How often it is told that another client has the node's client id.
+const CONTEST_TOLD: Duration = Duration::from_secs(600);
+
+pub(crate) struct Driver {
+    pub(crate) replica: Replica,
+    pub(crate) links: Links,
+    /// By the place of their broker, where they may have to carry requests and the mirror; else empty.
+    pub(crate) own_sessions: Vec<Arc<OwnSession>>,
+    /// The brokers, as their users write them.
+    pub(crate) urls: Vec<String>,
+    pub(crate) writer: Writer,
+    pub(crate) written: mpsc::UnboundedReceiver<Written>,
+    pub(crate) commands: mpsc::Receiver<Command>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) plan: SharedPlan,
+    pub(crate) integrations: Integrations,
+    pub(crate) log: Log,
+    pub(crate) cluster_log: ClusterLog,
+    pub(crate) state: DriverState,
+}
+
+/// How a node ended.
+pub(crate) struct End {
+    pub(crate) result: Result<()>,
+    /// What callers go on asking by, should another node take its place.
+    pub(crate) commands: mpsc::Receiver<Command>,
+    /// Whose cluster that node is to join.
+    pub(crate) successor: Option<Name>,
+}
+
+/// What a new session needs, for the task that connects.
+#[derive(Clone)]
+pub(crate) struct SharedPlan(Arc<Mutex<SessionPlan>>);
+
+impl SharedPlan {
+    pub(crate) fn new(plan: SessionPlan) -> SharedPlan {
+        SharedPlan(Arc::new(Mutex::new(plan)))
+    }
+
+    pub(crate) fn current(&self) -> SessionPlan {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn set(&self, plan: SessionPlan) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = plan;
+    }
+}
+
+/// What the driver remembers between steps.
+#[derive(Default)]
+pub(crate) struct DriverState {
+    inputs: Vec<Input>,
+    from_clients: FromClients,
+    answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
+    watchers: Watchers,
+    tasks: BTreeMap<Token, (Token, TaskEnds)>,
+    last_token: u64,
+    reached: Reached,
+    /// It has been connected to a broker since it started.
+    was_connected: bool,
+    told_warnings: Told,
+    told_errors: Told,
+    commit_timer: CommitTimer,
+    /// Who led last, for the count of changes.
+    last_leader: Option<String>,
+    /// What was said of the sessions with each broker.
+    contacts: BTreeMap<Link, Contact>,
+    leader_topic: LeaderTopic,
+    /// Brokers where another client has our client id, and when that was last told.
+    contested: BTreeMap<Link, Time>,
+    /// Something changed that a watcher of the status waits for.
+    changed: bool,
+    /// When the present step was due at the latest.
+    wake_at: Option<Time>,
+    /// The last turn did not wait, since its deadline had passed: never two in a row, so that a deadline that
+    /// stays due leaves time for others.
+    was_due: bool,
+    /// The sessions to come need a new plan.
+    new_keys: bool,
+    is_leader: bool,
+    shown_at: Time,
+    /// Who is there may be shown again.
+    nodes_at: Time,
+    /// It has changed, and is to be shown then.
+    nodes_late: bool,
+    stopping: bool,
+    /// The node's cluster has ended in favour of this node's.
+    successor: Option<Name>,
+    /// No handle is left that could ask for anything.
+    abandoned: bool,
+    /// The lead is being handed over: code that acts on the lease is to stop.
+    relinquishing: bool,
+}
+
+impl Driver {
+    /// Runs the node until it is shut down, or must stop.
+    pub(crate) async fn run(mut self) -> End {
+        let result = loop {
+            if let Err(error) = self.turn().await {
+                break Err(error);
+            }
+            if self.state.successor.is_some() || self.state.stopping && self.replica.has_stopped() {
+                break Ok(());
+            }
+        };
+        self.close(&result).await;
+        // Told to stop, it does; its cluster ends when it is started again.
+        let successor = self.state.successor.filter(|_| !self.state.stopping);
+        if successor.is_some() {
+            self.state.watchers.end();
+        }
+        End {
+            result,
+            commands: self.commands,
+            successor,
+        }
+    }
+
+    /// Waits for something to happen, and sees it through.
+    async fn turn(&mut self) -> Result<()> {
+        self.wait().await?;
+        self.gather()?;
+        let inputs = std::mem::take(&mut self.state.inputs);
+        self.state.watchers.next_step();
+        let now = clock::now();
+        if let Some(due) = self.state.wake_at.take() {
+            self.cluster_log.stalled(now.since(due), now);
+        }
+        if let Ok(shown) = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH) {
+            self.replica.set_wall_clock(shown, now);
+        }
+        let (messages, bytes) = self.links.backlog();
+        self.replica.set_backlog(messages, bytes);
+        let effects = self.replica.step(inputs, now);
+        if let Some(raft) = self.replica.raft() {
+            let commits = &self.shared.counters.commits;
+            self.state.commit_timer.look(raft, now, commits);
+        }
+        // A claim that is withdrawn or shortened must be so before anyone is told why.
+        self.shared.set_lease(self.replica.lease());
+        self.shared.commit_time.set(self.replica.commit_time());
+        self.cluster_log.campaign_timeout = self.replica.campaign_timeout();
+        if std::mem::take(&mut self.state.new_keys) {
+            self.plan.set(self.replica.session_plan());
+            self.log.info("cluster keys changed");
+        }
+        self.carry_out(effects).await?;
+        let integrations =
+            self.integrations
+                .step(&self.replica, &self.links, &self.shared, &self.log);
+        self.state.changed |= integrations;
+        self.relinquish();
+        self.show();
+        Ok(())
+    }
+
+    async fn wait(&mut self) -> Result<()> {
+        if !self.state.inputs.is_empty() {
+            return Ok(());
+        }
+        if !self.state.from_clients.is_empty() {
+            // The sessions bring what came meanwhile.
+            tokio::task::yield_now().await;
+            return Ok(());
+        }
+        let wake_at = self.next_wake();
+        let now = clock::now();
+        let is_due = wake_at.is_some_and(|at| at <= now);
+        self.state.was_due = is_due && !self.state.was_due;
+        if self.state.was_due {
+            // A timer takes up to a millisecond. The sessions bring what came meanwhile.
+            tokio::task::yield_now().await;
+            self.state.inputs.push(Input::Tick);
+            return Ok(());
+        }
+        // What is overdue already says nothing of a pause.
+        self.state.wake_at = wake_at.map(|at| at.max(now));
+        let relinquishing = self.state.relinquishing;
+        let abandoned = self.state.abandoned;
+        let timer = clock::wait_until(wake_at);
+        tokio::select! {
+            event = self.links.next() => self.take_event(event),
+            written = self.written.recv() => self.take_written(written),
+            command = self.commands.recv(), if !abandoned => {
+                // The last handle was dropped, which is final: handled once.
+                self.state.abandoned = command.is_none();
+                self.take_command(command.unwrap_or(Command::Shutdown));
+                Ok(())
+            }
+            () = self.shared.let_go(), if relinquishing => {
+                self.relinquish();
+                Ok(())
+            }
+            () = timer => {
+                self.state.inputs.push(Input::Tick);
+                Ok(())
+            }
+        }
+    }
+
+    /// Reports that no code acts on the lease any more, once that is so.
+    fn relinquish(&mut self) {
+        if self.state.relinquishing && !self.shared.is_held() {
+            self.state.relinquishing = false;
+            self.state.inputs.push(Input::Relinquished);
+        }
+    }
+
+    /// The node's own deadline, and the edges of its lease: at both `is_leader` changes without
+    /// any message.
+    fn next_wake(&self) -> Option<Time> {
+        let now = clock::now();
+        let lease = self.replica.lease().map(|lease| [lease.from, lease.until]);
+        let edges = lease.into_iter().flatten().filter(|edge| *edge > now);
+        let late = self.state.nodes_late.then_some(self.state.nodes_at);
+        let own = [
+            self.replica.next_deadline(),
+            self.integrations.next_deadline(),
+            late,
+        ];
+        own.into_iter().flatten().chain(edges).min()
+    }
+
+    /// Takes whatever else is there already.
+    fn gather(&mut self) -> Result<()> {
+        while self.state.inputs.len() < MAX_INPUTS {
+            if let Ok(written) = self.written.try_recv() {
+                self.take_written(Some(written))?;
+            } else if let Ok(command) = self.commands.try_recv() {
+                self.take_command(command);
+            } else if let Some(event) = self.links.try_next() {
+                self.take_event(Some(event))?;
+            } else {
+                break;
+            }
+        }
+        self.state.from_clients.move_part(&mut self.state.inputs);
+        Ok(())
+    }
+
+    // What came in.
+
+    fn take_event(&mut self, event: Option<(Link, mqtt::Event)>) -> Result<()> {
+        let Some((link, event)) = event else {
+            return Err(Error::Closed);
+        };
+        let event = match self.own_sessions.get(link.place()) {
+            Some(session) => session.take(event),
+            None => Some(event),
+        };
+        let Some(event) = event else {
+            return Ok(());
+        };
+        match event {
+            mqtt::Event::Connected { epoch } => {
+                self.on_packet_limit();
+                self.state.reached.connected(link);
+                self.state.was_connected = true;
+                self.state.changed = true;
+                let is_news = self.state.contacts.entry(link).or_default().connected();
+                self.integrations.on_connected();
+                if is_news && !self.is_contested(link) {
+                    let broker = self.broker(link);
+                    self.log.info(&format!("connected to {broker}"));
+                }
+                let session = Session {
+                    link,
+                    epoch: epoch.0,
+                };
+                self.state.inputs.push(Input::Connected(session));
+            }
+            mqtt::Event::FilesUnusable { detail } => self.log.warn(&format!(
+                "{detail}; what was read from the files before stays in use"
+            )),
+            mqtt::Event::NothingRetained { .. } => {
+                let broker = self.broker(link);
+                self.tell_once(format!(
+                    "{broker} does not retain messages: the cluster works, but other MQTT clients see the leader, \
+                     the nodes and mirrored keys only when they change"
+                ));
+            }
+            mqtt::Event::Message(message) if self.integrations.on_message(&message) => {}
+            mqtt::Event::Message(message) => {
+                let mqtt::Incoming {
+                    topic,
+                    payload,
+                    retained,
+                    properties: _,
+                } = message;
+                let (size, is_from_client) = (payload.len(), replica::is_from_client(&topic));
+                let input = Input::Received {
+                    over: link,
+                    topic,
+                    payload,
+                    retained,
+                };
+                if !is_from_client {
+                    self.state.inputs.push(input);
+                } else if !self.state.from_clients.push(size, input) {
+                    let shared = &self.shared;
+                    shared.count_rejection("too much waits that clients ask".to_owned());
+                }
+            }
+            mqtt::Event::Disconnected { reason, .. } => {
+                return self.on_disconnected(link, reason);
+            }
+            mqtt::Event::PacketLimit { max, source } => {
+                self.on_packet_limit();
+                if let Some(why) = links::told_limit(max, source) {
+                    let broker = self.broker(link);
+                    self.tell_once(format!("{broker} {why}"));
+                }
+            }
+            mqtt::Event::PublishRefused { topic, answer } => {
+                let fault = log::refused(&self.broker(link), &topic, &answer);
+                if let Some(fault) = fault {
+                    self.tell_once(fault);
+                    let forbidden = Input::Forbidden(link, topic.to_string());
+                    self.state.inputs.push(forbidden);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_packet_limit(&mut self) {
+        let limit = self.links.max_packet();
+        self.state.inputs.extend(limit.map(Input::PacketLimit));
+    }
+
+    fn on_disconnected(&mut self, link: Link, reason: DisconnectReason) -> Result<()> {
+        self.state.changed = true;
+        let for_good = reason.is_permanent();
+        // The others may take more.
+        self.on_packet_limit();
+        if let Some(topic) = self.state.leader_topic.on_disconnected(link, &reason) {
+            let broker = self.broker(link);
+            self.tell_once(format!(
+                "{broker} ends the session of this node for a message on {topic}: it publishes there no more, and other \
+                 MQTT clients do not see that it leads. Let this user write {topic}, then restart the node"
+            ));
+        }
+        let mut meaning = "";
+        // Also where there was no session: a node that may found a cluster then listens for longer before it does.
+        self.state.inputs.push(Input::Disconnected(link));
+        if self.state.reached.disconnected(link, for_good) && self.state.reached.is_empty() {
+            self.integrations.on_disconnected();
+            self.cluster_log.cut_off();
+            meaning = "; this node can neither lead nor write until it is connected";
+        }
+        let session = self.own_sessions.get(link.place());
+        let is_excused = session.is_some_and(|session| session.is_excused(&reason));
+        let is_known = reason.is_contest() && self.is_contested(link);
+        // A member was let in before: what is wrong now may only have started later than the node.
+        let gives_up = !self.replica.is_formed() && self.state.reached.is_hopeless(self.urls.len());
+        // Of a single broker the end of the node says the same.
+        let is_last_word = gives_up && self.urls.len() == 1;
+        let is_told = is_excused || is_known || is_last_word;
+        let told = (!is_told).then(|| reason.to_string());
+        let contact = self.state.contacts.entry(link).or_default();
+        let fault = contact.lost(told.as_deref());
+        if let Some(fault) = fault {
+            match reason.is_contest() {
+                true => self.state.contested.insert(link, clock::now()),
+                false => self.state.contested.remove(&link),
+            };
+            let broker = match self.urls.len() {
+                1 => String::new(),
+                _ => format!("{}: ", self.broker(link)),
+            };
+            let next = if gives_up { "" } else { "; retrying" };
+            let message = format!("{broker}{fault}{meaning}{next}");
+            match self.state.was_connected && self.state.reached.is_empty() {
+                true => self.log.error(&message),
+                // A node that starts before its broker waits for it.
+                false => self.log.warn(&message),
+            }
+        }
+        match gives_up {
+            true => Err(Error::Connect(reason)),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether it was told of late that another client has our client id there: sessions come and go then,
+    /// and a line for each would fill the log.
+    fn is_contested(&self, link: Link) -> bool {
+        let told = self.state.contested.get(&link);
+        told.is_some_and(|told| clock::now().since(*told) < CONTEST_TOLD)
+    }
+
+    fn broker(&self, link: Link) -> String {
+        match self.urls.as_slice() {
+            [_] => "the broker".to_owned(),
+            urls => urls.get(link.place()).cloned().unwrap_or_default(),
+        }
+    }
+
+    fn take_written(&mut self, written: Option<Written>) -> Result<()> {
+        match written {
+            Some(Written::Persisted(seq)) => self.state.inputs.push(Input::Persisted(seq)),
+            Some(Written::Formation) => self.state.inputs.push(Input::FormationSaved),
+            Some(Written::Trouble(trouble)) => self.state.inputs.push(Input::Disk(trouble)),
+            Some(Written::Failed(error)) => return Err(Error::Disk(Arc::new(error))),
+            None => return Err(Error::Closed),
+        }
+        Ok(())
+    }
+
+    fn take_command(&mut self, command: Command) {
+        let input = match command {
+            Command::Ask(Ask::Watch {
+                range,
+                from,
+                answer,
+            }) => {
+                self.state.last_token += 1;
+                let token = Token(self.state.last_token);
+                let gone = self.state.watchers.add(token, answer).into_iter();
+                self.state.inputs.extend(gone.map(Input::Unwatch));
+                Input::Watch { token, range, from }
+            }
+            Command::Ask(Ask::Request {
+                cluster: Some(cluster),
+                answer,
+                ..
+            }) if cluster != self.shared.clusters_left.load(Ordering::Relaxed) => {
+                let _ = answer.send(Err(RequestError::NoSuchLease));
+                return;
+            }
+            Command::Ask(Ask::Request {
+                operation,
+                timeout,
+                answer,
+                ..
+            }) => {
+                self.state.last_token += 1;
+                let token = Token(self.state.last_token);
+                self.state.answers.insert(token, answer);
+                Input::Request {
+                    token,
+                    operation,
+                    timeout,
+                }
+            }
+            Command::Task(task, ends) => {
+                self.state.last_token += 1;
+                let token = Token(self.state.last_token);
+                self.state.tasks.insert(token, (task.token, ends));
+                Input::Task(LeaderTask { token, ..task })
+            }
+            Command::GetStale { key, answer } => {
+                let _ = answer.send(self.replica.store().get(&key));
+                return;
+            }
+            Command::Metrics(answer) => {
+                let _ = answer.send(self.metrics());
+                return;
+            }
+            Command::SetMetric(metric) => {
+                self.state.changed = true;
+                self.shared.on_metric(metric);
+                Input::SetMetric(metric)
+            }
+            Command::SetRelinquishTimeout(timeout) => {
+                return self.replica.set_relinquish_timeout(timeout);
+            }
+            Command::SetKeys(ring) if !self.state.new_keys && self.replica.has_keys(&ring) => {
+                return;
+            }
+            Command::SetKeys(ring) => {
+                self.state.new_keys = true;
+                self.shared.on_keys(ring.clone());
+                Input::SetKeys(ring)
+            }
+            Command::Shutdown => {
+                self.state.stopping = true;
+                if self.replica.misses_voter() && crate::runtime::system_state::is_stopping() {
+                    self.replica.set_system_stopping();
+                }
+                Input::Leave
+            }
+        };
+        self.state.inputs.push(input);
+    }
+
+    // What is to be done.
+
+    async fn carry_out(&mut self, effects: Vec<Effect>) -> Result<()> {
+        let (mut writes, mut published) = (Vec::new(), false);
+        for effect in effects {
+            match effect {
+                Effect::Publish(publish) => {
+                    self.publish(None, publish);
+                    published = true;
+                }
+                Effect::PublishOver(link, publish) => self.publish(Some(link), publish),
+                Effect::Persist(persist) => writes.push(persist),
+                Effect::SaveFormation(record) => {
+                    self.writer.persist(std::mem::take(&mut writes));
+                    self.writer.save_formation(record);
+                }
+                Effect::Done { token, result } => {
+                    if let Some(answer) = self.state.answers.remove(&token) {
+                        // A caller that went away does not want to know.
+                        let _ = answer.send(result);
+                    }
+                }
+                Effect::TaskDone { token, end } => {
+                    if let Some((token, ends)) = self.state.tasks.remove(&token) {
+                        let _ = ends.send((token, end));
+                    }
+                }
+                Effect::Watched { token, watched } => self.state.watchers.answer(token, watched),
+                Effect::Event(event) => self.on_event(event)?,
+            }
+        }
+        if writes.is_empty() {
+            return Ok(());
+        }
+        // What a step publishes never waits for what it writes, and the others have the longer way: the
+        // sessions send before the disk's thread is woken.
+        if published {
+            tokio::task::yield_now().await;
+        }
+        self.writer.persist(writes);
+        Ok(())
+    }
+
+    /// In one session, or in all that are up.
+    fn publish(&mut self, over: Option<Link>, publish: Publish) {
+        let Publish {
+            topic,
+            payload,
+            retain,
+        } = publish;
+        // Frames may be lost, consensus repairs that; a status is to arrive.
+        let qos = if retain {
+            Qos::AtLeastOnce
+        } else {
+            Qos::AtMostOnce
+        };
+        let published = match over {
+            Some(link) => self.links.publish_over(link, topic, payload, qos, retain),
+            // However many clients ask, consensus does not wait behind the answers.
+            None if replica::is_for_client(&topic) => {
+                self.links.publish_in_background(topic, &payload)
+            }
+            // Only the topic `leader` is retained and the same for all brokers.
+            None if retain => self
+                .state
+                .leader_topic
+                .publish(&self.links, &topic, &payload),
+            None => self.links.publish(topic, &payload, qos, retain),
+        };
+        if let Err(error) = published {
+            // Sent again it would fail again.
+            if let PublishError::TooLarge { .. } = error {
+                self.tell_error_once(format!("message not sent, other nodes need it: {error}; raise the broker's packet limit (Mosquitto: max_packet_size)"));
+            }
+            self.shared
+                .count_rejection(format!("not published: {error}"));
+        }
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<()> {
+        match event {
+            Event::StatusChanged => {
+                self.state.changed = true;
+                self.integrations.on_node_changed();
+                let seen = self.seen();
+                self.count_leader(&seen);
+                self.cluster_log.status(seen, clock::now());
+            }
+            Event::Presence(change) => {
+                self.state.changed = true;
+                self.integrations.on_presence();
+                self.shared.tell_presence(change);
+            }
+            Event::Agreed => self.state.changed = true,
+            Event::Refused { topic, reason } => {
+                self.shared.count_rejection(reason.to_string());
+                self.tell_once(format!("ignored a message on {topic}: {reason}"));
+            }
+            Event::Rejected { from, reason } => {
+                self.shared.count_rejection(format!("{reason:?}"));
+                self.tell_once(log::rejected(&from, &reason));
+            }
+            Event::Relinquish => self.state.relinquishing = true,
+            Event::Stop(reason) => return Err(Error::Stopped(reason)),
+            Event::Retired(other) => self.state.successor = Some(other),
+            event @ (Event::Joined { .. } | Event::Trouble(_) | Event::TroubleEnded(_)) => {
+                self.state.changed = true;
+                self.cluster_log.gives_votes = self.replica.grows();
+                self.integrations.on_node_changed();
+                self.cluster_log.event(&event, clock::now());
+            }
+            event => self.cluster_log.event(&event, clock::now()),
+        }
+        Ok(())
+    }
+
+    fn count_leader(&mut self, seen: &Seen) {
+        if seen.leader.is_some() && seen.leader != self.state.last_leader {
+            self.state.last_leader.clone_from(&seen.leader);
+            let changes = &self.shared.counters.leader_changes;
+            changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn seen(&self) -> Seen {
+        Seen {
+            role: self.replica.role(),
+            is_witness: self.replica.is_witness(),
+            term: self.replica.term().0,
+            leader: self.replica.leader().map(|name| name.to_string()),
+        }
+    }
+
+    /// Logs that the claim to be the only leader began or ended.
+    fn log_claim(&mut self, now: Time) {
+        let claim = match self.shared.current_lease() {
+            Some(lease) => Claim::Held(lease.epoch.token().0),
+            None if self.state.stopping => Claim::Stopping,
+            None if self.state.reached.is_empty() => Claim::CutOff,
+            None => Claim::Ended,
+        };
+        self.cluster_log.claim(&claim, now);
+    }
+
+    fn tell_error_once(&mut self, what: String) {
+        if self.state.told_errors.is_new(&what) {
+            self.log.error(&what);
+        }
+    }
+
+    /// Logs each message once; repetitions are only counted.
+    fn tell_once(&mut self, what: String) {
+        if self.state.told_warnings.is_new(&what) {
+            self.log.warn(&what);
+        }
+    }
+
+    // What can be seen from outside.
+
+    /// Shows what changed: roles and the like at once, how far the log has come now and then.
+    fn show(&mut self) {
+        let is_leader = self.shared.current_lease().is_some();
+        let now = clock::now();
+        self.cluster_log.time(!self.state.reached.is_empty(), now);
+        if self.state.is_leader != is_leader {
+            self.log_claim(now);
+        }
+        let is_news = std::mem::take(&mut self.state.changed) || self.state.is_leader != is_leader;
+        let stale = now.since(self.state.shown_at) >= SHOW_INTERVAL;
+        self.state.nodes_late |= is_news;
+        if (self.state.nodes_late || stale) && now >= self.state.nodes_at {
+            self.show_nodes(now);
+        }
+        if !is_news && !stale {
+            return;
+        }
+        self.state.is_leader = is_leader;
+        self.state.shown_at = now;
+        let status = self.status();
+        self.shared.status.send_if_modified(|shown| {
+            let changed = *shown != status;
+            *shown = status;
+            changed
+        });
+    }
+
+    fn show_nodes(&mut self, now: Time) {
+        self.state.nodes_late = false;
+        let mut nodes = self.replica.active_nodes();
+        nodes.extend(self.integrations.active_nodes());
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        let each = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
+        self.state.nodes_at = now + SHOW_EACH.saturating_mul(each);
+        self.shared.set_nodes(nodes);
+        let agreed = self.replica.agreed();
+        self.shared.set_agreed(AgreedMembers {
+            revision: agreed.revision(),
+            nodes: agreed.nodes().cloned().collect(),
+        });
+    }
+
+    fn brokers(&self) -> Vec<Broker> {
+        let broker = |(place, url): (usize, &String)| Broker {
+            url: url.clone(),
+            connected: Link::new(place).is_some_and(|link| self.state.reached.is_up(link)),
+        };
+        self.urls.iter().enumerate().map(broker).collect()
+    }
+
+    fn metrics(&self) -> Metrics {
+        let publishers = self.links.publishers();
+        let brokers = publishers.map(|(link, publisher)| BrokerMetrics {
+            url: self.urls.get(link.place()).cloned().unwrap_or_default(),
+            connected: self.state.reached.is_up(link),
+            round_trip: publisher.round_trip(),
+            waiting_messages: publisher.queued(),
+        });
+        let (counters, load) = (&self.shared.counters, &self.writer.load);
+        Metrics {
+            leader_changes: counters.leader_changes.load(Ordering::Relaxed),
+            commits: counters.commits.read(),
+            syncs: load.syncs.read(),
+            rejections: self.shared.rejections(),
+            sizes: self.replica.sizes(),
+            waiting_commands: self.commands.len(),
+            waiting_writes: load.waiting.load(Ordering::Relaxed),
+            brokers: brokers.collect(),
+        }
+    }
+
+    fn status(&self) -> Status {
+        let status = self.replica.status();
+        let missing = self.replica.missing_voters();
+        let legacy = self
+            .integrations
+            .legacy_status(self.shared.status.borrow().legacy.as_ref());
+        Status {
+            connected: !self.state.reached.is_empty(),
+            brokers: self.brokers(),
+            role: self.replica.role(),
+            witness: self.replica.is_witness(),
+            term: status.term,
+            leader: status.leader,
+            metric: self.replica.metric().value(),
+            leader_metric: self.replica.leader_metric().map(Metric::value),
+            is_leader: self.shared.current_lease().is_some(),
+            last_index: status.last_index,
+            commit_index: status.commit_index,
+            applied_index: status.applied_index,
+            applied_digest: status.applied_digest,
+            voters: status.voters,
+            missing_voters: missing.iter().map(|name| name.to_string()).collect(),
+            trouble: status.trouble,
+            legacy,
+        }
+    }
+
+    /// Says farewell where there is still someone to hear it.
+    async fn close(&mut self, result: &Result<()>) {
+        self.shared.set_lease(None);
+        if result.is_err() {
+            let effects = self.replica.step([Input::Shutdown], clock::now());
+            for effect in effects {
+                match effect {
+                    _ if name_is_taken(result) => {}
+                    Effect::Publish(publish) => self.publish(None, publish),
+                    Effect::PublishOver(link, publish) => self.publish(Some(link), publish),
+                    _ => {}
+                }
+            }
+        }
+        self.links.disconnect().await;
+        self.state.reached = Reached::default();
+        let status = self.status();
+        self.shared.status.send_replace(status);
+    }
+}
+
+/// The other process's status stands under our name then, and is to stay.
+fn name_is_taken(result: &Result<()>) -> bool {
+    matches!(result, Err(Error::Stopped(StopReason::NameTaken(_))))
+}

@@ -1,0 +1,9 @@
+//! A running node: its start, its event loop and the thread that writes to its disk.
+
+pub(crate) mod disk_watch;
+pub(crate) mod driver;
+pub(crate) mod from_clients;
+pub(crate) mod start;
+pub(crate) mod system_state;
+pub(crate) mod volatile_dir;
+pub(crate) mod writer;

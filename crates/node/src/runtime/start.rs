@@ -1,0 +1,544 @@
+//! How a node starts: what it was told is checked, its data directory opened, its brokers connected, and
+//! the tasks spawned that run it.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use raft::NodeKey;
+use replica::{
+    Config, Copies, HomeAssistant, KeyRing, Legacy, Metric, Name, Plan, Replica, Session,
+    SessionPlan, Tags, Topics,
+};
+use store::{RealDisk, Store, StoreOptions};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::boxed::Boxed;
+use crate::brokers::client_id::ClientId;
+use crate::brokers::connection::Mqtt;
+use crate::brokers::links::Links;
+use crate::brokers::setup::{self, checked, random, subscriptions};
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::files::archive::{is_unused_data_dir, unreadable};
+use crate::handle::builder::NodeBuilder;
+use crate::handle::node::RaftNode;
+use crate::handle::shared::{Changed, Shared};
+use crate::integrations::Integrations;
+use crate::integrations::mqtt_api::MqttApi;
+use crate::integrations::mqtt_api::own_session::OwnSession;
+use crate::integrations::withdraw::HOME_ASSISTANT;
+use crate::log::{ClusterLog, Log};
+use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
+use crate::runtime::volatile_dir;
+use crate::runtime::writer::{Writer, Written};
+use crate::state::command::Command;
+use crate::state::kv::{Asks, Kv};
+
+/// How many commands may wait for the node before callers wait too.
+const COMMANDS: usize = 4_096;
+
+/// The bounds of [`NodeBuilder::election_timeout`].
+const ELECTION_TIMEOUTS: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(50)..=Duration::from_secs(600);
+
+/// What [`NodeBuilder::expect_voters`] takes.
+const EXPECTABLE: std::ops::RangeInclusive<u32> = 1..=9;
+
+/// What a node was told, known to work.
+struct Checked {
+    names: Names,
+    topics: Topics,
+    plan: Plan,
+    timing: raft::Options,
+    metric: Metric,
+    tags: Tags,
+    ring: KeyRing,
+    integrations: Integrations,
+    data_dir: PathBuf,
+}
+
+struct Names {
+    id: Name,
+    cluster: Name,
+    voters: Vec<Name>,
+}
+
+/// The node as its data directory left it, and what writes there.
+struct Opened {
+    key: NodeKey,
+    replica: Replica,
+    writer: Writer,
+    written: mpsc::UnboundedReceiver<Written>,
+}
+
+/// The sessions with the brokers.
+struct Connected {
+    links: Links,
+    plan: SharedPlan,
+    /// What further sessions with the same brokers need.
+    brokers: Vec<mqtt::Options>,
+    client_id: Option<ClientId>,
+    drawn_ids: SessionPlan,
+}
+
+/// A node that is about to run.
+struct Begun {
+    checked: Checked,
+    opened: Opened,
+    connected: Connected,
+}
+
+/// What outlives the node where another one takes its place in the process.
+struct Handles {
+    commands: mpsc::Receiver<Command>,
+    kv: Kv,
+    shared: Arc<Shared>,
+    log: Log,
+}
+
+impl NodeBuilder {
+    /// Opens the data directory and starts the node on the current tokio runtime. The broker
+    /// need not be there yet: the node tries until it is.
+    ///
+    /// # Errors
+    /// When something was given that cannot work, or the data directory cannot be opened. What
+    /// goes wrong later is told by [`RaftNode::stopped`].
+    pub async fn start(self) -> Result<RaftNode> {
+        self.starting().await
+    }
+
+    fn starting(self) -> Boxed<'static, Result<RaftNode>> {
+        Box::pin(async move {
+            let begun = self.begin(Changed::default()).await?;
+            Ok(self.spawn(begun))
+        })
+    }
+
+    async fn begin(&self, changed: Changed) -> Result<Begun> {
+        let mut checked = self.check()?;
+        checked.metric = changed.metric.unwrap_or(checked.metric);
+        checked.ring = changed.ring.unwrap_or(checked.ring);
+        if let Some(voter) = duplicate(&checked.names.voters) {
+            tracing::error!(
+                "{voter} stands twice in the list of voters and counts once: is another one missing?"
+            );
+        }
+        let opened = self.open(&checked).await?;
+        let mut others = checked.integrations.subscriptions();
+        if checked.plan.is_auto() {
+            // Whether a cluster that is stopped may come back.
+            others.push((checked.topics.leader(), mqtt::Qos::AtLeastOnce));
+        }
+        let connected = connect(self.mqtt.clone(), opened.replica.session_plan(), others)?;
+        Ok(Begun {
+            checked,
+            opened,
+            connected,
+        })
+    }
+
+    /// Checks what was given as [`start`](NodeBuilder::start) does, without a connection, and without a change to
+    /// the data directory.
+    ///
+    /// # Errors
+    /// When something was given that cannot work, or that is certainly a mistake: a voter that stands in the list
+    /// twice.
+    pub fn verify(&self) -> Result<()> {
+        let checked = self.check()?;
+        match duplicate(&checked.names.voters) {
+            Some(voter) => Err(Error::Voters(format!(
+                "{voter} stands twice in the list of voters: name each voter once"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn check(&self) -> Result<Checked> {
+        let names = self.names()?;
+        let checked = Checked {
+            plan: self.plan(&names)?,
+            timing: self.timing()?,
+            metric: self
+                .metric
+                .map(Metric::new)
+                .transpose()?
+                .unwrap_or_default(),
+            tags: Tags::new(self.tags.iter().cloned())?,
+            ring: self.checked_ring()?,
+            integrations: self.integrations(&names)?,
+            topics: Topics::new(&self.prefix, &names.cluster)?,
+            data_dir: self.data_dir.clone().ok_or(Error::Missing(
+                "a node needs a data directory: what it promises must outlive the process",
+            ))?,
+            names,
+        };
+        let newest = self.frame_version;
+        if !(1..=replica::VERSION).contains(&newest) {
+            return Err(Error::FrameVersion(format!(
+                "this build speaks the frame versions 1 to {}, not {newest}",
+                replica::VERSION
+            )));
+        }
+        // A cluster that is there already works on its broker, whatever its names, and has its voters.
+        let Names { id, voters, .. } = &checked.names;
+        let forms = self.auto || self.expect_voters.is_some() || !voters.is_empty();
+        if forms && is_unused_data_dir(&checked.data_dir) {
+            checked.topics.check_length(voters.iter().chain([id]))?;
+        }
+        Ok(checked)
+    }
+
+    async fn open(&self, checked: &Checked) -> Result<Opened> {
+        let names = &checked.names;
+        let (store, recovered) = open_store(checked.data_dir.clone(), names).await?;
+        let identity = recovered.identity;
+        if let Some(cut) = &recovered.cut {
+            tracing::warn!("a write that a power cut had left unfinished was cut off: {cut:?}");
+        }
+        let may_vote = checked.plan != Plan::Voters(Vec::new());
+        if may_vote && let Some(warning) = volatile_dir::warning(&checked.data_dir) {
+            tracing::warn!("{warning}");
+        }
+        let lease_ms = u32::try_from(self.election_timeout.as_millis()).unwrap_or(u32::MAX);
+        let (id, cluster, voters) = (&names.id, &names.cluster, &names.voters);
+        let config = Config {
+            prefix: self.prefix.clone(),
+            metric: checked.metric,
+            tags: checked.tags.clone(),
+            settings: raft::Settings {
+                lease_ms,
+                ..raft::Settings::default()
+            },
+            raft: checked.timing,
+            ring: checked.ring.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            plan: checked.plan.clone(),
+            hand_over: self.hand_over,
+            autopilot: self.autopilot,
+            frame_version: self.frame_version,
+            witness: self.witness,
+            brokers: self.mqtt.urls(),
+            ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
+        };
+        let formation = identity.formation.as_deref();
+        let seed = random()?;
+        let replica = Replica::new(config, formation, recovered.durable, seed, clock::now())
+            .map_err(Error::of_start)?;
+        let (reports, written) = mpsc::unbounded_channel();
+        let writer = Writer::start(store, &checked.data_dir, reports).map_err(|source| {
+            Error::Open(store::OpenError::Unreadable {
+                file: "the disk thread".to_owned(),
+                operation: "start",
+                source,
+            })
+        })?;
+        Ok(Opened {
+            key: identity.key,
+            replica,
+            writer,
+            written,
+        })
+    }
+
+    /// Leaves the node to its task.
+    fn spawn(self, begun: Begun) -> RaftNode {
+        let (commands, command_queue) = mpsc::channel(COMMANDS);
+        let (outcome, stopped) = watch::channel(None);
+        let shared = Shared::new();
+        let log = Log {
+            node: begun.checked.names.id.as_str().into(),
+            hook: self.log_function.clone(),
+            history: Arc::clone(&shared.history),
+        };
+        let handles = Handles {
+            commands: command_queue,
+            kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout)
+                .with_commit_time(&shared.commit_time),
+            shared: Arc::clone(&shared),
+            log: log.clone(),
+        };
+        let node = RaftNode::new(commands, shared, stopped, self.request_timeout);
+        tokio::spawn(async move {
+            let shared = Arc::clone(&handles.shared);
+            let result = self.live(begun, handles).await;
+            shared.end_presence();
+            if let Err(error) = &result {
+                log.warn(&format!("stopped: {error}"));
+            }
+            outcome.send_replace(Some(result.map_err(Arc::new)));
+        });
+        node
+    }
+
+    /// Runs the node to its end. Where its cluster has ended in favour of another one, it joins that as a new
+    /// node.
+    async fn live(&self, mut begun: Begun, mut handles: Handles) -> Result<()> {
+        loop {
+            let (data_dir, key) = (begun.checked.data_dir.clone(), begun.opened.key);
+            let end = self.run(begun, &mut handles).await;
+            handles.commands = end.commands;
+            let Some(other) = end.successor else {
+                return end.result;
+            };
+            handles.log.info(&format!(
+                "this cluster was empty and has ended: joining the cluster of {other}, with a new node id"
+            ));
+            let left = &handles.shared.clusters_left;
+            left.fetch_add(1, Ordering::Relaxed);
+            give_up(data_dir, key).await?;
+            begun = self.begin(handles.shared.changed()).await?;
+        }
+    }
+
+    /// Runs it, and beside it what answers the requests of others and keeps the mirror.
+    async fn run(&self, begun: Begun, handles: &mut Handles) -> End {
+        let Begun {
+            checked,
+            opened,
+            connected,
+        } = begun;
+        let Handles {
+            commands,
+            kv,
+            shared,
+            log,
+        } = handles;
+        let apis = self.mqtt_apis(&checked, &connected, kv, shared, log);
+        let driver = Driver {
+            replica: opened.replica,
+            links: connected.links,
+            own_sessions: apis.iter().map(|one| Arc::clone(&one.own)).collect(),
+            urls: self.mqtt.urls(),
+            writer: opened.writer,
+            written: opened.written,
+            commands: std::mem::replace(commands, mpsc::channel(1).1),
+            shared: Arc::clone(shared),
+            plan: connected.plan,
+            integrations: checked.integrations,
+            cluster_log: ClusterLog::new(
+                log.clone(),
+                checked.names.cluster.to_string(),
+                &self.mqtt.urls(),
+                self.election_timeout,
+            ),
+            log: log.clone(),
+            state: DriverState::default(),
+        };
+        let mut others = JoinSet::new();
+        for api in apis {
+            others.spawn(api.run());
+        }
+        driver.run().await
+    }
+
+    /// What answers requests and publishes the mirror, one for each broker; none where neither is wanted.
+    fn mqtt_apis(
+        &self,
+        checked: &Checked,
+        connected: &Connected,
+        kv: &Kv,
+        shared: &Arc<Shared>,
+        log: &Log,
+    ) -> Vec<MqttApi> {
+        if self.one_session {
+            shared.tried_session(true);
+        }
+        if self.requests.is_none() && self.mirror.is_empty() && !self.opens_sessions {
+            return Vec::new();
+        }
+        shared.try_sessions(connected.brokers.len());
+        let root = checked.topics.root();
+        let copies = (connected.brokers.len() > 1).then(Arc::<Mutex<Copies>>::default);
+        let brokers = connected.brokers.iter().zip(connected.links.publishers());
+        let one = |(options, (link, publisher)): (&mqtt::Options, _)| MqttApi {
+            link,
+            copies: copies.clone(),
+            access: self.requests.clone(),
+            prefixes: self.mirror.clone(),
+            options: options.clone(),
+            root: root.to_owned(),
+            name: checked.names.id.clone(),
+            own: Arc::new(OwnSession::new(
+                publisher,
+                root,
+                self.one_session,
+                log.clone(),
+            )),
+            forbidden: Arc::default(),
+            client_id: connected.client_id.clone(),
+            drawn_id: connected.drawn_ids.client_id(Session { link, epoch: 0 }),
+            kv: kv.clone(),
+            shared: Arc::clone(shared),
+            log: log.clone(),
+        };
+        brokers.map(one).collect()
+    }
+
+    fn names(&self) -> Result<Names> {
+        let mut voters = Vec::new();
+        for voter in &self.voters {
+            voters.push(checked("voter", voter)?);
+        }
+        let names = Names {
+            id: checked("node id", &self.id)?,
+            cluster: checked("cluster", &self.cluster)?,
+            voters,
+        };
+        Ok(names)
+    }
+
+    fn plan(&self, names: &Names) -> Result<Plan> {
+        let is_told = self.expect_voters.is_some() || !names.voters.is_empty();
+        match self.expect_voters {
+            _ if self.auto && is_told => Err(Error::Voters(
+                "a node that founds or joins by itself is told no voters, and no number of them"
+                    .to_owned(),
+            )),
+            None if self.only_joins => Ok(Plan::Join),
+            None if self.auto => Ok(Plan::Auto),
+            None => Ok(Plan::Voters(names.voters.clone())),
+            Some(_) if self.witness => Err(Error::Voters(
+                "a witness is named among the voters, or added later: it cannot be expected"
+                    .to_owned(),
+            )),
+            Some(_) if !names.voters.is_empty() => Err(Error::Voters(
+                "the voters are either named or expected, not both".to_owned(),
+            )),
+            Some(expect) if EXPECTABLE.contains(&expect) => Ok(Plan::Expect(expect)),
+            Some(expect) => Err(Error::Voters(format!(
+                "1 to 9 voters can be expected, not {expect}"
+            ))),
+        }
+    }
+
+    fn integrations(&self, names: &Names) -> Result<Integrations> {
+        let topics = Topics::new(&self.prefix, &names.cluster)?;
+        let (seed, now) = (u64::from_be_bytes(random()?), clock::now());
+        let wrong = |what, prefix: &String| {
+            let prefix = prefix.clone();
+            move |source| Error::OtherPrefix {
+                what,
+                prefix,
+                source,
+            }
+        };
+        let legacy = self.legacy.as_ref().map(|prefix| {
+            let me = names.id.clone();
+            let legacy = Legacy::new(prefix, topics.root(), me, seed, now);
+            legacy.map_err(wrong("legacy", prefix))
+        });
+        let home = self.home_assistant.as_ref().map(|prefix| {
+            let version = env!("CARGO_PKG_VERSION");
+            let home = HomeAssistant::new(prefix, &topics, version, seed, now);
+            home.map_err(wrong(HOME_ASSISTANT, prefix))
+        });
+        Ok(Integrations::new(legacy.transpose()?, home.transpose()?))
+    }
+
+    fn checked_ring(&self) -> Result<KeyRing> {
+        let ring = self.ring.clone().ok_or(Error::Missing(
+            "a node needs the cluster key (`mqraft keygen` makes one), or --insecure for a broker on this machine",
+        ))?;
+        if ring.is_insecure() && !self.mqtt.replaces_key() {
+            return Err(Error::Insecure {
+                broker: self.mqtt.url(),
+            });
+        }
+        Ok(ring)
+    }
+
+    fn timing(&self) -> Result<raft::Options> {
+        let election_timeout = self.election_timeout;
+        if !ELECTION_TIMEOUTS.contains(&election_timeout) {
+            return Err(Error::Timing(format!(
+                "an election timeout lies between 50 ms and 10 min, not at {election_timeout:?}"
+            )));
+        }
+        let heartbeat_interval = self
+            .heartbeat_interval
+            .unwrap_or_else(|| raft::Options::heartbeat_interval(election_timeout));
+        if heartbeat_interval.is_zero() || heartbeat_interval > election_timeout / 2 {
+            return Err(Error::Timing(format!(
+                "a heartbeat interval of {heartbeat_interval:?} does not fit an election timeout of {election_timeout:?}: it is above zero and at most half of it"
+            )));
+        }
+        Ok(raft::Options {
+            election_timeout,
+            follows_link: self.follows_link,
+            heartbeat_interval,
+            ..raft::Options::default()
+        })
+    }
+}
+
+/// One name twice is one voter less than was meant, so a cluster that survives less.
+fn duplicate(voters: &[Name]) -> Option<&Name> {
+    let mut places = voters.iter().enumerate();
+    let duplicate = places.find(|(place, voter)| voters[..*place].contains(voter));
+    duplicate.map(|(_, voter)| voter)
+}
+
+/// Starts a session with each broker; `others` is subscribed to beside what the node itself needs.
+fn connect(
+    mqtt: Mqtt,
+    session_plan: SessionPlan,
+    others: Vec<(String, mqtt::Qos)>,
+) -> Result<Connected> {
+    let mut mqtt = mqtt.heard_on(&session_plan.own_topic());
+    let brokers = mqtt.brokers.clone();
+    let client_id = mqtt.client_id.clone();
+    // A node knows what it has said: without this every append would come back to its leader.
+    let [broadcasts, ..] = session_plan.subscriptions();
+    for options in &mut mqtt.brokers {
+        options.no_local = vec![broadcasts.clone()];
+    }
+    let plan = SharedPlan::new(session_plan.clone());
+    let (plans, given_id) = (plan.clone(), client_id.clone());
+    let links = Links::connect(mqtt, move |session| {
+        let plan = plans.current();
+        let subscriptions = [subscriptions(&plan.subscriptions()), others.clone()].concat();
+        setup::session(&plan, given_id.as_ref(), session, subscriptions)
+    })?;
+    Ok(Connected {
+        links,
+        plan,
+        brokers,
+        client_id,
+        drawn_ids: session_plan,
+    })
+}
+
+/// Makes the data directory of the node with this key a new node's to use.
+async fn give_up(data_dir: PathBuf, key: NodeKey) -> Result<()> {
+    let giving_up = tokio::task::spawn_blocking(move || {
+        let disk = RealDisk::open(&data_dir).map_err(|source| unreadable(&data_dir, source))?;
+        store::give_up(disk, key)
+    });
+    let given_up = giving_up.await.map_err(|_| Error::Closed)?;
+    Ok(given_up?)
+}
+
+async fn open_store(
+    data_dir: PathBuf,
+    names: &Names,
+) -> Result<(Store<RealDisk>, store::Recovered)> {
+    let options = StoreOptions::new(names.id.as_str(), names.cluster.as_str());
+    let key = NodeKey(u128::from_be_bytes(random()?));
+    let opening = tokio::task::spawn_blocking(move || {
+        let disk = RealDisk::open(&data_dir).map_err(|source| unreadable(&data_dir, source))?;
+        let was_interrupted = disk.was_interrupted();
+        let opened = Store::open(disk, &options, || key)?;
+        if was_interrupted {
+            tracing::warn!(
+                node = options.name,
+                "the last run ended without a shutdown: the process was killed, it crashed, or power failed"
+            );
+        }
+        Ok::<_, store::OpenError>(opened)
+    });
+    let opened = opening.await.map_err(|_| Error::Closed)?;
+    Ok(opened?)
+}

@@ -1,0 +1,89 @@
+//! The nodes that are there as the cluster has agreed, and every change of them.
+
+use replica::{AgreedNode, KeyEvent, KeyRange, Name};
+
+use crate::error::Result;
+use crate::state::kv::{Kv, Watch};
+
+/// The nodes that are there, as the cluster has agreed at one revision.
+///
+/// The leader adds a node once the node has proved that it lives, and removes it: at once where its
+/// session ended, else when it has been asked in vain. A node that was cut off for a while may go and
+/// come again.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AgreedMembers {
+    /// The revision of the state.
+    pub revision: u64,
+    /// The nodes by name, each with its role, metric and tags.
+    pub nodes: Vec<AgreedNode>,
+}
+
+impl AgreedMembers {
+    /// Reads it from the leader, linearizably, and every change from then on. With some hundreds of
+    /// nodes and more it takes several answers, between which one may change: the changes tell.
+    ///
+    /// # Errors
+    /// As [`Kv::get`].
+    pub async fn watch(kv: &Kv) -> Result<(AgreedMembers, AgreedChanges)> {
+        let nodes = KeyRange::Prefix(replica::NODES.into());
+        let list = kv.list(nodes.clone()).await?;
+        let read = |pair: &replica::KeyValue| AgreedNode::read(&pair.key, &pair.value);
+        let members = AgreedMembers {
+            revision: list.revision,
+            nodes: list.pairs.iter().filter_map(read).collect(),
+        };
+        let watch = kv.watch(nodes, list.revision + 1);
+        Ok((members, AgreedChanges { watch }))
+    }
+}
+
+/// One change of the nodes that are there.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AgreedChange {
+    /// The revision at which it happened; several may share it.
+    pub revision: u64,
+    /// The name of the node.
+    pub name: Name,
+    /// The node from then on; `None` once it is gone.
+    pub node: Option<AgreedNode>,
+    /// Whether its name was not there before.
+    pub arrived: bool,
+}
+
+/// Changes of the nodes that are there, in the order of revisions, none left out and none told twice.
+#[derive(Debug)]
+pub struct AgreedChanges {
+    watch: Watch,
+}
+
+impl AgreedChanges {
+    /// The next change. Safe to cancel.
+    ///
+    /// # Errors
+    /// As [`Watch::next`]: [`crate::Error::Compacted`] calls for [`AgreedMembers::watch`] anew.
+    pub async fn next(&mut self) -> Result<AgreedChange> {
+        loop {
+            let event = self.watch.next().await?;
+            let Some(name) = AgreedNode::name_in(event.key()) else {
+                continue;
+            };
+            let revision = event.revision();
+            let (node, arrived) = match &event {
+                KeyEvent::Put(put) => {
+                    let node = AgreedNode::read(&put.key, &put.value);
+                    if node.is_none() {
+                        continue; // Of a newer build.
+                    }
+                    (node, put.version == 1)
+                }
+                KeyEvent::Delete { .. } => (None, false),
+            };
+            return Ok(AgreedChange {
+                revision,
+                name,
+                node,
+                arrived,
+            });
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The replicated state as a node or a client asks it: keys, leases, watches and members.
+
+pub(crate) mod agreed;
+pub(crate) mod command;
+pub(crate) mod commit_time;
+pub(crate) mod kv;
+pub(crate) mod members;
+pub(crate) mod watchers;
