@@ -1,11 +1,10 @@
 //! Nodes that are told nothing but the broker (`--auto`): real processes, a real Mosquitto.
 
-use crate::bench::recorded::RELEASES;
-use crate::bench::writer::{Writer, assert_holds};
-use crate::bench::{Bench, PATIENCE, Process};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Mosquitto, released_program, require_mosquitto, wait_for};
+use testkit::recorded::{RELEASES, released_program};
+use testkit::writer::{Writer, assert_holds};
+use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
 
 fn start(bench: &Bench, id: &str) -> Process {
     let dir = bench.path(id).display().to_string();

@@ -9,9 +9,9 @@ use std::time::Duration;
 use raft_over_mqtt::{Mqtt, Probe};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Certificates, Mosquitto, require_mosquitto, wait_for};
-
-use crate::bench::{Answer, Bench, PATIENCE, Process};
+use testkit::{
+    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for,
+};
 
 /// Each measure short, with the rows of its floor and its own: those are in docs/bench.md.
 const MEASURES: [(&str, &[&str], &[&str]); 5] = [
@@ -272,11 +272,7 @@ fn rows(part: &Value, keys: &[&str]) {
 
 /// The topics that the broker retains something on.
 fn retained(url: &str) -> Vec<String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
+    testkit::runtime().block_on(async {
         let mqtt = Mqtt::new(url).unwrap();
         let mut probe = Probe::connect(mqtt, &["#".to_owned()], PATIENCE)
             .await

@@ -1,69 +1,43 @@
 //! The legacy fleet and Home Assistant, from the command line.
 
-use std::process::{Command, Output};
-
-use testkit::{Mosquitto, require_mosquitto};
-
-fn mqraft(args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_mqraft"));
-    command.args(args).output().expect("mqraft runs")
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
+use testkit::{Bench, require_mosquitto};
 
 /// The device of a cluster can be removed when none of its nodes runs any more, and more than once.
 #[test]
 fn a_device_is_removed() {
     require_mosquitto!();
-    let broker = Mosquitto::start();
-    let url = broker.url();
-    let cluster = ["--broker", &url, "--cluster", "plant-a", "--insecure"];
+    let mut bench = Bench::start();
+    let remove = format!(
+        "homeassistant remove --cluster plant-a {}",
+        bench.insecure()
+    );
     for _ in 0..2 {
-        let removed = mqraft(&[&["homeassistant", "remove"], &cluster[..]].concat());
-        assert!(removed.status.success(), "{removed:?}");
-        let said = text(&removed.stdout);
-        assert_eq!(said, "plant-a is removed from Home Assistant\n");
+        let removed = bench.run(&remove).expect_exit(0);
+        assert_eq!(removed.stdout, "plant-a is removed from Home Assistant\n");
     }
-    let log = broker.log();
-    let device = "homeassistant/device/raft-plant-a-";
-    assert!(log.contains(device), "{log}");
+    let log = bench.broker().log();
+    assert!(log.contains("homeassistant/device/raft-plant-a-"), "{log}");
 }
 
 /// A prefix that cannot stand in a topic is named at the start.
 #[test]
 fn a_wrong_prefix_is_named() {
-    let dir = testkit::temp_dir();
-    let config = dir.path().join("node.toml");
-    std::fs::write(&config, "[legacy]\nprefix = 'Plant +'\n").expect("written");
-    let config = config.to_str().expect("text");
-    let data = dir.path().join("data");
-    let node = [
-        "node",
-        "--insecure",
-        "--broker",
-        "mqtt://127.0.0.1:1",
-        "--id",
-        "gw-1",
-    ];
-    let node = [&node[..], &["--voters", "gw-1", "--data-dir"]].concat();
-    let node = [&node[..], &[data.to_str().expect("text")]].concat();
+    let bench = Bench::at("mqtt://127.0.0.1:1".to_owned());
+    std::fs::write(bench.path("node.toml"), "[legacy]\nprefix = 'Plant +'\n").expect("written");
     let cases = [
         (
-            ["--config", config],
+            "--config node.toml",
             "legacy prefix \"Plant +\": it holds no '+'",
         ),
         (
-            ["--homeassistant-prefix", "$x"],
+            "--homeassistant-prefix $x",
             "Home Assistant prefix \"$x\": it does not begin",
         ),
     ];
     for (wrong, why) in cases {
-        let refused = mqraft(&[&node[..], &wrong].concat());
-        assert_eq!(refused.status.code(), Some(2), "{refused:?}");
-        let said = text(&refused.stderr);
-        assert!(said.contains(why), "{said}");
+        let node = format!("{} {wrong}", bench.lone_node("gw-1"));
+        let refused = bench.run(&node).expect_exit(2);
+        assert!(refused.stderr.contains(why), "{refused:?}");
     }
-    assert!(!data.exists(), "nothing was made");
+    assert!(!bench.path("gw-1").exists(), "nothing was made");
 }

@@ -6,9 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::bench::{Bench, PATIENCE};
 use rustix::process::Signal;
-use testkit::{Certificates, KeyPair, Mosquitto, free_port, require_mosquitto};
+use testkit::{Bench, Certificates, KeyPair, Mosquitto, PATIENCE, free_port, require_mosquitto};
 
 /// Makes this user the only one that a broker with this file knows.
 fn admit_only(users: &Path, name: &str, password: &str) {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Certificates, Mosquitto, require_mosquitto, wait_for};
-
-use crate::bench::{Answer, Bench, PATIENCE, Process, VOTERS};
+use testkit::{
+    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, VOTERS, require_mosquitto, wait_for,
+};
 
 // The quick start.
 
@@ -924,11 +924,11 @@ fn the_demos_nodes_do_not_outlive_it() {
             "{}",
             demo.log()
         );
-        let pids = children_of(demo.child.id());
+        let pids = testkit::children_of(demo.child.id());
         assert_eq!(pids.len(), 3);
         demo.signal(signal);
         assert_eq!(demo.exit_code(), code);
-        let all_gone = || pids.iter().all(|pid| !is_running(*pid));
+        let all_gone = || pids.iter().all(|pid| testkit::is_dead(*pid));
         assert!(wait_for(PATIENCE, all_gone), "{signal:?}");
         if code == Some(0) {
             assert_eq!(fs::read_dir(&temp).unwrap().count(), 0);
@@ -972,27 +972,6 @@ fn the_documented_exit_codes_are_the_programs() {
 }
 
 // The system.
-
-#[cfg(feature = "demo")]
-fn children_of(parent: u32) -> Vec<u32> {
-    let of_parent = |pid: &u32| stat(*pid).is_some_and(|(_, ppid)| ppid == parent);
-    let processes = fs::read_dir("/proc").expect("a Linux").flatten();
-    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(of_parent).collect()
-}
-
-#[cfg(feature = "demo")]
-fn is_running(pid: u32) -> bool {
-    stat(pid).is_some_and(|(state, _)| state != 'Z')
-}
-
-/// A process's state and its parent.
-#[cfg(feature = "demo")]
-fn stat(pid: u32) -> Option<(char, u32)> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-    Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
-}
 
 /// Makes an identity file look as if the next format had written it: docs/disk.md.
 fn write_newer_format(identity: &Path) {

@@ -1,19 +1,15 @@
 //! The same day of a cluster on each kind of broker that people have: writes large and small, a
 //! follower that was away, a leader that dies, clients that know nothing but MQTT, and the doctor.
 
-use std::fs::File;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{KeyRing, Mqtt, Remote};
+use raft_over_mqtt::Remote;
 use serde_json::Value;
 use testkit::{
-    Mosquitto, Nats, RabbitMq, SlowPath, TempDir, nats_or_skip, rabbitmq_or_skip,
-    require_mosquitto, wait_for,
+    Bench, Mosquitto, Nats, PATIENCE, Process, RabbitMq, SlowPath, VOTERS, nats_or_skip,
+    rabbitmq_or_skip, require_mosquitto, runtime, wait_for,
 };
-
-use crate::bench::writer::runtime;
-use crate::bench::{Bench, PATIENCE, Process, VOTERS};
 
 const CLIENTS: usize = 4;
 const WRITES_OF_EACH: usize = 50;
@@ -92,7 +88,7 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
     let get = ask(&bench, r#"{"op":"get","key":"door/1"}"#);
     assert_eq!(get["value"], "open", "{get}");
     clock.lap("requests");
-    let mirrored = Listener::start(&bench, "kv/door/1").first();
+    let mirrored = first_message(listen(&bench, "kv/door/1"));
     assert_eq!(mirrored, "open");
     clock.lap("the mirror");
 
@@ -165,10 +161,7 @@ fn each_client(bench: &Bench, work: impl AsyncFn(usize, &mut Remote) + Sync) {
             let work = &work;
             threads.spawn(move || {
                 runtime().block_on(async {
-                    let mqtt = Mqtt::new(&bench.url()).expect("a URL");
-                    let ring = KeyRing::insecure();
-                    let remote = Remote::connect(mqtt, "raft", "default", ring, PATIENCE).await;
-                    let mut remote = remote.expect("a broker");
+                    let mut remote = testkit::remote(&bench.url()).await;
                     work(client, &mut remote).await;
                     remote.close().await;
                 });
@@ -200,7 +193,7 @@ fn read(bench: &Bench) {
 /// A request by a client of MQTT 3.1.1, and the answer. Asked until it comes, as the page for such clients
 /// says: the subscription may be later than the request.
 fn ask(bench: &Bench, request: &str) -> Value {
-    let mut answers = Listener::start(bench, "req/panel/answer");
+    let mut answers = listen(bench, "req/panel/answer");
     let (host, port) = address(bench);
     let answered = || {
         let published = Command::new("mosquitto_pub")
@@ -211,7 +204,7 @@ fn ask(bench: &Bench, request: &str) -> Value {
         wait_for(Duration::from_secs(1), || answers.has_ended())
     };
     assert!(wait_for(PATIENCE, answered), "no answer to {request}");
-    let answer = answers.first();
+    let answer = first_message(answers);
     serde_json::from_str(&answer).unwrap_or_else(|error| panic!("{error}: {answer}"))
 }
 
@@ -225,41 +218,14 @@ fn address(bench: &Bench) -> (&str, &str) {
         .expect("mqtt://host:port")
 }
 
-/// A mosquitto_sub that waits for one message.
-struct Listener {
-    child: Child,
-    dir: TempDir,
+/// Starts a mosquitto_sub that waits for one message.
+fn listen(bench: &Bench, topic: &str) -> Process {
+    let (host, port) = address(bench);
+    let words = format!("-C 1 -h {host} -p {port} -t raft/default/{topic}");
+    Process::start(bench.command_of("mosquitto_sub".as_ref(), &words), bench)
 }
 
-impl Listener {
-    fn start(bench: &Bench, topic: &str) -> Listener {
-        let dir = testkit::temp_dir();
-        let (host, port) = address(bench);
-        let child = Command::new("mosquitto_sub")
-            .args(["-C", "1", "-h", host, "-p", port])
-            .args(["-t", &format!("raft/default/{topic}")])
-            .stdin(Stdio::null())
-            .stdout(File::create(dir.path().join("out")).expect("a file"))
-            .spawn()
-            .expect("mosquitto_sub starts");
-        Listener { child, dir }
-    }
-
-    fn has_ended(&mut self) -> bool {
-        let status = self.child.try_wait();
-        status.expect("a child of ours").is_some()
-    }
-
-    fn first(mut self) -> String {
-        assert!(wait_for(PATIENCE, || self.has_ended()), "no message");
-        let message = std::fs::read_to_string(self.dir.path().join("out"));
-        message.expect("text").trim_end().to_owned()
-    }
-}
-
-impl Drop for Listener {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn first_message(mut listener: Process) -> String {
+    listener.exit_code();
+    listener.stdout().trim_end().to_owned()
 }

@@ -1,16 +1,13 @@
 //! Many clients that ask far more than the cluster can do, on a machine whose cores are busy with other work.
 
-mod bench;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bench::{Bench, PATIENCE, Process};
 use raft_over_mqtt::{Client, Error, KeyRing, Kv, Mqtt, Session};
-use testkit::require_mosquitto;
+use testkit::{Bench, PATIENCE, Process, require_mosquitto};
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 50;

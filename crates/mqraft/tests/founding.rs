@@ -5,16 +5,11 @@
 //! comes up once both sides have a cluster. `MQRAFT_FOUNDINGS` says how many starts there are of each,
 //! `MQRAFT_FOUNDING_SEED` with which one they begin, `MQRAFT_FOUNDING_LANES` how many run at a time.
 
-mod bench;
-
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use testkit::{Mosquitto, require_mosquitto, wait_for};
-
-use bench::choices::Choices;
-use bench::{Bench, Process};
+use testkit::{Bench, Mosquitto, Process, Rng, number_from_env, require_mosquitto, wait_for};
 
 /// By then all nodes are one cluster, also on a busy machine.
 const FOUNDED: Duration = Duration::from_secs(120);
@@ -30,16 +25,11 @@ const DAY: u64 = 86_400_000_000;
 /// A key that a user wrote.
 const KEY: &str = "door";
 
-fn number(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().expect(name))
-}
-
 /// Lives through so many starts, several at a time.
 fn campaign(usual: u64, live: impl Fn(u64) + Sync) {
-    let count = number("MQRAFT_FOUNDINGS").unwrap_or(usual);
-    let first = number("MQRAFT_FOUNDING_SEED").unwrap_or(1);
-    let lanes = number("MQRAFT_FOUNDING_LANES").unwrap_or(3).min(count);
+    let count = number_from_env("MQRAFT_FOUNDINGS", usual);
+    let first = number_from_env("MQRAFT_FOUNDING_SEED", 1);
+    let lanes = number_from_env("MQRAFT_FOUNDING_LANES", 3).min(count);
     let next = AtomicU64::new(first);
     std::thread::scope(|scope| {
         for _ in 0..lanes {
@@ -142,12 +132,11 @@ struct Founding {
 
 impl Founding {
     fn draw(seed: u64, sides: usize) -> Founding {
-        let mut choices = Choices(seed);
+        let mut rng = Rng::with_seed(seed);
         let brokers: Vec<Mosquitto> = (0..sides).map(|_| Mosquitto::start()).collect();
-        let count = sides + choices.below(8 - sides as u64) as usize;
+        let count = sides + rng.usize(..8 - sides);
         let mut names: Vec<char> = "abcdefghijklmnop".chars().collect();
-        let mut time =
-            |from: Duration, below: u64| from + Duration::from_millis(choices.below(below));
+        let mut time = |from: Duration, below: u64| from + Duration::from_millis(rng.u64(..below));
         let mut sites = Vec::new();
         for n in 0..count {
             let starts_at = time(Duration::ZERO, 3_000);

@@ -8,9 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// Starts mqraft with a pipe for stdout and stderr that is full already. Returns the pipe too.
 fn into_full_pipe(bench: &Bench, words: &str) -> (Process, File) {

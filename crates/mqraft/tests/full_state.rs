@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use raft_over_mqtt::{Action, Client, Error, Kv, Mqtt, Transaction};
-use testkit::require_mosquitto;
-
-use crate::bench::Bench;
+use testkit::{Bench, require_mosquitto};
 
 /// How long a write may take that comes behind a snapshot of everything.
 const SLOW: Duration = Duration::from_secs(60);

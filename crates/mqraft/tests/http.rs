@@ -7,11 +7,9 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::http::{ask, get, port_of, send};
-use crate::bench::page::{blocks, comparable};
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::http::{ask, get, port_of, send};
+use testkit::page::{blocks, comparable};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 const DOC: &str = include_str!("../../../docs/mqtt-api.md");
 

@@ -5,11 +5,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench;
-use crate::bench::terminal::in_terminal;
-use crate::bench::{Answer, Bench, PATIENCE, VOTERS};
+use testkit::terminal::in_terminal;
+use testkit::{Answer, Bench, PATIENCE, Process, VOTERS, require_mosquitto, wait_for};
 
 /// On one machine after the other: each is told by the one before what to type, and the nodes form a cluster.
 #[test]
@@ -190,7 +187,7 @@ fn a_node_says_what_it_chose_and_what_is_not_safe() {
     let start = || {
         let mut command = bench.command(&format!("node {flags}"));
         command.env("STATE_DIRECTORY", bench.path("state"));
-        bench::Process::start(command, &bench)
+        Process::start(command, &bench)
     };
     let warning = "every user of this machine can read";
     let mut node = start();

@@ -6,9 +6,9 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use testkit::{Certificates, Mosquitto, require_mosquitto, wait_for};
-
-use crate::bench::{Answer, Bench, PATIENCE, Process};
+use testkit::{
+    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for,
+};
 
 /// With what people get wrong about passwords: a space at its end, and a quote.
 const PASSWORD: &str = "se\"cret ";

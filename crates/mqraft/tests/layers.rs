@@ -19,7 +19,7 @@ const LAYERS: [(&str, &str, &[&str]); 10] = [
     ("mqraft", "mqraft", &["mqraft-http", "raft-over-mqtt"]),
     ("bindings", "bindings", &["mqtt", "raft-over-mqtt"]),
     ("sim", "sim", &["raft", "replica", "store"]),
-    ("testkit", "testkit", &["mqtt"]),
+    ("testkit", "testkit", &["mqtt", "raft-over-mqtt"]),
 ];
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.

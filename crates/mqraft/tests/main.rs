@@ -2,7 +2,6 @@
 //! Those that kill and cut for minutes stand alone: see `[[test]]` in Cargo.toml.
 
 mod auto;
-mod bench;
 mod bench_command;
 mod beside;
 mod boot;

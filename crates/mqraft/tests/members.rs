@@ -4,12 +4,10 @@ use std::fs;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::bench;
-use crate::bench::writer::{Writer, assert_holds};
-use crate::bench::{Bench, PATIENCE, Process};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{require_mosquitto, wait_for};
+use testkit::writer::{Writer, assert_holds};
+use testkit::{Answer, Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// No single write may take longer while members change: two elections' worth, on a busy machine.
 const PAUSE: Duration = Duration::from_secs(4);
@@ -32,7 +30,7 @@ fn members(bench: &Bench) -> Vec<String> {
     members.iter().filter(voter).map(name).collect()
 }
 
-fn change(bench: &Bench, words: &str) -> bench::Answer {
+fn change(bench: &Bench, words: &str) -> Answer {
     let words = format!("member {words} --timeout 30s {}", bench.insecure());
     bench.run(&words).expect_exit(0)
 }

@@ -1,18 +1,13 @@
 //! What clients that are gone cost a node.
 
-use crate::bench::writer::runtime;
-use crate::bench::{Bench, PATIENCE};
-use raft_over_mqtt::{Mqtt, Remote};
-use testkit::require_mosquitto;
+use testkit::{Bench, Usage, require_mosquitto, runtime};
 
 /// Each client is a process of its own to the node, as a command is.
 fn come_and_go(bench: &Bench, clients: usize) {
     let url = bench.url();
     runtime().block_on(async {
         for n in 0..clients {
-            let mqtt = Mqtt::new(&url).expect("a URL");
-            let connected = Remote::connect(mqtt, "raft", "default", None, PATIENCE).await;
-            let mut remote = connected.expect("a broker");
+            let mut remote = testkit::remote(&url).await;
             match n % 2 {
                 0 => drop(remote.get("door").await.expect("an answer")),
                 _ => drop(remote.put("door", "open").await.expect("an answer")),
@@ -30,8 +25,9 @@ fn clients_that_are_gone_cost_next_to_nothing() {
     let node = bench.process(&bench.lone_node("gw-1"));
     bench.await_leader();
     come_and_go(&bench, 200);
-    let (before, _) = node.memory();
+    let resident_kib = || (Usage::of(node.child.id()).resident_mib * 1024.0) as u64;
+    let before = resident_kib();
     come_and_go(&bench, 1_000);
-    let (after, _) = node.memory();
+    let after = resident_kib();
     assert!(after < before + 4_096, "{before} KiB, then {after} KiB");
 }

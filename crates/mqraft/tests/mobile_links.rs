@@ -7,10 +7,8 @@
 use std::thread;
 use std::time::Duration;
 
-use testkit::{SlowPath, require_mosquitto, wait_for};
-
-use crate::bench::machines::now;
-use crate::bench::{Bench, Process};
+use testkit::machines::now;
+use testkit::{Bench, Process, SlowPath, require_mosquitto, wait_for};
 
 /// How long a first start may take, until three have a vote.
 const FIRST_START: Duration = Duration::from_secs(180);

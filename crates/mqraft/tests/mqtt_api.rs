@@ -1,14 +1,11 @@
 //! Clients that know nothing of a cluster but MQTT: Mosquitto's own tools, as docs/mqtt-api.md and the
 //! README have them, word for word but for the broker's address.
 
-use std::fs::File;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use testkit::{Mosquitto, require_mosquitto, wait_for};
-
-use crate::bench::page::{Block, blocks, comparable};
-use crate::bench::{Bench, PATIENCE, Process, VOTERS, written_so_far};
+use testkit::page::{Block, blocks, comparable};
+use testkit::{Bench, Mosquitto, PATIENCE, Process, VOTERS, require_mosquitto, wait_for};
 
 const DOC: &str = include_str!("../../../docs/mqtt-api.md");
 const README: &str = include_str!("../../../README.md");
@@ -34,16 +31,12 @@ fn cluster(bench: &Bench, flags: &str) -> Vec<Process> {
     VOTERS.split(',').enumerate().map(node).collect()
 }
 
-/// What mosquitto_sub has heard, while it runs.
-struct Listener {
-    child: Child,
-    out: std::path::PathBuf,
-}
+/// A running mosquitto_sub.
+struct Listener(Process);
 
 impl Listener {
     /// Returns once the broker has the subscription.
-    fn start(bench: &mut Bench, name: &str, words: &str) -> Listener {
-        let out = bench.path(name);
+    fn start(bench: &mut Bench, words: &str) -> Listener {
         // The broker logs each filter of a subscription in a line of its own.
         let filter = words
             .split(" -t ")
@@ -51,35 +44,21 @@ impl Listener {
             .and_then(|rest| rest.split(' ').next());
         let filter = format!("\t{} (QoS", filter.expect("a topic").trim_matches('\''));
         let before = bench.broker().log().matches(&filter).count();
-        let child = shell(&format!("exec {words}"))
-            .stdout(File::create(&out).expect("a file"))
-            .spawn()
-            .expect("sh starts");
+        let process = Process::start(shell(&format!("exec {words}")), bench);
         let subscribed = || bench.broker().log().matches(&filter).count() > before;
         assert!(wait_for(PATIENCE, subscribed), "{words}");
-        Listener { child, out }
+        Listener(process)
     }
 
     fn heard(&self) -> String {
-        written_so_far(&self.out)
+        self.0.stdout()
     }
 
-    /// What it has heard by its end.
+    /// Waits for the end, and returns all messages.
     fn finish(mut self) -> String {
-        let ended = || self.child.try_wait().expect("a child of ours").is_some();
-        assert!(
-            wait_for(PATIENCE, ended),
-            "still waiting, after {:?}",
-            self.heard()
-        );
+        let ended = wait_for(PATIENCE, || self.0.has_ended());
+        assert!(ended, "still waiting, after {:?}", self.heard());
         self.heard()
-    }
-}
-
-impl Drop for Listener {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -107,7 +86,7 @@ fn run(block: &Block, bench: &mut Bench) -> String {
     for command in &block.commands {
         let command = command.replace("-h broker.example", &address);
         match command.strip_suffix(" &") {
-            Some(command) => listeners.push(Listener::start(bench, "listener", command)),
+            Some(command) => listeners.push(Listener::start(bench, command)),
             None => said.push_str(&output(&format!("timeout 20 {command}"))),
         }
     }
@@ -202,7 +181,7 @@ fn a_request_is_read_however_it_was_saved() {
     let mut send = |bytes: Vec<u8>| {
         std::fs::write(&file, bytes).expect("a file");
         let hear = format!("mosquitto_sub {address} -t {topic}/answer -C 1");
-        let listener = Listener::start(&mut bench, "answer", &hear);
+        let listener = Listener::start(&mut bench, &hear);
         let file = file.display();
         output(&format!(
             "mosquitto_pub {address} -q 1 -t {topic} -f {file}"
@@ -286,7 +265,7 @@ fn a_request_cannot_reach_beyond_its_own_topic() {
     let port = bench.broker().port();
     let everything =
         format!("mosquitto_sub -p {port} -v -t 'raft/#' -t elsewhere -T 'raft/plant-a/rpc/#'");
-    let listener = Listener::start(&mut bench, "everything", &everything);
+    let listener = Listener::start(&mut bench, &everything);
     let _nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     let wrong = [
@@ -346,7 +325,7 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
     let term = answer_to(&bench, r#"{"op":"leader"}"#);
     let port = bench.broker().port();
     let answers = format!("mosquitto_sub -p {port} -t raft/plant-a/req/loud/answer");
-    let listener = Listener::start(&mut bench, "loud", &answers);
+    let listener = Listener::start(&mut bench, &answers);
     // 20,000 requests by one process, as fast as it can.
     let flood = format!(
         "yes '{{\"op\":\"list\",\"prefix\":\"\"}}' | head -n 20000 | mosquitto_pub -p {port} -t raft/plant-a/req/loud -l"

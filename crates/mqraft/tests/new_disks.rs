@@ -8,10 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{Mosquitto, require_mosquitto, wait_for};
-
-use crate::bench::machines::{Life, now};
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::machines::{Life, now};
+use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// Two claims have to run out, one after the other.
 const TWO_CLAIMS: Duration = Duration::from_secs(60);

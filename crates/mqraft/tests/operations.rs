@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::writer::{Writer, assert_holds};
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::writer::{Writer, assert_holds};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 const RAISE: u64 = 1 << 32;
 

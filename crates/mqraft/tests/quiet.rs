@@ -2,9 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::{Bench, PATIENCE};
+use testkit::{Bench, PATIENCE, require_mosquitto, wait_for};
 
 /// Two heartbeats, with their answers.
 const COUNTED: Duration = Duration::from_secs(33);

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::bench::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, recording, restore};
-use crate::bench::{Bench, PATIENCE, Process, todays_program};
-use testkit::{require_mosquitto, wait_for};
+use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, recording, restore};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, todays_program, wait_for};
 
 #[test]
 fn every_recording_is_tested() {

@@ -13,7 +13,6 @@
 
 #[path = "requests/asker.rs"]
 mod asker;
-mod bench;
 #[path = "requests/judge.rs"]
 mod judge;
 
@@ -21,13 +20,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, KeyEvent, KeyRange, KeyRing, Mqtt};
+use raft_over_mqtt::{KeyEvent, KeyRange};
 use rustix::process::Signal;
-use testkit::{Mosquitto, SlowPath, require_mosquitto, wait_for};
+use testkit::{
+    Bench, Mosquitto, PATIENCE, Process, Rng, SlowPath, VOTERS, number_from_env, require_mosquitto,
+    wait_for,
+};
 use tokio::sync::watch;
 
-use asker::{Call, Choices};
-use bench::{Bench, PATIENCE, Process, VOTERS};
+use asker::Call;
 use judge::Change;
 
 const ASKERS: usize = 10;
@@ -74,13 +75,13 @@ impl Stage {
     }
 
     /// Pauses the leader or breaks its connections; what was done.
-    fn break_something(&self, choices: &mut Choices) -> String {
+    fn break_something(&self, rng: &mut Rng) -> String {
         let leader = self.leader().expect("there was one");
-        if choices.below(3) == 0 {
+        if rng.u64(..3) == 0 {
             self.paths[leader].cut();
             return format!("{leader}: connections broken");
         }
-        let pause = PAUSES.start + choices.below(PAUSES.end - PAUSES.start);
+        let pause = rng.u64(PAUSES);
         self.nodes[leader].signal(Signal::STOP);
         hold(Duration::from_millis(pause));
         self.nodes[leader].signal(Signal::CONT);
@@ -96,9 +97,7 @@ fn hold(time: Duration) {
 
 /// Every change below `door/`, from the first on.
 async fn observe(url: String, begin: Instant, changes: Arc<Mutex<Vec<Change>>>) {
-    let mqtt = Mqtt::new(&url).expect("a URL");
-    let client = Client::connect(mqtt, "raft", "default", KeyRing::insecure(), PATIENCE).await;
-    let client = client.expect("a broker");
+    let client = testkit::client(&url).await;
     let mut watch = client.kv().watch(KeyRange::Prefix("door/".into()), 1);
     loop {
         let event = watch.next().await.expect("no change is missed");
@@ -121,12 +120,8 @@ async fn observe(url: String, begin: Instant, changes: Arc<Mutex<Vec<Change>>>) 
 #[test]
 fn requests_are_done_once_or_not_at_all() {
     require_mosquitto!();
-    let number = |name, default| {
-        let value = std::env::var(name).ok();
-        value.map_or(default, |value| value.parse().expect("a number"))
-    };
-    let faults = number("MQRAFT_REQUEST_FAULTS", 8);
-    let mut choices = Choices::new(number("MQRAFT_REQUEST_SEED", 1));
+    let faults = number_from_env("MQRAFT_REQUEST_FAULTS", 8);
+    let mut rng = Rng::with_seed(number_from_env("MQRAFT_REQUEST_SEED", 1));
     let stage = Stage::set();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -142,8 +137,8 @@ fn requests_are_done_once_or_not_at_all() {
     let askers: Vec<_> = (0..ASKERS)
         .map(|number| {
             let calls = Arc::clone(&calls);
-            let choices = Choices::new(choices.next());
-            let asker = asker::ask(number, url.clone(), begin, choices, calls, stopped.clone());
+            let rng = rng.fork();
+            let asker = asker::ask(number, url.clone(), begin, rng, calls, stopped.clone());
             runtime.spawn(asker)
         })
         .collect();
@@ -154,11 +149,11 @@ fn requests_are_done_once_or_not_at_all() {
     assert!(wait_for(PATIENCE, || answered() > 0), "no node answers");
     for fault in 1..=faults {
         let before = answered();
-        let what = stage.break_something(&mut choices);
+        let what = stage.break_something(&mut rng);
         // Requests go on before the next fault: each finds a leader at work.
         let goes_on = wait_for(PATIENCE, || answered() > before + ASKERS);
         assert!(goes_on, "no node answers after {what}");
-        hold(Duration::from_millis(choices.below(1_000)));
+        hold(Duration::from_millis(rng.u64(..1_000)));
         println!("{fault:3}  {:7.3} s  {what}", begin.elapsed().as_secs_f64());
     }
     stop.send_replace(true);

@@ -1,8 +1,6 @@
 //! Nodes that are restarted, or upgraded, one after the other, under a client that writes all the
 //! time: what it notices of it. `just rolling` prints the figures of docs/bench/rolling.txt.
 
-mod bench;
-
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,10 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bench::writer::{Writer, assert_holds};
-use bench::{Bench, PATIENCE, Process};
 use rustix::process::Signal;
-use testkit::{require_mosquitto, wait_for};
+use testkit::writer::{Writer, assert_holds};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// No write may wait longer while a node is restarted: what a cluster waits for a silent leader. A
 /// hand-over takes a small part of it; this is a busy machine's bound.
@@ -21,8 +18,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// How often the whole cluster is restarted.
 fn rounds() -> usize {
-    let rounds = std::env::var("MQRAFT_ROLLING_ROUNDS").ok();
-    rounds.map_or(1, |rounds| rounds.parse().expect("a number of rounds"))
+    testkit::number_from_env("MQRAFT_ROLLING_ROUNDS", 1) as usize
 }
 
 const NODES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];

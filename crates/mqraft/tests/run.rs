@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, KeyRange, Kv, Mqtt};
+use raft_over_mqtt::{KeyRange, Kv};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
-use testkit::{TempDir, require_mosquitto, temp_dir, wait_for};
-
-use crate::bench;
-use crate::bench::{Bench, PATIENCE, Process, is_dead};
+use testkit::{
+    Answer, Bench, PATIENCE, Process, TempDir, children_of, is_dead, require_mosquitto, runtime,
+    temp_dir, wait_for,
+};
 
 /// Longer than any test.
 const LONG: u64 = 600_000;
@@ -427,7 +427,7 @@ fn a_program_runs_once_and_hands_over() {
         ));
         command.arg(format!("sh {}", demotion.display()));
         command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
-        bench::Answer::of(command, &bench).expect_exit(6).stdout
+        Answer::of(command, &bench).expect_exit(6).stdout
     };
     let mut last = 0;
     for site in ["site-a", "site-b"] {
@@ -705,7 +705,7 @@ fn an_interrupt_from_the_terminal_is_passed_on_once() {
     let mut command = bench.command(&format!("run {}", bench.insecure()));
     command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
     command.process_group(0);
-    let mut run = bench::Process::start(command, &bench);
+    let mut run = Process::start(command, &bench);
     assert!(
         wait_for(PATIENCE, || bench.path("ready").exists()),
         "{}",
@@ -732,7 +732,7 @@ fn a_claim_that_is_taken_away_ends_the_program() {
     // So long that the session by itself notices nothing for 40 s.
     let mut command = bench.command(&format!("run --ttl 120s {}", bench.insecure()));
     command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
-    let run = bench::Process::start(command, &bench);
+    let run = Process::start(command, &bench);
     let starts = || -> Vec<(Pid, u64)> {
         let text = fs::read_to_string(bench.path("starts")).unwrap_or_default();
         let start = |line: &str| {
@@ -771,15 +771,7 @@ pub(crate) fn revoke_all(url: &str) {
 }
 
 fn asked<T>(url: &str, ask: impl AsyncFnOnce(Kv) -> T) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    runtime.block_on(async {
-        let mqtt = Mqtt::new(url).expect("a URL");
-        let client = Client::connect(mqtt, "raft", "default", None, PATIENCE).await;
-        ask(client.expect("a session with the broker").kv()).await
-    })
+    runtime().block_on(async { ask(testkit::client(url).await.kv()).await })
 }
 
 /// `kill -9` of the watchdog: mqraft kills what it left, descendants that left the group included, and
@@ -795,7 +787,7 @@ fn mqraft_takes_over_from_a_dead_watchdog() {
     fs::write(&script, text).unwrap();
     let mut command = bench.command(&format!("run {}", bench.insecure()));
     command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
-    let run = bench::Process::start(command, &bench);
+    let run = Process::start(command, &bench);
     let strays = || -> Vec<Pid> {
         let text = fs::read_to_string(bench.path("strays")).unwrap_or_default();
         let pids = text.lines().filter_map(|line| line.parse().ok());
@@ -817,15 +809,7 @@ fn mqraft_takes_over_from_a_dead_watchdog() {
 
 /// The child of a process.
 pub(crate) fn watchdog_of(parent: u32) -> Pid {
-    let children = format!("/proc/{parent}/task/{parent}/children");
-    let mut pid = None;
-    let _ = wait_for(PATIENCE, || {
-        let text = fs::read_to_string(&children).unwrap_or_default();
-        pid = text
-            .split_whitespace()
-            .next()
-            .and_then(|pid| pid.parse().ok());
-        pid.is_some()
-    });
-    Pid::from_raw(pid.expect("a child")).expect("a pid")
+    let has_child = wait_for(PATIENCE, || !children_of(parent).is_empty());
+    assert!(has_child, "no watchdog");
+    children_of(parent)[0]
 }

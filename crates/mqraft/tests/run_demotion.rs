@@ -6,9 +6,8 @@
 use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{require_mosquitto, wait_for};
+use testkit::{Bench, PATIENCE, Process, is_dead, require_mosquitto, wait_for};
 
-use crate::bench::{Bench, PATIENCE, Process, is_dead};
 use crate::run::{election_of, revoke_all, watchdog_of};
 
 const PROGRAM: &str = "echo $MQRAFT_NODE started >> notes; exec sleep 600";

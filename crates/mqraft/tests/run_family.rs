@@ -5,9 +5,7 @@
 use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::{Bench, PATIENCE, Process, is_dead};
+use testkit::{Bench, PATIENCE, Process, is_dead, require_mosquitto, wait_for};
 
 /// Waits for line `number`, from 0, of a file of pids.
 #[track_caller]

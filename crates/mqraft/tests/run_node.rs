@@ -6,9 +6,8 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
-use testkit::{require_mosquitto, wait_for};
+use testkit::{Bench, PATIENCE, Process, VOTERS, is_dead, require_mosquitto, wait_for};
 
-use crate::bench::{Bench, PATIENCE, Process, VOTERS, is_dead};
 use crate::run::election_of;
 
 /// Short, so that a site that vanished is not waited for.

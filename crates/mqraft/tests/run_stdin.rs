@@ -7,10 +7,8 @@ use std::os::fd::OwnedFd;
 use std::process::Command;
 
 use rustix::process::Signal;
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::terminal::{command_in_terminal, in_terminal};
-use crate::bench::{Answer, Bench, PATIENCE, Process};
+use testkit::terminal::{command_in_terminal, in_terminal};
+use testkit::{Answer, Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// A broker, a node, and a shell script in the file `program`.
 fn bench_with(program: &str) -> (Bench, Process) {

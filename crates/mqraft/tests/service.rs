@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{free_port, require_mosquitto, wait_for};
-
-use crate::bench::{Answer, Bench, PATIENCE, Process};
+use testkit::{Answer, Bench, PATIENCE, Process, free_port, require_mosquitto, wait_for};
 
 /// Listens as systemd does, and keeps what it was told.
 struct Manager {

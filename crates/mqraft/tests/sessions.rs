@@ -3,9 +3,11 @@
 use std::process::{Child, Command, Stdio};
 
 #[cfg(feature = "http")]
-use crate::bench::http::port_of;
-use crate::bench::{Answer, Bench, PATIENCE, Process, VOTERS};
-use testkit::{Builder, Mosquitto, SlowPath, require_mosquitto, wait_for};
+use testkit::http::port_of;
+use testkit::{
+    Answer, Bench, Builder, Mosquitto, PATIENCE, Process, SlowPath, VOTERS, require_mosquitto,
+    wait_for,
+};
 
 const PASSWORD: &str = "secret";
 

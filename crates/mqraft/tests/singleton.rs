@@ -15,8 +15,6 @@
 
 #![cfg(target_os = "linux")]
 
-mod bench;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -27,9 +25,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::time::{ClockId, clock_gettime};
-use testkit::{Mosquitto, require_mosquitto, wait_for};
-
-use bench::{Bench, PATIENCE, Process};
+use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// Where a writer finds the gate; without it the writer is no test at all.
 const GATE: &str = "SINGLETON_GATE";
@@ -302,11 +298,7 @@ impl Stage {
     }
 
     fn watchdog_of(&self, site: usize) -> Pid {
-        let parent = self.run_of(site).child.id();
-        let children = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
-        let children = children.expect("it runs");
-        let child = children.split_whitespace().next().expect("a watchdog");
-        pid(child.parse().expect("a pid"))
+        testkit::children_of(self.run_of(site).child.id())[0]
     }
 
     fn leader(&self) -> usize {
@@ -502,8 +494,7 @@ fn pid(raw: i32) -> Pid {
 #[test]
 fn one_program_on_two_sites_never_runs_twice() {
     require_mosquitto!();
-    let count = std::env::var("MQRAFT_SINGLETON_FAULTS").ok();
-    let count = count.map_or(FAULTS.len(), |count| count.parse().expect("a number"));
+    let count = testkit::number_from_env("MQRAFT_SINGLETON_FAULTS", FAULTS.len() as u64) as usize;
     let mut stage = Stage::set();
     let mut gaps: BTreeMap<Fault, Vec<Duration>> = BTreeMap::new();
     let begin = now();

@@ -4,9 +4,7 @@
 
 use std::time::Duration;
 
-use testkit::{SlowPath, require_mosquitto, wait_for};
-
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::{Bench, PATIENCE, Process, SlowPath, require_mosquitto, wait_for};
 
 /// A node beside the broker, and a slow path to that broker.
 struct Far {

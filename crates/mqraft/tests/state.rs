@@ -3,9 +3,7 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::{Answer, Bench, PATIENCE};
+use testkit::{Answer, Bench, PATIENCE, require_mosquitto, wait_for};
 
 /// What one writes, the other reads: ranges, counters, transactions, and their exit codes.
 #[test]

@@ -1,9 +1,7 @@
 //! What `mqraft status` says of a cluster, to people and to scripts.
 
 use serde_json::Value;
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 fn node(bench: &Bench, id: &str, flags: &str) -> Process {
     let (dir, insecure) = (bench.path(id), bench.insecure());

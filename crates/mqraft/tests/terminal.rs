@@ -5,10 +5,8 @@
 use std::fs;
 
 use rustix::process::Signal;
-use testkit::require_mosquitto;
-
-use crate::bench::Bench;
-use crate::bench::terminal::in_terminal;
+use testkit::terminal::in_terminal;
+use testkit::{Bench, require_mosquitto};
 
 /// SIGHUP from a user has the key read again. SIGHUP from a terminal that closes ends the node, and the program
 /// of `mqraft run`.

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use crate::bench::{Answer, Bench, PATIENCE, Process};
-use testkit::{Mosquitto, free_port, require_mosquitto, wait_for};
+use testkit::{
+    Answer, Bench, Mosquitto, PATIENCE, Process, free_port, require_mosquitto, wait_for,
+};
 
 /// What a process needs beside on a busy machine.
 const SLACK: Duration = Duration::from_millis(1_500);

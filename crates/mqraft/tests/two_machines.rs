@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 use serde_json::Value;
-use testkit::{Mosquitto, Namespace, free_port, require_mosquitto, skip, wait_for};
-
-use crate::bench;
-use crate::bench::{Bench, PATIENCE, Process, is_dead};
+use testkit::{
+    Answer, Bench, Mosquitto, Namespace, PATIENCE, Process, free_port, is_dead, require_mosquitto,
+    skip, wait_for,
+};
 
 /// How long others wait at most after a site has vanished: the default of `--ttl`, with what an election and a
 /// busy machine take besides.
@@ -76,7 +76,7 @@ impl Machines {
         Process::start(command, &self.bench)
     }
 
-    fn ask(&self, words: &str) -> bench::Answer {
+    fn ask(&self, words: &str) -> Answer {
         let key = self.bench.path("cluster.key").display().to_string();
         let connection = format!("--cluster-key-file {key} --broker {}", self.bench.url());
         self.bench.run(&format!("{words} {connection}"))

@@ -11,7 +11,6 @@
 
 #![cfg(target_os = "linux")]
 
-mod bench;
 #[path = "upgrade/panel.rs"]
 mod panel;
 
@@ -26,11 +25,12 @@ use bytes::Bytes;
 use raft_over_mqtt::{Client, KeyRange, KeyRing, Mqtt};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{released_program, require_mosquitto, wait_for};
+use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, released_program};
+use testkit::writer::{Writer, key, value};
+use testkit::{
+    Answer, Bench, PATIENCE, Process, require_mosquitto, runtime, todays_program, wait_for,
+};
 
-use bench::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT};
-use bench::writer::{Writer, key, runtime, value};
-use bench::{Answer, Bench, PATIENCE, Process, todays_program};
 use panel::Panel;
 
 const NODES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];

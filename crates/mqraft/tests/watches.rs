@@ -2,9 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// The nodes that were asked are gone, and the same one may lead again: nothing is missed, and nothing waits
 /// for the next question.

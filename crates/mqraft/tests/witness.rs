@@ -3,11 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::bench::writer::{Writer, assert_holds, runtime};
-use crate::bench::{Bench, PATIENCE, Process};
-use raft_over_mqtt::{Mqtt, Remote};
 use serde_json::Value;
-use testkit::{require_mosquitto, wait_for};
+use testkit::writer::{Writer, assert_holds};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, runtime, wait_for};
 
 const SITE: &str = "a,b,w";
 
@@ -141,8 +139,8 @@ fn a_witness_stays_a_witness() {
 
 /// What a process takes of memory now, and took at most, in MiB.
 fn memory(process: &Process) -> (u64, u64) {
-    let (now, most) = process.memory();
-    (now / 1_024, most / 1_024)
+    let usage = testkit::Usage::of(process.child.id());
+    (usage.resident_mib as u64, usage.peak_mib as u64)
 }
 
 /// `count` writes of `bytes` each by 32 clients, under as many keys as there are writes, at most
@@ -152,10 +150,9 @@ fn fill(bench: &Bench, count: usize, keys: usize, bytes: usize) {
     let url = bench.url();
     runtime().block_on(async {
         let write = |client: usize| {
-            let mqtt = Mqtt::new(&url).expect("a URL");
+            let url = url.clone();
             async move {
-                let connected = Remote::connect(mqtt, "raft", "default", None, PATIENCE).await;
-                let mut remote = connected.expect("a broker");
+                let mut remote = testkit::remote(&url).await;
                 for n in (client..count).step_by(CLIENTS) {
                     let key = format!("fill-{bytes}-{}", n % keys);
                     remote.put(key, vec![b'v'; bytes]).await.expect("written");

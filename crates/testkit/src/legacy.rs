@@ -48,7 +48,7 @@ pub struct LegacyNode {
     votes: usize,
     leader_metric: Option<f64>,
     active: BTreeMap<String, Duration>,
-    dice: u64,
+    rng: fastrand::Rng,
     presence_at: Duration,
     election_at: Duration,
     heartbeat_at: Option<Duration>,
@@ -74,7 +74,7 @@ impl LegacyNode {
             votes: 0,
             leader_metric: None,
             active: BTreeMap::new(),
-            dice: seed,
+            rng: fastrand::Rng::with_seed(seed),
             presence_at: now + PRESENCE_INTERVAL,
             election_at: now,
             heartbeat_at: None,
@@ -244,12 +244,8 @@ impl LegacyNode {
     }
 
     fn restart_election_timeout(&mut self, now: Duration) {
-        self.dice = self.dice.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.dice;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         let spread = 2 * HEARTBEAT_INTERVAL.as_millis() as u64;
-        let jitter = Duration::from_millis((z ^ (z >> 31)) % spread);
+        let jitter = Duration::from_millis(self.rng.u64(..spread));
         self.election_at = now + ELECTION_TIMEOUT + jitter;
     }
 }
@@ -499,13 +495,13 @@ mod tests {
     #[test]
     fn a_majority_of_whoever_is_in_earshot() {
         let mut node = LegacyNode::new("node-1", 10.0, 1, Duration::ZERO);
-        for id in ["node-1", "node-2", "node-3", "node-4"] {
-            node.on_message("presence", id.as_bytes(), after(7));
-        }
         let said = node.on_message("election", b"1:node-2:99", after(7));
         assert_eq!(said, [("vote", "1:node-1:node-2".to_owned())]);
         let said = node.on_message("election", b"1:node-3:99", after(7));
         assert_eq!(said, [("vote", "1:node-1:node-3".to_owned())], "and again");
+        for id in ["node-1", "node-2", "node-3", "node-4"] {
+            node.on_message("presence", id.as_bytes(), after(14));
+        }
         let said = node.on_time(node.election_at);
         assert!(
             said.contains(&("election", "2:node-1:10".to_owned())),

@@ -1,6 +1,6 @@
-//! Real brokers, certificates and nodes of the package we succeed, for tests and benches.
+//! Real brokers, certificates, legacy nodes and (feature `program`) processes of `mqraft`, for tests and benchmarks.
 //!
-//! What we claim about MQTT we claim about brokers that we did not write, so tests start a real
+//! Our claims about MQTT are about brokers that we did not write, so tests start a real
 //! Mosquitto, RabbitMQ or NATS on loopback ports of its own, in a directory of its own, and kill and
 //! restart it. Nothing here sleeps blindly: [`Mosquitto::start`] returns when every listener accepts, and
 //! [`wait_for`] polls a condition up to a deadline.
@@ -21,24 +21,27 @@ mod mosquitto;
 mod namespace;
 mod nats;
 mod port;
+#[cfg(feature = "program")]
+mod program;
 mod proxy;
 mod rabbitmq;
-mod released;
 mod server;
 mod skip;
 mod slow_disk;
 mod wait;
 
 pub use certificates::{Certificates, KeyPair};
+pub use fastrand::Rng;
 pub use hosts::rerun_with_hosts;
 pub use legacy::{DEFAULT_METRIC, LegacyNode, LegacyProcess, LegacyState};
 pub use mosquitto::{Builder, Mosquitto, mosquitto_available, mosquitto_or_skip};
 pub use namespace::Namespace;
 pub use nats::{Nats, nats_or_skip};
 pub use port::free_port;
+#[cfg(feature = "program")]
+pub use program::*;
 pub use proxy::SlowPath;
 pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};
-pub use released::released_program;
 pub use skip::skip;
 pub use slow_disk::slow_disk;
 pub use tempfile::TempDir;
@@ -54,6 +57,21 @@ pub fn temp_dir() -> TempDir {
         .prefix("mqraft-test-")
         .tempdir()
         .expect("create a temporary directory")
+}
+
+/// A runtime on the calling thread.
+pub fn runtime() -> tokio::runtime::Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build().expect("a runtime")
+}
+
+/// The number in an environment variable, such as a seed or a count of rounds; `default` if it is not set.
+pub fn number_from_env(name: &str, default: u64) -> u64 {
+    let parse = |text: String| {
+        text.parse()
+            .unwrap_or_else(|_| panic!("{name}={text} is no number"))
+    };
+    std::env::var(name).map_or(default, parse)
 }
 
 /// Returns from the test, printing `skipped: why`, when there is no Mosquitto on this machine.

@@ -1,4 +1,4 @@
-//! Real processes, a real broker, real kills: what was acknowledged is there at the end, on every
+//! Real processes, a real broker, real kills: every acknowledged write is there at the end, on every
 //! node, and no term had two leaders.
 //!
 //! Each round breaks one thing at random (kill -9 or SIGSTOP of a node, kill or SIGSTOP of the
@@ -6,23 +6,18 @@
 //! rounds of each story; `just chaos` runs 200 in all: `MQRAFT_CHAOS_ROUNDS` is the number for
 //! each of the four stories, `MQRAFT_CHAOS_SEED` repeats a run's choices.
 
-#[path = "../bench/choices.rs"]
-mod choices;
 mod cluster;
 mod wipe;
 mod writers;
 
 use std::time::{Duration, Instant};
 
-use choices::Choices;
 use cluster::{Cluster, Transport};
+use testkit::{Rng, number_from_env};
 use writers::Writers;
 
 /// By then a write must have been acknowledged after a fault was healed.
 const PROGRESS: Duration = Duration::from_secs(60);
-
-/// By then all nodes must hold the same.
-const CONVERGENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn three_nodes_plain() {
@@ -45,72 +40,35 @@ fn three_nodes_with_client_certificates() {
 }
 
 fn story(nodes: usize, transport: Transport, salt: u64) {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
-    let rounds = from_environment("MQRAFT_CHAOS_ROUNDS").unwrap_or(6);
-    let seed = from_environment("MQRAFT_CHAOS_SEED").unwrap_or(0x5eed) ^ (salt << 32);
+    testkit::require_mosquitto!();
+    let rounds = number_from_env("MQRAFT_CHAOS_ROUNDS", 6);
+    let seed = number_from_env("MQRAFT_CHAOS_SEED", 0x5eed) ^ (salt << 32);
     println!("{nodes} nodes, {transport:?}, {rounds} rounds, seed {seed:#x}");
-    let mut choices = Choices(seed);
+    let mut rng = Rng::with_seed(seed);
     let mut cluster = Cluster::start(nodes, transport);
     let writers = Writers::start(&cluster, 4);
-    assert!(
-        writers.wait_for_progress(PROGRESS),
-        "no first write\n{}",
-        cluster.logs()
-    );
+    cluster.check(writers.wait_for_progress(PROGRESS), "no first write");
 
     for round in 1..=rounds {
         let started = Instant::now();
-        let fault = cluster.break_something(&mut choices);
+        let fault = cluster.break_something(&mut rng);
         let progressed = writers.wait_for_progress(PROGRESS);
-        println!(
-            "round {round}: {fault}; writing again after {:?}",
-            started.elapsed()
-        );
-        assert!(
-            progressed,
-            "no write after round {round}: {fault}\n{}",
-            cluster.logs()
-        );
+        let took = started.elapsed();
+        println!("round {round}: {fault}; writing again after {took:?}");
+        cluster.check(progressed, &format!("no write after {fault}"));
     }
 
     let written = writers.stop();
-    println!(
-        "{} acknowledged, {} of unknown outcome, {} unsent for want of a leader",
-        written.acknowledged(),
-        written.unknown(),
-        written.unsent()
-    );
-    assert!(written.acknowledged() > 0);
-    if let Err(difference) = cluster.converge(CONVERGENCE) {
-        panic!(
-            "the nodes do not converge: {difference}\n{}",
-            cluster.logs()
-        );
-    }
+    let (acknowledged, unknown) = (written.acknowledged.len(), written.unknown);
+    let unsent = written.unsent;
+    println!("{acknowledged} acknowledged, {unknown} of unknown outcome, {unsent} found no leader");
+    assert!(acknowledged > 0);
+    cluster.expect_convergence();
     let lost = written.missing(&cluster);
-    assert!(
-        lost.is_empty(),
-        "acknowledged but not there: {lost:?}\n{}",
-        cluster.logs()
-    );
+    cluster.check(lost.is_empty(), &format!("acknowledged but lost: {lost:?}"));
     let leaders = cluster.leaders_by_term();
     println!("{} terms had a leader", leaders.len());
-    for (term, names) in leaders {
-        assert_eq!(
-            names.len(),
-            1,
-            "term {term} had the leaders {names:?}\n{}",
-            cluster.logs()
-        );
+    for (term, ids) in leaders {
+        cluster.check(ids.len() == 1, &format!("leaders of term {term}: {ids:?}"));
     }
-}
-
-fn from_environment(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(
-        text.parse()
-            .unwrap_or_else(|_| panic!("{name} is a number, not {text:?}")),
-    )
 }

@@ -1,13 +1,13 @@
-//! Clients that write all the time and remember what was acknowledged.
+//! Clients that write all the time and remember the acknowledged writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raft_over_mqtt::{ClusterKey, Error, Mqtt, Remote};
+use raft_over_mqtt::{Error, Remote};
 
-use crate::cluster::{CLUSTER, Cluster};
+use crate::cluster::Cluster;
 
 /// How long a writer waits for one answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -18,12 +18,12 @@ pub(crate) struct Writers {
     threads: Vec<JoinHandle<Written>>,
 }
 
-/// What became of every write.
+/// The outcome of every write.
 #[derive(Default)]
 pub(crate) struct Written {
-    acknowledged: Vec<String>,
-    unknown: u64,
-    unsent: u64,
+    pub(crate) acknowledged: Vec<String>,
+    pub(crate) unknown: u64,
+    pub(crate) unsent: u64,
     /// The counter key of a writer, the increments acknowledged, and those of unknown outcome.
     counters: Vec<(String, u64, u64)>,
 }
@@ -36,12 +36,12 @@ impl Writers {
             .map(|number| {
                 let writer = Writer {
                     number,
-                    mqtt: cluster.mqtt(),
-                    key: cluster.key(),
                     stop: Arc::clone(&stop),
                     progress: Arc::clone(&acknowledged),
                 };
-                std::thread::spawn(move || writer.run())
+                let remote = cluster.nodes.remote(PATIENCE);
+                let write = async move { writer.write(remote.await).await };
+                std::thread::spawn(move || testkit::runtime().block_on(write))
             })
             .collect();
         Writers {
@@ -76,19 +76,7 @@ impl Writers {
 }
 
 impl Written {
-    pub(crate) fn acknowledged(&self) -> usize {
-        self.acknowledged.len()
-    }
-
-    pub(crate) fn unknown(&self) -> u64 {
-        self.unknown
-    }
-
-    pub(crate) fn unsent(&self) -> u64 {
-        self.unsent
-    }
-
-    /// What was acknowledged and is not there: keys, and counters that are off.
+    /// Acknowledged keys that are missing, and counters that are off.
     pub(crate) fn missing(&self, cluster: &Cluster) -> Vec<String> {
         let values = cluster.read(&self.acknowledged);
         let keys = self.acknowledged.iter().zip(values);
@@ -116,25 +104,15 @@ impl Written {
 /// Puts keys of its own one after the other, and moves a counter by compare-and-swap.
 struct Writer {
     number: usize,
-    mqtt: Mqtt,
-    key: ClusterKey,
     stop: Arc<AtomicBool>,
     progress: Arc<AtomicU64>,
 }
 
 impl Writer {
-    fn run(self) -> Written {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        runtime.expect("a runtime").block_on(self.write())
-    }
-
-    async fn write(self) -> Written {
+    async fn write(self, mut remote: Remote) -> Written {
         let mut written = Written::default();
         let counter = format!("counter-{}", self.number);
         let (mut increments, mut unknown_increments) = (0, 0);
-        let mut remote = self.connect().await;
         let mut n = 0u64;
         while !self.stop.load(Ordering::Relaxed) {
             n += 1;
@@ -165,13 +143,6 @@ impl Writer {
             .counters
             .push((counter, increments, unknown_increments));
         written
-    }
-
-    async fn connect(&self) -> Remote {
-        let key = Some(self.key.clone());
-        Remote::connect(self.mqtt.clone(), "raft", CLUSTER, key, PATIENCE)
-            .await
-            .expect("a session with the broker")
     }
 }
 

@@ -5,9 +5,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use testkit::http::send;
 use testkit::wait_for;
-
-use crate::bench::http::send;
 
 pub(crate) struct Browser {
     driver: Child,

@@ -7,11 +7,9 @@ mod ui;
 
 use std::time::Duration;
 
-use testkit::require_mosquitto;
+use testkit::http::{ask, port_of};
+use testkit::{Bench, PATIENCE, Process, VOTERS, require_mosquitto};
 
-use crate::bench;
-use crate::bench::http::{ask, port_of};
-use crate::bench::{Bench, PATIENCE, VOTERS};
 use browser::Browser;
 
 /// How soon the page shows what has happened.
@@ -82,7 +80,7 @@ fn what_users_write_stays_text() {
     command.arg(format!("hall={nasty}"));
     let token = "a-token-for-the-tests";
     std::fs::write(bench.path("http.token"), token).expect("a file");
-    let node = bench::Process::start(command, &bench);
+    let node = Process::start(command, &bench);
     let port = port_of(&node);
     assert!(node.await_log("is_leader is true"), "{}", node.log());
     let header = format!("Authorization: Bearer {token}\r\n");
@@ -127,7 +125,7 @@ fn keys_are_shown_while_others_write() {
     let command = bench.command(&format!("{} {flags}", bench.lone_node("gw-1")));
     let token = "a-token-for-the-tests";
     std::fs::write(bench.path("http.token"), token).expect("a file");
-    let node = bench::Process::start(command, &bench);
+    let node = Process::start(command, &bench);
     let port = port_of(&node);
     assert!(node.await_log("is_leader is true"), "{}", node.log());
     let header = format!("Authorization: Bearer {token}\r\n");
@@ -207,7 +205,7 @@ fn await_no_keys(browser: &Browser) {
 }
 
 /// A lone node, and its page in the browser.
-fn lone_page(bench: &Bench, browser: &Browser) -> bench::Process {
+fn lone_page(bench: &Bench, browser: &Browser) -> Process {
     let node = bench.process(&format!("{} --http 127.0.0.1:0", bench.lone_node("gw-1")));
     assert!(node.await_log("is_leader is true"), "{}", node.log());
     browser.open(&format!("http://localhost:{}/", port_of(&node)));

@@ -2,10 +2,8 @@
 
 use std::net::TcpListener;
 
-use testkit::{require_mosquitto, wait_for};
-
-use crate::bench::http::{ask, get};
-use crate::bench::{Bench, PATIENCE, Process};
+use testkit::http::{ask, get};
+use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
 
 /// The port and the token of the address that it prints.
 fn address(ui: &Process) -> (u16, String) {

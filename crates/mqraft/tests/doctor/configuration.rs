@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use raft_over_mqtt::KeyRing;
 use raft_over_mqtt::doctor::{Doctor, Finding, Severity};
-use testkit::{Certificates, Mosquitto, require_mosquitto, wait_for};
+use testkit::{
+    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for,
+};
 
 use super::{at, doctor, examine, login, mqtt_options, password_of};
-use crate::bench::{Answer, Bench, PATIENCE, Process};
 
 const USERS: [&str; 7] = [
     "gw-1",
@@ -149,10 +150,7 @@ fn a_cluster_works_under_the_printed_access_list() {
     }
 
     // Other clients: one reads what is mirrored, one asks.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.expect("a runtime").block_on(async {
+    testkit::runtime().block_on(async {
         let (_screen, mut seen) = session(&bench, "screen", &["raft/default/#"]).await;
         let mut missing = vec!["raft/default/leader", "raft/default/kv/door/2"];
         while !missing.is_empty() {
@@ -202,10 +200,7 @@ async fn next_message(events: &mut mqtt::Events) -> Option<mqtt::Incoming> {
 fn nobody_publishes_as_another() {
     require_mosquitto!();
     let bench = broker_as_printed(PRINT);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.expect("a runtime").block_on(async {
+    testkit::runtime().block_on(async {
         let every = ["raft/default/#"];
         let (_ops, mut overheard) = session(&bench, "ops", &every).await;
         let (victim, mut heard) = session(&bench, "gw-2", &every).await;

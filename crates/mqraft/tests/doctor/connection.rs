@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::DisconnectReason;
 use raft_over_mqtt::doctor::Finding;
 use serde_json::Value;
-use testkit::{Mosquitto, SlowPath, require_mosquitto, wait_for};
+use testkit::{Bench, Mosquitto, PATIENCE, SlowPath, require_mosquitto, wait_for};
 
 use super::{at, doctor, examine, retained};
-use crate::bench::{Bench, PATIENCE};
 
 /// A client that is not let in is told why, in the exit code's number; and a broker that hangs is not
 /// waited for beyond the time that was given.

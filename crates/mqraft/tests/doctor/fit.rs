@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use raft_over_mqtt::Version;
 use raft_over_mqtt::doctor::{Finding, Outcome, Severity};
-use testkit::{Certificates, Mosquitto, Nats, RabbitMq, require_mosquitto, wait_for};
+use testkit::{
+    Bench, Certificates, Mosquitto, Nats, PATIENCE, RabbitMq, require_mosquitto, wait_for,
+};
 
 use super::{at, doctor, examine, findings, mqtt_options, retained, retained_on, troubles};
-use crate::bench::{Bench, PATIENCE};
 
 /// Nothing to find, nothing left behind, and each check was made.
 #[test]
@@ -141,10 +142,7 @@ fn nats_is_fit() {
 }
 
 fn leave(url: &str, topic: &str, payload: &'static str) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.expect("a runtime").block_on(async {
+    testkit::runtime().block_on(async {
         let (publisher, mut events) = mqtt::connect(mqtt_options(url), |_| mqtt::SessionSetup {
             client_id: "writer".to_owned(),
             will: None,

@@ -13,18 +13,14 @@ mod timing;
 use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use raft_over_mqtt::{KeyRing, Mqtt};
 use serde_json::Value;
-
-use crate::bench::Bench;
+use testkit::Bench;
 
 fn doctor(mqtt: Mqtt) -> Doctor {
     Doctor::new(mqtt, "raft", "default", "gw-1", KeyRing::insecure())
 }
 
 fn examine(doctor: Doctor) -> Report {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let report = runtime.expect("a runtime").block_on(doctor.examine());
+    let report = testkit::runtime().block_on(doctor.examine());
     report.expect("settings that can work")
 }
 
@@ -45,11 +41,7 @@ fn retained(url: &str, login: Option<(&str, &str)>) -> Vec<(String, String)> {
 }
 
 fn retained_on(url: &str, filter: &str, login: Option<(&str, &str)>) -> Vec<(String, String)> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    runtime.block_on(async {
+    testkit::runtime().block_on(async {
         let mut options = mqtt_options(url);
         if let Some((name, password)) = login {
             options.credentials = Some(mqtt::Credentials::new(name, password));

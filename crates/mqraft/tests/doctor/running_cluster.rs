@@ -3,10 +3,9 @@
 use std::fs;
 
 use serde_json::Value;
-use testkit::{Mosquitto, require_mosquitto, wait_for};
+use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
 
 use super::{login, password_of, retained};
-use crate::bench::{Bench, PATIENCE, Process};
 
 /// Nodes say nothing of it and go on as before: under a free name, and under that of a running node,
 /// with a cluster key and without.

@@ -1,9 +1,9 @@
 //! The published limits of MQTT services.
 
 use serde_json::Value;
+use testkit::Bench;
 
 use super::findings;
-use crate::bench::Bench;
 
 /// Nothing is connected to: there is no such host, nor a key.
 #[test]

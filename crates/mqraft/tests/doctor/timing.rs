@@ -3,10 +3,9 @@
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::doctor::Finding;
-use testkit::{Mosquitto, SlowPath, require_mosquitto, wait_for};
+use testkit::{Answer, Bench, Mosquitto, PATIENCE, SlowPath, require_mosquitto, wait_for};
 
 use super::{at, doctor, examine, findings, retained};
-use crate::bench::{Answer, Bench, PATIENCE};
 
 /// A broker too far away for the configured timeouts: said, with what to say instead; and with that it
 /// is fit.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use mqtt::{Event, Events, Incoming, Options, Properties, Publisher, Qos, SessionSetup};
 use serde_json::{Value, json};
+use testkit::Rng;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, timeout};
 
@@ -16,26 +17,6 @@ const PATIENCE: Duration = Duration::from_secs(6);
 const INTERVAL: Duration = Duration::from_millis(120);
 
 const KEYS: u64 = 4;
-
-/// Numbers by lot, the same for the same seed.
-pub(crate) struct Choices(u64);
-
-impl Choices {
-    pub(crate) fn new(seed: u64) -> Choices {
-        Choices(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        (self.next() >> 11) % bound
-    }
-}
 
 /// A request, and what its sender was told.
 #[derive(Clone, Debug)]
@@ -85,7 +66,7 @@ pub(crate) async fn ask(
     number: usize,
     url: String,
     begin: Instant,
-    choices: Choices,
+    rng: Rng,
     calls: Arc<Mutex<Vec<Call>>>,
     stopped: watch::Receiver<bool>,
 ) {
@@ -103,7 +84,7 @@ pub(crate) async fn ask(
         topic,
         answers,
         begin,
-        choices,
+        rng,
         calls,
         publisher,
         events,
@@ -122,7 +103,7 @@ struct Asker {
     topic: String,
     answers: String,
     begin: Instant,
-    choices: Choices,
+    rng: Rng,
     calls: Arc<Mutex<Vec<Call>>>,
     publisher: Publisher,
     events: Events,
@@ -132,9 +113,9 @@ struct Asker {
 
 impl Asker {
     fn draw(&mut self, number: usize) -> Call {
-        let key = format!("door/{}", self.choices.below(KEYS));
+        let key = format!("door/{}", self.rng.u64(..KEYS));
         let value = format!("v{number}-{}", self.topic);
-        let what = match self.choices.below(10) {
+        let what = match self.rng.u64(..10) {
             0..=2 => What::Get,
             3..=6 => What::Put(value),
             7 => What::Delete,
@@ -163,7 +144,7 @@ impl Asker {
             calls.len() - 1
         };
         // Some come twice, at once or after the answer.
-        let copy = self.choices.below(12);
+        let copy = self.rng.u64(..12);
         self.send(number, &payload);
         if copy == 0 {
             self.send(number, &payload);

@@ -8,10 +8,8 @@ use std::time::{Duration, Instant};
 
 use mqtt::{Event, Events, Options, Publisher, Qos, SessionSetup};
 use serde_json::{Value, json};
+use testkit::{Bench, PATIENCE, runtime};
 use tokio::time::{MissedTickBehavior, timeout};
-
-use crate::bench::writer::runtime;
-use crate::bench::{Bench, PATIENCE};
 
 pub(crate) const KEY: &str = "door/count";
 

@@ -17,18 +17,23 @@ const SILENT: Duration = Duration::from_secs(2);
 /// One start of the program: from its first line to its last, since the Unix epoch.
 #[derive(Clone, Debug)]
 pub struct Life {
+    /// The node id.
     pub machine: String,
+    /// The fencing token.
     pub token: u64,
+    /// The time of the first line.
     pub from: Duration,
+    /// The time of the last line.
     pub until: Duration,
 }
 
+/// The time since the Unix epoch.
 pub fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
 }
 
 impl Bench {
-    /// `flags` name the broker and how the cluster is formed.
+    /// The command of a machine. `flags` name the broker and how the cluster is formed.
     pub fn machine_command(&self, id: &str, flags: &str) -> Command {
         let (dir, lives) = (self.path(id), self.path("lives"));
         let mut command = self.command(&format!("run --id {id} {flags}"));
@@ -37,15 +42,17 @@ impl Bench {
         command
     }
 
+    /// Starts [`Bench::machine_command`].
     pub fn machine(&self, id: &str, flags: &str) -> Process {
         Process::start(self.machine_command(id, flags), self)
     }
 
+    /// Removes the data directory of a machine that is off.
     pub fn replace_disk(&self, id: &str) {
         fs::remove_dir_all(self.path(id)).unwrap();
     }
 
-    /// In the order of their starts. Fails if two have overlapped.
+    /// All starts of the program, in order. Fails if two have overlapped.
     pub fn lives(&self) -> Vec<Life> {
         let path = self.path("lives");
         let text = match path.exists() {

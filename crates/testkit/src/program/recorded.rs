@@ -1,13 +1,13 @@
-//! What released builds have stored: each directory below `released` is named after the commit of a release, and was
-//! recorded as `released/record.sh` does it.
+//! Earlier releases: their programs, and the files that they stored. Each directory below `crates/mqraft/tests/released`
+//! is named after the commit of a release, and was recorded by `record.sh` there.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use testkit::wait_for;
 
 use super::{Answer, Bench, PATIENCE, Process};
+use crate::wait_for;
 
 /// The size of a segment. A recording leaves out the zeros at its end.
 const SEGMENT: u64 = 4 << 20;
@@ -18,8 +18,27 @@ pub const RELEASES: [&str; 2] = ["e18bac1", "4ff7981"];
 /// The releases that have `mqraft init` and `--auto`.
 pub const RELEASES_WITH_INIT: &[&str] = RELEASES.split_at(1).1;
 
+/// The program of the release with this commit, from the directory that `MQRAFT_RELEASES` names. Building it
+/// takes minutes, so tests that need it are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.
+///
+/// # Panics
+///
+/// If the variable is not set, or the program is not there.
+pub fn released_program(commit: &str) -> PathBuf {
+    let Some(releases) = std::env::var_os("MQRAFT_RELEASES") else {
+        panic!("MQRAFT_RELEASES is not set: run this test with `.ci/campaign upgrades`");
+    };
+    let program = PathBuf::from(releases).join(commit).join("mqraft");
+    assert!(
+        program.is_absolute() && program.is_file(),
+        "{program:?} is missing, or MQRAFT_RELEASES is not an absolute path"
+    );
+    program
+}
+
+/// The directory with the files of a release.
 pub fn recording(release: &str) -> PathBuf {
-    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../mqraft/tests/released");
     recordings.join(release)
 }
 
@@ -46,11 +65,13 @@ pub fn restore(recorded: &Path, to: &Path) {
 /// Two gateways and a witness that `mqraft init` configured, as they were after a power cut. The gateways run a
 /// program that notes its fencing token.
 pub struct Gateways {
+    /// The broker and the restored directories.
     pub bench: Bench,
     recorded: PathBuf,
 }
 
 impl Gateways {
+    /// The node ids.
     pub const MACHINES: [&str; 3] = ["gw-1", "gw-2", "w"];
 
     const PROGRAM: &str = "exec 9>>running
@@ -58,6 +79,7 @@ flock -n 9 || echo 'it runs twice' >>tokens
 echo $MQRAFT_FENCING_TOKEN >>tokens
 exec sleep 600";
 
+    /// Restores the files of this release; starts no machine.
     pub fn restore(release: &str) -> Gateways {
         let (bench, recorded) = (Bench::start(), recording(release).join("sites"));
         let url = bench.url();
@@ -84,6 +106,7 @@ exec sleep 600";
         Process::start(self.bench.command_of(build, &words), &self.bench)
     }
 
+    /// Runs a client command with the configuration of `gw-1`.
     pub fn ask(&self, words: &str) -> Answer {
         self.bench
             .run(&format!("{words} --config gw-1/mqraft.toml"))
@@ -108,8 +131,8 @@ exec sleep 600";
         assert!(wait_for(2 * PATIENCE, is_whole), "{}", logs(machines));
     }
 
-    /// Waits until the program has started so often since the power cut. It has never run twice, and each token is
-    /// greater than the one before, the recorded one included.
+    /// Waits until the program has started so often since the power cut. Asserts that it never ran twice, and that
+    /// each token is greater than the one before, the recorded one included.
     #[track_caller]
     pub fn await_starts(&self, starts: usize, machines: &[Process]) {
         let tokens = || fs::read_to_string(self.bench.path("tokens")).expect("tokens");

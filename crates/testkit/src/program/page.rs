@@ -1,10 +1,12 @@
-//! Commands on pages of the manual, and what the pages say that they print.
+//! Commands on pages of the manual, and their expected output.
 
 use serde_json::Value;
 
-/// A block of a page: commands, and what they say.
+/// A `console` block of a page.
 pub struct Block {
+    /// The commands, without their prompts.
     pub commands: Vec<String>,
+    /// The expected output.
     pub says: String,
 }
 
@@ -26,8 +28,8 @@ pub fn blocks(page: &str, tool: &str) -> Vec<Block> {
     blocks
 }
 
-/// What differs from run to run taken out: how far terms, revisions and clocks have come, and what is
-/// drawn by lot. Lines of several retained topics come in any order.
+/// The lines of `text` without the values that differ from run to run: terms, revisions, times and random
+/// ids. Lines of several retained topics come in any order.
 pub fn comparable(text: &str, in_any_order: bool) -> Vec<String> {
     let line = |line: &str| {
         // Server-sent events.

@@ -10,9 +10,9 @@ use std::time::Instant;
 use raft_over_mqtt::{KeyFile, KeyRing, Mqtt, Remote};
 
 use super::{Bench, PATIENCE};
+use crate::runtime;
 
-/// Writes `key-0`, `key-1` and so on, one after the other, until it is stopped. Any failure is one of
-/// the test.
+/// Writes `key-0`, `key-1` and so on, one after the other, until it is stopped. A failed write fails the test.
 pub struct Writer {
     acknowledged: Arc<AtomicU64>,
     /// How long the longest write took, in microseconds.
@@ -23,19 +23,22 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Starts at `key-0`, without a cluster key.
     pub fn start(bench: &Bench) -> Writer {
         Writer::from(bench, 0)
     }
 
+    /// Starts at the key with this number, without a cluster key.
     pub fn from(bench: &Bench, first: u64) -> Writer {
         Writer::at(bench, first, KeyRing::insecure())
     }
 
+    /// Starts at `key-0`, with the cluster keys in this file.
     pub fn with_key(bench: &Bench, key: &Path) -> Writer {
         Writer::at(bench, 0, ring(key))
     }
 
-    pub fn at(bench: &Bench, first: u64, ring: KeyRing) -> Writer {
+    fn at(bench: &Bench, first: u64, ring: KeyRing) -> Writer {
         let mqtt = Mqtt::new(&bench.url()).expect("a URL");
         let (keys, new_keys) = mpsc::channel();
         let acknowledged = Arc::new(AtomicU64::new(first));
@@ -72,7 +75,7 @@ impl Writer {
         }
     }
 
-    /// Goes on with the keys of this file.
+    /// Goes on with the cluster keys in this file.
     pub fn set_key(&self, file: &Path) {
         self.keys.send(ring(file)).expect("it runs");
     }
@@ -97,33 +100,26 @@ impl Drop for Writer {
     }
 }
 
-pub fn ring(file: &Path) -> KeyRing {
+fn ring(file: &Path) -> KeyRing {
     let text = fs::read_to_string(file).expect("a key file");
     KeyFile::parse(&text).expect("a key file").ring()
 }
 
+/// The key with this number.
 pub fn key(n: u64) -> String {
     format!("key-{n}")
 }
 
+/// The value of the key with this number.
 pub fn value(n: u64) -> Vec<u8> {
     format!("{n} ").repeat(400).into_bytes()
 }
 
-pub fn runtime() -> tokio::runtime::Runtime {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.expect("a runtime")
-}
-
-/// Every one of these keys has its value.
+/// Asserts that each of these keys has its value.
 #[track_caller]
 pub fn assert_holds(bench: &Bench, keys: std::ops::Range<u64>) {
-    let mqtt = Mqtt::new(&bench.url()).expect("a URL");
     runtime().block_on(async {
-        let connected = Remote::connect(mqtt, "raft", "default", None, PATIENCE).await;
-        let mut remote = connected.expect("a broker");
+        let mut remote = super::remote(&bench.url()).await;
         for n in keys {
             let reading = remote.get(key(n)).await.expect("an answer");
             let held = reading.value.map(|value| value.0.to_vec());

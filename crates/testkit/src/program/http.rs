@@ -8,15 +8,19 @@ use serde_json::Value;
 
 use super::Process;
 
-/// An answer: its status, and its body.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Reply {
+    /// The status code.
     pub status: u16,
+    /// The status line and the headers, in lower case.
     pub head: String,
+    /// The body as text.
     pub body: String,
 }
 
 impl Reply {
+    /// The body as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
@@ -56,6 +60,7 @@ pub fn send(
     })
 }
 
+/// Sends a GET request.
 #[track_caller]
 pub fn get(port: u16, path: &str) -> Reply {
     send(port, "GET", path, "", "").expect("an answer")
@@ -82,13 +87,13 @@ fn read(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     }
 }
 
-/// Asks `/api`.
+/// Posts a JSON request to `/api`.
 #[track_caller]
 pub fn ask(port: u16, headers: &str, json: &str) -> Reply {
     send(port, "POST", "/api", headers, json).expect("an answer")
 }
 
-/// Where a node with `--http 127.0.0.1:0` listens.
+/// The port of a node with `--http 127.0.0.1:0`.
 #[track_caller]
 pub fn port_of(node: &Process) -> u16 {
     assert!(node.await_log("HTTP on http://"), "{}", node.log());

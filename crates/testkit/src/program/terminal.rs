@@ -7,12 +7,12 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::{Bench, Process};
 
-/// Starts the program with a new terminal as its stdin, which lasts as long as what is returned.
+/// Starts the program with a new terminal as its stdin, which lasts as long as the returned descriptor.
 pub fn in_terminal(bench: &Bench, words: &str) -> (Process, OwnedFd) {
     command_in_terminal(bench, &bench.command(words))
 }
 
-/// The same for any command.
+/// [`in_terminal`] for any command.
 pub fn command_in_terminal(bench: &Bench, program: &Command) -> (Process, OwnedFd) {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let terminal = openpt(flags).expect("a terminal");

@@ -1,0 +1,202 @@
+//! Command lines of the program, run against a real broker.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use raft_over_mqtt::{Client, Mqtt, Remote};
+use serde_json::Value;
+
+use super::process::{PATIENCE, Process, clean_command, todays_program};
+use crate::{Mosquitto, TempDir, temp_dir, wait_for};
+
+/// The voters of [`Bench::cluster`].
+pub const VOTERS: &str = "gw-1,gw-2,gw-3";
+
+/// A directory, most often a broker, and ways to run the program against them.
+pub struct Bench {
+    /// The broker that the bench owns.
+    pub broker: Option<Mosquitto>,
+    /// Where clients connect instead: a broker of another kind, or a path to one.
+    pub address: Option<String>,
+    /// The working directory of all processes.
+    pub dir: TempDir,
+}
+
+impl Bench {
+    /// A bench with a Mosquitto of default settings.
+    pub fn start() -> Bench {
+        Bench::of(Mosquitto::start())
+    }
+
+    /// A bench with this broker.
+    pub fn of(broker: Mosquitto) -> Bench {
+        Bench {
+            broker: Some(broker),
+            ..Bench::without_broker()
+        }
+    }
+
+    /// A bench for commands that reach no broker.
+    pub fn without_broker() -> Bench {
+        Bench {
+            broker: None,
+            address: None,
+            dir: temp_dir(),
+        }
+    }
+
+    /// A bench with the broker at this URL.
+    pub fn at(address: String) -> Bench {
+        Bench {
+            address: Some(address),
+            ..Bench::without_broker()
+        }
+    }
+
+    /// The broker, to kill or restart it.
+    pub fn broker(&mut self) -> &mut Mosquitto {
+        self.broker.as_mut().expect("a broker")
+    }
+
+    /// The broker's URL.
+    pub fn url(&self) -> String {
+        let broker = || self.broker.as_ref().expect("a broker").url();
+        self.address.clone().unwrap_or_else(broker)
+    }
+
+    /// A path in the working directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// The flags that name the broker, without a cluster key.
+    pub fn insecure(&self) -> String {
+        format!("--insecure --broker {}", self.url())
+    }
+
+    /// The command line of one of the three [`VOTERS`].
+    pub fn node(&self, id: &str, flags: &str) -> String {
+        let dir = self.path(id).display().to_string();
+        format!("node --id {id} --voters {VOTERS} --data-dir {dir} {flags}")
+    }
+
+    /// The command line of the only voter of a cluster.
+    pub fn lone_node(&self, id: &str) -> String {
+        format!("{} {}", self.lone_node_without_flags(id), self.insecure())
+    }
+
+    /// [`Bench::lone_node`] without a broker or a cluster key.
+    pub fn lone_node_without_flags(&self, id: &str) -> String {
+        let dir = self.path(id).display().to_string();
+        format!("node --id {id} --voters {id} --data-dir {dir}")
+    }
+
+    /// Starts all three [`VOTERS`].
+    pub fn cluster(&self, flags: &str) -> Vec<Process> {
+        let start = |id| self.process(&self.node(id, flags));
+        VOTERS.split(',').map(start).collect()
+    }
+
+    /// Waits for a leader, and returns its node id.
+    pub fn await_leader(&self) -> String {
+        let mut leader = String::new();
+        let leads = || {
+            let answer = self.run(&format!("leader {}", self.insecure()));
+            leader = answer.stdout.trim_end().to_owned();
+            answer.code == Some(0)
+        };
+        assert!(wait_for(PATIENCE, leads), "no node leads");
+        leader
+    }
+
+    /// The program with these words, and none of the caller's settings.
+    pub fn command(&self, words: &str) -> Command {
+        self.command_of(todays_program(), words)
+    }
+
+    /// [`Bench::command`] with another build.
+    pub fn command_of(&self, program: &Path, words: &str) -> Command {
+        let mut command = clean_command(program);
+        command.args(words.split_whitespace());
+        command
+    }
+
+    /// Starts the program with these words.
+    pub fn process(&self, words: &str) -> Process {
+        Process::start(self.command(words), self)
+    }
+
+    /// Runs the program with these words to its end.
+    pub fn run(&self, words: &str) -> Answer {
+        Answer::of(self.command(words), self)
+    }
+}
+
+impl AsRef<Path> for Bench {
+    fn as_ref(&self) -> &Path {
+        self.dir.path()
+    }
+}
+
+/// Connects to the cluster that [`Bench::insecure`] names, for one request at a time.
+pub async fn remote(url: &str) -> Remote {
+    let remote = Remote::connect(
+        Mqtt::new(url).expect("a URL"),
+        "raft",
+        "default",
+        None,
+        PATIENCE,
+    );
+    remote.await.expect("a broker")
+}
+
+/// Connects to the cluster that [`Bench::insecure`] names.
+pub async fn client(url: &str) -> Client {
+    let client = Client::connect(
+        Mqtt::new(url).expect("a URL"),
+        "raft",
+        "default",
+        None,
+        PATIENCE,
+    );
+    client.await.expect("a broker")
+}
+
+/// The output and the exit code of a program that has ended.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the names say it all")]
+pub struct Answer {
+    pub words: String,
+    pub stdout: String,
+    pub stderr: String,
+    pub code: Option<i32>,
+}
+
+impl Answer {
+    /// Runs the command to its end.
+    pub fn of(command: Command, bench: &Bench) -> Answer {
+        let mut process = Process::start(command, bench);
+        let code = process.exit_code();
+        let text = |name: &str| fs::read_to_string(process.out.path().join(name)).expect("text");
+        Answer {
+            words: process.words.clone(),
+            stdout: text("stdout"),
+            stderr: text("stderr"),
+            code,
+        }
+    }
+
+    /// Asserts the exit code.
+    #[track_caller]
+    pub fn expect_exit(self, code: i32) -> Answer {
+        assert_eq!(self.code, Some(code), "{}: {self:?}", self.words);
+        self
+    }
+
+    /// Standard output as JSON.
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+}

@@ -1,0 +1,21 @@
+//! Processes of the `mqraft` program, for its tests and benchmarks.
+//!
+//! [`Bench`] runs command lines as a user types them. [`Nodes`] is a whole cluster whose nodes are killed and started
+//! again. Both start a [`Process`].
+
+mod bench;
+pub mod http;
+pub mod machines;
+mod nodes;
+pub mod page;
+mod process;
+pub mod recorded;
+#[cfg(target_os = "linux")]
+pub mod terminal;
+mod usage;
+pub mod writer;
+
+pub use bench::{Answer, Bench, VOTERS, client, remote};
+pub use nodes::{Node, Nodes, Report, Status};
+pub use process::{PATIENCE, Process, children_of, is_dead, todays_program, written_so_far};
+pub use usage::Usage;

@@ -1,0 +1,147 @@
+//! A child process that cannot outlive its test, and its output.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+
+use crate::{TempDir, temp_dir, wait_for};
+
+/// How long anything may take on a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The `mqraft` that Cargo built with the running test or benchmark.
+pub fn todays_program() -> &'static Path {
+    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
+        // A test that is started by hand lacks the variable. It lies in `deps`, below the program.
+        let beside_deps = || {
+            std::env::current_exe()
+                .expect("a path")
+                .with_file_name("../mqraft")
+        };
+        std::env::var_os("CARGO_BIN_EXE_mqraft").map_or_else(beside_deps, PathBuf::from)
+    });
+    &PROGRAM
+}
+
+/// A command that inherits none of the caller's settings.
+pub(super) fn clean_command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"MQRAFT_") {
+            command.env_remove(name);
+        }
+    }
+    command.env_remove("RUST_LOG");
+    command
+}
+
+/// A running program, killed on drop. Its output goes to files, so that it never blocks.
+pub struct Process {
+    /// The process itself.
+    pub child: Child,
+    /// The arguments, for messages.
+    pub words: String,
+    /// Holds the files `stdout` and `stderr`.
+    pub out: TempDir,
+}
+
+impl Process {
+    /// Starts the command in `dir`, which is most often a [`Bench`](super::Bench).
+    pub fn start(command: Command, dir: &impl AsRef<Path>) -> Process {
+        Process::start_with(command, |command| command.current_dir(dir))
+    }
+
+    /// Starts the command. `adjust` may replace the empty stdin and the files for output.
+    pub fn start_with(
+        mut command: Command,
+        adjust: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Process {
+        let out = temp_dir();
+        let file = |name: &str| File::create(out.path().join(name)).expect("a file for output");
+        let words = command.get_args().map(|word| word.to_string_lossy());
+        let words = words.collect::<Vec<_>>().join(" ");
+        command.stdin(Stdio::null());
+        command.stdout(file("stdout")).stderr(file("stderr"));
+        let child = adjust(&mut command).spawn();
+        let child = child.unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        Process { child, words, out }
+    }
+
+    /// Whether the process was started with this node id.
+    pub fn is_called(&self, id: &str) -> bool {
+        self.words.contains(&format!("--id {id} "))
+    }
+
+    /// Standard output so far.
+    pub fn stdout(&self) -> String {
+        written_so_far(&self.out.path().join("stdout"))
+    }
+
+    /// Standard error so far.
+    pub fn log(&self) -> String {
+        written_so_far(&self.out.path().join("stderr"))
+    }
+
+    /// Waits until the log has these words; false if it never does.
+    pub fn await_log(&self, words: &str) -> bool {
+        wait_for(PATIENCE, || self.log().contains(words))
+    }
+
+    /// Sends a signal.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
+    }
+
+    /// Sends SIGKILL, and waits for the end.
+    pub fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Whether the process has ended.
+    pub fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("a child of ours").is_some()
+    }
+
+    /// Waits for the end; `None` if a signal ended the process.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        let ended = wait_for(PATIENCE, || self.has_ended());
+        assert!(ended, "{} does not end: {}", self.words, self.log());
+        self.child.wait().expect("a child of ours").code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The output of a program that may still run. It can end within a character, or hold binary frames.
+pub fn written_so_far(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).expect("a file of output")).into_owned()
+}
+
+/// Whether a process is gone, or a zombie.
+pub fn is_dead(pid: Pid) -> bool {
+    match fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())) {
+        Ok(stat) => stat
+            .rsplit_once(") ")
+            .is_some_and(|(_, rest)| rest.starts_with(['Z', 'X'])),
+        Err(_) => test_kill_process(pid).is_err(),
+    }
+}
+
+/// The child processes of `parent`, oldest first.
+pub fn children_of(parent: u32) -> Vec<Pid> {
+    let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter();
+    let lists = threads.flatten().flatten();
+    let lists = lists.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let all: String = lists.collect();
+    let pid = |word: &str| Pid::from_raw(word.parse().ok()?);
+    all.split_whitespace().filter_map(pid).collect()
+}
