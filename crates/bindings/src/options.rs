@@ -1,27 +1,24 @@
-//! The options of a node and of a client. What is not given is left to the library: no default of it is
-//! repeated here.
+//! The options of a node and of a client. Missing options get the library's defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
-use raft_over_mqtt::{
-    Autopilot, Error, HandOver, KeyFile, KeyRing, Mqtt, NodeBuilder, RaftNode, WriteAccess,
-};
+use raft_over_mqtt::{Error, HandOver, KeyFile, KeyRing, Mqtt, NodeBuilder, RaftNode, WriteAccess};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
 
 use crate::data::Millis;
 use crate::failure::Failure;
 
-/// One text or several.
+/// One broker URL or several.
 #[derive(Clone, Debug, serde::Deserialize)]
 #[serde(untagged, expecting = "`broker` is a URL or a list of URLs")]
 pub enum OneOrMany {
-    /// One.
+    /// A single URL.
     One(String),
-    /// Several.
+    /// A list of URLs.
     Many(Vec<String>),
 }
 
@@ -34,12 +31,12 @@ impl From<OneOrMany> for Vec<String> {
     }
 }
 
-/// A switch, or what is to be done in detail.
+/// A switch, or detailed settings.
 #[derive(Clone, Debug)]
 pub enum SwitchOr<T> {
-    /// Off, or on as the library does it.
+    /// Off, or on with the library's defaults.
     Switch(bool),
-    /// On, like this.
+    /// On, with these settings.
     Set(T),
 }
 
@@ -56,7 +53,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for SwitchOrVisitor<T> {
     type Value = SwitchOr<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("true, false or what is to be done in detail")
+        f.write_str("true, false or detailed settings")
     }
 
     fn visit_bool<E: de::Error>(self, switch: bool) -> Result<SwitchOr<T>, E> {
@@ -93,60 +90,50 @@ pub struct HandOverOptions {
     tenure: Option<Millis>,
 }
 
-/// All that can be said of a node or a client, by the names that JavaScript uses.
-///
-/// Their meaning, ranges and defaults: [`NodeBuilder`] and [`Mqtt`].
-#[derive(Clone, Debug, serde::Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Options {
-    // The brokers.
-    broker: OneOrMany,
-    username: Option<String>,
-    password: Option<String>,
-    password_file: Option<PathBuf>,
-    ca: Option<PathBuf>,
-    certificate: Option<PathBuf>,
-    key: Option<PathBuf>,
-    client_id: Option<String>,
-    keep_alive: Option<Millis>,
-    mqtt_version: Option<String>,
-    alpn: Option<String>,
-    // The cluster.
-    prefix: Option<String>,
-    cluster: Option<String>,
-    cluster_key: Option<String>,
-    cluster_key_file: Option<PathBuf>,
-    insecure: Option<bool>,
-    trust_broker: Option<bool>,
-    request_timeout: Option<Millis>,
-    // The node.
-    id: Option<String>,
-    voters: Option<Vec<String>>,
-    expect_voters: Option<u32>,
-    auto: Option<bool>,
-    join: Option<bool>,
-    data_dir: Option<PathBuf>,
-    pub(crate) metric: Option<f64>,
-    tags: Option<BTreeMap<String, String>>,
-    election_timeout: Option<Millis>,
-    heartbeat_interval: Option<Millis>,
-    hand_over: Option<SwitchOr<HandOverOptions>>,
-    autopilot: Option<usize>,
-    frame_version: Option<u8>,
-    witness: Option<bool>,
-    legacy: Option<String>,
-    home_assistant: Option<String>,
-    requests: Option<SwitchOr<Vec<String>>>,
-    mirror: Option<Vec<String>>,
-    one_session: Option<bool>,
-    /// How long the program may hang before its node gives up the lead; false: for ever.
-    pub(crate) stall_timeout: Option<SwitchOr<Millis>>,
-    /// Whether to tell what the node logs.
-    pub(crate) log: Option<bool>,
+/// Times are milliseconds.
+type Time = Millis;
+/// The MQTT version is a text.
+type Version = String;
+
+/// Derives [`Options`] from the rows of the library's table that have an `option`.
+macro_rules! derive_options {
+    ($($group:ident { $(
+        $(#[doc = $help:literal])* $field:ident: $type:ty { $($spec:tt)* }
+        $(option $option:ident $(=> $apply:expr)?)?;
+    )* })*) => {
+        /// The options of a node or a client, by their names in JavaScript.
+        ///
+        /// [`NodeBuilder`] and [`Mqtt`] describe their meaning, ranges and defaults.
+        #[derive(Clone, Debug, serde::Deserialize)]
+        #[serde(rename_all = "camelCase", deny_unknown_fields)]
+        pub struct Options {
+            broker: OneOrMany,
+            $($($(pub(crate) $option: Option<$type>,)?)*)*
+            keep_alive: Option<Millis>,
+            hand_over: Option<SwitchOr<HandOverOptions>>,
+            witness: Option<bool>,
+            requests: Option<SwitchOr<Vec<String>>>,
+            /// How long the program may hang before its node gives up the lead; false: for ever.
+            pub(crate) stall_timeout: Option<SwitchOr<Millis>>,
+            /// Whether to pass on the node's log lines.
+            pub(crate) log: Option<bool>,
+        }
+
+        impl Options {
+            /// Passes on the options that go straight to a node.
+            fn configure(&self, mut node: NodeBuilder) -> NodeBuilder {
+                $($($($(if let Some(value) = self.$option.clone() {
+                    node = ($apply as fn(NodeBuilder, $type) -> NodeBuilder)(node, value);
+                })?)?)*)*
+                node
+            }
+        }
+    };
 }
+raft_over_mqtt::settings_table!(derive_options);
 
 impl Options {
-    /// The brokers, and how they let us in.
+    /// The brokers, with the login and TLS settings.
     pub(crate) fn mqtt(&self) -> Result<Mqtt, Failure> {
         let urls: Vec<String> = self.broker.clone().into();
         let mut brokers = urls.iter().map(|url| Mqtt::new(url));
@@ -187,7 +174,7 @@ impl Options {
         Ok(mqtt)
     }
 
-    /// The keys; `None` where nothing was said of them.
+    /// The cluster keys; `None` if no option names them.
     fn keys(&self) -> Result<Option<KeyRing>, Failure> {
         let without = [self.insecure, self.trust_broker].contains(&Some(true));
         match (&self.cluster_key, &self.cluster_key_file, without) {
@@ -213,35 +200,7 @@ impl Options {
             .id
             .clone()
             .ok_or_else(|| Failure::option("a node needs an `id`"))?;
-        let mut node = RaftNode::initialize(self.mqtt()?, id);
-        /// Passes on what was given.
-        macro_rules! given {
-            ($($option:ident => $set:expr;)*) => {$(
-                if let Some(value) = self.$option.clone() {
-                    #[allow(clippy::redundant_closure_call, reason = "some options are set by a closure")]
-                    { node = $set(node, value); }
-                }
-            )*};
-        }
-        given! {
-            prefix => NodeBuilder::prefix;
-            cluster => NodeBuilder::cluster;
-            voters => NodeBuilder::voters;
-            expect_voters => NodeBuilder::expect_voters;
-            data_dir => NodeBuilder::data_dir;
-            metric => NodeBuilder::metric;
-            election_timeout => |node: NodeBuilder, time: Millis| node.election_timeout(time.0);
-            heartbeat_interval => |node: NodeBuilder, time: Millis| node.heartbeat_interval(time.0);
-            request_timeout => |node: NodeBuilder, time: Millis| node.request_timeout(time.0);
-            autopilot => |node: NodeBuilder, voters| node.autopilot(Autopilot::of(voters));
-            frame_version => NodeBuilder::frame_version;
-            legacy => NodeBuilder::legacy;
-            home_assistant => NodeBuilder::home_assistant;
-            mirror => NodeBuilder::mirror;
-        }
-        for (key, value) in self.tags.iter().flatten() {
-            node = node.tag(key, value);
-        }
+        let mut node = self.configure(RaftNode::initialize(self.mqtt()?, id));
         match &self.hand_over {
             None | Some(SwitchOr::Switch(true)) => {}
             Some(SwitchOr::Switch(false)) => node = node.hand_over(None),
@@ -254,17 +213,8 @@ impl Options {
                 node = node.requests(WriteAccess::below(prefixes.clone()))
             }
         }
-        if self.join == Some(true) {
-            node = node.join();
-        }
-        if self.auto == Some(true) {
-            node = node.auto();
-        }
         if self.witness == Some(true) {
             node = node.witness();
-        }
-        if self.one_session == Some(true) {
-            node = node.one_session();
         }
         if let Some(keys) = self.keys()? {
             node = node.keys(keys);
@@ -272,7 +222,7 @@ impl Options {
         Ok(node)
     }
 
-    /// What a client is told: prefix, cluster and keys.
+    /// A client's brokers, prefix, cluster name and cluster keys.
     pub(crate) fn client(&self) -> Result<(Mqtt, String, String, KeyRing), Failure> {
         let keys = self.keys()?.ok_or(Error::Missing(
             "a client needs the cluster key, or --insecure for a broker on this machine",
@@ -287,7 +237,7 @@ impl Options {
         ))
     }
 
-    /// What a session for other messages is told: the first broker, and how its client id begins.
+    /// Options of a plain MQTT session: the first broker, and the start of its client id.
     pub(crate) fn session(&self) -> Result<(mqtt::Options, String), Failure> {
         let urls: Vec<String> = self.broker.clone().into();
         let url = urls

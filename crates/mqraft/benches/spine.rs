@@ -27,7 +27,7 @@
 mod brokers;
 mod commits;
 #[allow(unused_imports, reason = "its own tests are none here")]
-#[path = "../src/duration.rs"]
+#[path = "../src/settings/duration.rs"]
 mod duration;
 mod etcd;
 mod failover;

@@ -13,10 +13,12 @@ mod cli;
 #[cfg(feature = "demo")]
 mod demo;
 mod doctor;
-mod duration;
 mod exit;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod health;
 mod homeassistant;
+#[cfg(feature = "http")]
 mod http;
 mod init;
 mod interrupt;
@@ -27,10 +29,8 @@ mod keygen;
 mod local;
 mod log;
 mod member;
-mod mqtt_version;
 mod node;
 mod output;
-mod places;
 #[cfg(target_os = "linux")]
 mod run;
 #[cfg(feature = "demo")]
@@ -38,7 +38,6 @@ mod screen;
 mod service;
 mod settings;
 mod snapshot;
-mod spelling;
 mod state;
 mod store;
 
@@ -53,7 +52,7 @@ use cli::{
     SnapshotCommand, StateCommand,
 };
 use exit::{EXIT_CODES, Exit, Failure};
-use settings::{Connection, Layer, NodeSettings, Reader};
+use settings::{Connection, Layer, NodeSettings, Reader, places};
 
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
@@ -93,7 +92,7 @@ fn end(format: Format, failure: &Failure) -> ExitCode {
     failure.exit.into()
 }
 
-fn execute(general: General, command: Command) -> Result<ExitCode, Failure> {
+fn execute(mut general: General, command: Command) -> Result<ExitCode, Failure> {
     let default_level = match &command {
         Command::Node { .. } | Command::Witness { .. } | Command::Run { .. } => LevelFilter::INFO,
         // What it waits for, and why it ended the program.
@@ -104,7 +103,7 @@ fn execute(general: General, command: Command) -> Result<ExitCode, Failure> {
     if default_level != LevelFilter::ERROR {
         log::never_block()?;
     }
-    log::use_format(general.log_format);
+    log::use_format(std::mem::take(&mut general.log_format).layer().log_format);
     log::start(general.log.as_deref(), default_level)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -132,7 +131,7 @@ async fn run_program(mut layer: Layer, program: Program, part: Part) -> Result<E
             settings.until_stdin_closes = until_stdin_closes;
             run::Site::Node(Box::new(NodeSettings::resolve(layer)?))
         }
-        Part::Client => run::Site::Client(Box::new(Connection::resolve(layer)?)),
+        Part::Client => run::Site::Client(Box::new(Connection::resolve(&layer)?)),
     };
     run::run(settings, site).await
 }
@@ -151,7 +150,7 @@ async fn dispatch(general: General, command: Command) -> Result<ExitCode, Failur
     // For asking the nodes why there was no answer.
     let asked = RefCell::new(None);
     let resolve = |layer: Layer| {
-        let connection = Connection::resolve(layer)?;
+        let connection = Connection::resolve(&layer)?;
         asked.replace(Some(connection.clone()));
         Ok::<_, Failure>(connection)
     };
@@ -170,20 +169,15 @@ async fn dispatch(general: General, command: Command) -> Result<ExitCode, Failur
             name,
             connection,
         } => bench::observers(count, &name, connect(connection)?).await,
-        Command::Node { connection, node } | Command::Witness { connection, node } => {
+        Command::Node { node } | Command::Witness { node } => {
             let until_stdin_closes = node.until_stdin_closes;
-            let layer =
-                settings::read(node.layer(connection), general.config.clone(), Reader::Node)?;
+            let layer = settings::read(node.flags.layer(), general.config.clone(), Reader::Node)?;
             let settings = NodeSettings::resolve(layer)?;
             node::run(settings, is_witness, until_stdin_closes, format).await
         }
         #[cfg(feature = "http")]
-        Command::Ui { connection, http } => {
-            let layer = settings::read(
-                http.layer(connection),
-                general.config.clone(),
-                Reader::Client,
-            )?;
+        Command::Ui { flags } => {
+            let layer = settings::read(flags.layer(), general.config.clone(), Reader::Client)?;
             http::ui(layer, format).await
         }
         Command::Status { connection, check } => {
@@ -269,17 +263,13 @@ async fn dispatch(general: General, command: Command) -> Result<ExitCode, Failur
             absent: _,
             connection,
         } => store::cas(connect(connection)?, key, expect, value, format).await,
-        Command::Run {
-            connection,
-            mut node,
-            run,
-        } => {
+        Command::Run { mut node, run } => {
             let part = run.part(&mut node);
             let reader = match part {
                 Part::Client => Reader::Client,
                 Part::Node { .. } => Reader::Node,
             };
-            let layer = settings::read(node.layer(connection), general.config, reader)?;
+            let layer = settings::read(node.flags.layer(), general.config, reader)?;
             return run_program(layer, Program::Run(run), part).await;
         }
         Command::Lock { lock, connection } => {
@@ -288,10 +278,7 @@ async fn dispatch(general: General, command: Command) -> Result<ExitCode, Failur
         }
         #[cfg(target_os = "linux")]
         Command::Watchdog { .. } | Command::Exec { .. } => unreachable!("a process of its own"),
-        Command::Init {
-            mut init,
-            connection,
-        } => init::run(init.dir.take(), init.layer(connection), format),
+        Command::Init { dir, flags } => init::run(dir, flags.layer(), format),
         Command::Keygen { file } => keygen::run(file, format),
         Command::Key(command) => match command {
             KeyCommand::Rotate {
@@ -327,18 +314,18 @@ async fn dispatch(general: General, command: Command) -> Result<ExitCode, Failur
         }) => {
             let mut layer =
                 settings::read(connection.layer(), general.config.clone(), Reader::Client)?;
-            let section = layer.homeassistant.take().map(|section| section.prefix);
+            let section = layer.homeassistant_prefix.take();
             let prefix = homeassistant_prefix.or(section);
-            let prefix = prefix.unwrap_or_else(settings::discovery_prefix);
-            homeassistant::remove(Connection::resolve(layer)?, &prefix, format).await
+            let prefix = prefix.unwrap_or_else(|| settings::DISCOVERY_PREFIX.to_owned());
+            homeassistant::remove(Connection::resolve(&layer)?, &prefix, format).await
         }
-        Command::Doctor { connection, doctor } => {
+        Command::Doctor { doctor } => {
             let (node, wanted) = doctor::Wanted::of(*doctor);
             let reader = match wanted {
                 doctor::Wanted::Examination { .. } => Reader::Client,
                 _ => Reader::Other,
             };
-            let layer = settings::read(node.layer(connection), general.config.clone(), reader)?;
+            let layer = settings::read(node.flags.layer(), general.config.clone(), reader)?;
             doctor::run(layer, wanted, format).await
         }
         Command::Completions { shell } => {

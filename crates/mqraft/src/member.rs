@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::ask::{connect, explain};
 use crate::cli::{Format, MemberCommand, OnOff};
-use crate::duration::Span;
 use crate::exit::{Exit, Failure};
 use crate::output;
 use crate::settings::Connection;
+use crate::settings::Span;
 
 pub(crate) async fn run(
     connection: Connection,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use raft_over_mqtt::{Error, LegacyStatus, Mqtt, NodeBuilder, RaftNode, Role, Status};
+use raft_over_mqtt::{Error, LegacyStatus, Mqtt, RaftNode, Role, Status};
 use serde_json::{Value, json};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
@@ -13,7 +13,7 @@ use crate::exit::{Exit, Failure};
 use crate::http;
 use crate::interrupt::Terminal;
 use crate::key_file::FollowedKeyFile;
-use crate::settings::{Connection, NodeSettings, unlisted};
+use crate::settings::{NodeSettings, unlisted};
 use crate::{output, service};
 
 /// A broker that does not take the farewell must not hold up the end.
@@ -80,7 +80,7 @@ impl Running {
         }
         #[cfg(feature = "http")]
         let http = http::ForNode::of(&settings)?;
-        let mut builder = builder(settings);
+        let mut builder = settings.builder;
         if witness {
             builder = builder.witness();
         }
@@ -122,92 +122,6 @@ fn in_data_dir(data_dir: &str, error: &Error) -> Failure {
         failure.message = format!("data directory {data_dir}: {}", failure.message);
     }
     failure
-}
-
-pub(crate) fn builder(settings: NodeSettings) -> NodeBuilder {
-    let NodeSettings {
-        connection,
-        key_file: _,
-        id,
-        voters,
-        expect,
-        auto,
-        join,
-        data_dir,
-        metric,
-        tags,
-        election_timeout,
-        heartbeat_interval,
-        hand_over,
-        autopilot,
-        frame_version,
-        legacy_prefix,
-        requests,
-        mirror,
-        one_session,
-        homeassistant_prefix,
-        http,
-    } = settings;
-    let Connection {
-        mqtt,
-        prefix,
-        cluster,
-        keys,
-        timeout,
-    } = connection;
-    let mut builder = RaftNode::initialize(mqtt, id)
-        .prefix(prefix)
-        .cluster(cluster)
-        .voters(voters)
-        .data_dir(data_dir)
-        .keys(keys);
-    if !timeout.follows_link() {
-        builder = builder.request_timeout(timeout.limit());
-    }
-    if let Some(metric) = metric {
-        builder = builder.metric(metric);
-    }
-    for (key, value) in tags {
-        builder = builder.tag(key, value);
-    }
-    if let Some(expect) = expect {
-        builder = builder.expect_voters(expect);
-    }
-    if join {
-        builder = builder.join();
-    } else if auto {
-        builder = builder.auto();
-    }
-    if let Some(timeout) = election_timeout {
-        builder = builder.election_timeout(timeout);
-    }
-    builder = builder.hand_over(hand_over);
-    if let Some(autopilot) = autopilot {
-        builder = builder.autopilot(autopilot);
-    }
-    if let Some(interval) = heartbeat_interval {
-        builder = builder.heartbeat_interval(interval);
-    }
-    if let Some(newest) = frame_version {
-        builder = builder.frame_version(newest);
-    }
-    if let Some(prefix) = legacy_prefix {
-        builder = builder.legacy(prefix);
-    }
-    if let Some(access) = requests {
-        builder = builder.requests(access);
-    }
-    builder = builder.mirror(mirror);
-    if one_session {
-        builder = builder.one_session();
-    }
-    if http.is_some() {
-        builder = builder.opens_sessions();
-    }
-    if let Some(prefix) = homeassistant_prefix {
-        builder = builder.home_assistant(prefix);
-    }
-    builder
 }
 
 /// Ends the node; before, a leader has until then to hand the lead over.

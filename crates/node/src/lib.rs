@@ -66,6 +66,7 @@ mod log;
 mod metrics;
 mod recipes;
 mod runtime;
+mod settings;
 mod state;
 #[cfg(test)]
 mod testing;

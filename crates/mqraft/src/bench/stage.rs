@@ -21,11 +21,11 @@ use super::thread::Thread;
 use super::view::View;
 use crate::cli::Format;
 use crate::cli::bench::BenchArgs;
-use crate::duration::Span;
 use crate::exit::{Exit, Failure};
 use crate::keygen;
 use crate::local::{Cluster, News, Node};
 use crate::settings;
+use crate::settings::Span;
 
 /// How long a cluster may take to be formed, or to have a leader again.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
@@ -88,7 +88,7 @@ impl Stage {
         if variables.is_empty() {
             let (thread, url) = start_broker().await?;
             own_broker = Some(thread);
-            layer.broker = vec![url].into();
+            layer.broker = Some(vec![url]);
             variables = settings::broker_variables(&layer);
         }
         let timeout = timeout.or(layer.timeout).map_or(TIMEOUT, |span| span.0);

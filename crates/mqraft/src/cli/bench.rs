@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::connection::BrokerArgs;
-use crate::duration::Span;
+use crate::settings::{BrokerArgs, Span};
 
 /// What is measured.
 #[derive(Subcommand)]

@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::ArgPredicate;
 
-use crate::duration::Span;
+use crate::settings::Span;
 
 /// What the demo shows.
 #[derive(Args)]

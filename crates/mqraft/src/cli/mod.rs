@@ -5,7 +5,6 @@
 
 #[cfg(feature = "demo")]
 pub(crate) mod bench;
-mod connection;
 #[cfg(feature = "demo")]
 mod demo;
 mod doctor;
@@ -22,20 +21,18 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-use crate::duration::Span;
 use crate::exit::EXIT_CODES;
+use crate::settings::{InitFlags, LogFlags, Span};
 
+pub(crate) use crate::settings::ConnectionArgs;
 #[cfg(feature = "demo")]
 pub(crate) use bench::BenchCommand;
-pub(crate) use connection::ConnectionArgs;
 #[cfg(feature = "demo")]
 pub(crate) use demo::DemoArgs;
 pub(crate) use doctor::{BrokerKind, DoctorArgs, ServiceName};
 pub(crate) use key::{KeyCommand, Step};
 pub(crate) use member::MemberCommand;
-#[cfg(feature = "http")]
-pub(crate) use node::HttpArgs;
-pub(crate) use node::{InitArgs, NodeArgs};
+pub(crate) use node::NodeArgs;
 #[cfg(target_os = "linux")]
 pub(crate) use program::WatchdogArgs;
 pub(crate) use program::{LockArgs, Part, Program, RunArgs};
@@ -94,9 +91,8 @@ pub(crate) struct General {
     /// `lock`, error for the rest]
     #[arg(long, global = true, value_name = "FILTER")]
     pub(crate) log: Option<String>,
-    /// Format of the log on stderr [default: text]
-    #[arg(long, global = true, value_enum, value_name = "FORMAT")]
-    pub(crate) log_format: Option<LogFormat>,
+    #[command(flatten)]
+    pub(crate) log_format: LogFlags,
     /// TOML file with settings; its keys are the names of the flags [default: where nothing names a
     /// broker, and for no node, the file of `mqraft init`]
     #[arg(long, global = true, value_name = "FILE")]
@@ -113,24 +109,6 @@ pub(crate) enum Format {
     Json,
 }
 
-/// How to log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum LogFormat {
-    /// Lines for people.
-    Text,
-    /// A JSON object per line, with each value as a field.
-    Json,
-}
-
-impl std::str::FromStr for LogFormat {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<LogFormat, String> {
-        <LogFormat as ValueEnum>::from_str(text, true).map_err(|_| "write text or json".to_owned())
-    }
-}
-
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Runs a broker and three nodes on this machine; with --kill-leader-after shows how fast another takes over.
@@ -144,15 +122,11 @@ pub(crate) enum Command {
     /// Runs a node until it is interrupted.
     Node {
         #[command(flatten)]
-        connection: ConnectionArgs,
-        #[command(flatten)]
         node: NodeArgs,
     },
     /// Runs a witness: a voter that stores the log and no state, for clusters with two other nodes.
     /// It serves no reads, and leads only until another voter can take over.
     Witness {
-        #[command(flatten)]
-        connection: ConnectionArgs,
         #[command(flatten)]
         node: NodeArgs,
     },
@@ -160,9 +134,7 @@ pub(crate) enum Command {
     #[cfg(feature = "http")]
     Ui {
         #[command(flatten)]
-        connection: ConnectionArgs,
-        #[command(flatten)]
-        http: HttpArgs,
+        flags: crate::settings::UiFlags,
     },
     /// Shows all nodes and whether the cluster is well.
     Status {
@@ -286,8 +258,6 @@ pub(crate) enum Command {
     /// as well.
     Run {
         #[command(flatten)]
-        connection: ConnectionArgs,
-        #[command(flatten)]
         node: Box<NodeArgs>,
         #[command(flatten)]
         run: RunArgs,
@@ -328,10 +298,12 @@ pub(crate) enum Command {
     /// Writes a node's configuration with comments, and a cluster key, and prints the same command for
     /// the next machine. At a terminal it asks for the broker where no flag names it.
     Init {
+        /// Directory for mqraft.toml and cluster.key [default: /etc/mqraft for root, else
+        /// ~/.config/mqraft]
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
         #[command(flatten)]
-        init: InitArgs,
-        #[command(flatten)]
-        connection: ConnectionArgs,
+        flags: InitFlags,
     },
     /// Creates a cluster key: the secret that all nodes and clients share.
     Keygen {
@@ -365,8 +337,6 @@ pub(crate) enum Command {
     /// Checks a broker before nodes rely on it, and says what to change. Takes the flags of `mqraft
     /// node`; safe beside running nodes.
     Doctor {
-        #[command(flatten)]
-        connection: ConnectionArgs,
         #[command(flatten)]
         doctor: Box<DoctorArgs>,
     },

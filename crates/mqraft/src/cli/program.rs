@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 
 use super::NodeArgs;
-use crate::duration::Span;
+use crate::settings::Span;
 
 /// What to run on one site at a time.
 #[derive(Args)]
@@ -93,7 +93,7 @@ impl RunArgs {
     /// It is a node with `--node`, or with a flag that only a node has. The environment and the file do not
     /// count: they may be those of a node that runs beside.
     pub(crate) fn part(&self, node: &mut NodeArgs) -> Part {
-        match self.node || node.describes_node() {
+        match self.node || node.flags.describes_node() || node.until_stdin_closes {
             true => Part::Node {
                 until_stdin_closes: node.until_stdin_closes,
             },

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use super::ConnectionArgs;
-use crate::duration::Span;
+use crate::settings::Span;
 
 /// What can be done with the state beyond single keys.
 #[derive(Subcommand)]

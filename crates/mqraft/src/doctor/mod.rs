@@ -5,6 +5,7 @@
 //! settings with what MQTT services publish of their limits.
 
 mod mosquitto;
+mod node;
 mod service;
 mod words;
 
@@ -15,17 +16,15 @@ use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use serde_json::{Value, json};
 
 use crate::cli::{BrokerKind, DoctorArgs, Format, NodeArgs, ServiceName};
-use crate::duration::Span;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interrupted;
 use crate::output;
-use crate::places;
+use crate::settings::Span;
+use crate::settings::places;
 use crate::settings::{Connection, Layer};
 
+use node::ELECTION_TIMEOUT;
 use words::Words;
-
-/// A node's, unless said otherwise.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the examination of one broker may take, unless said otherwise.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -109,7 +108,7 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
         cluster,
         keys,
         ..
-    } = Connection::resolve(layer)?;
+    } = Connection::resolve(&layer)?;
     let words = Words::new(&prefix, &cluster, &patient.id);
     let mut reports = Vec::new();
     // What was retained is removed before it ends.
@@ -163,14 +162,13 @@ impl Patient {
             None => places::node_name()?,
         };
         let span = |span: Option<Span>| span.map(|span| span.0);
-        let requests = layer.requests.as_ref();
         Ok(Patient {
             id,
-            voters: layer.voters.texts(),
+            voters: layer.voters().to_vec(),
             election_timeout: span(layer.election_timeout),
             heartbeat_interval: span(layer.heartbeat_interval),
             auto: layer.is_auto(),
-            requests: requests.is_some_and(|section| section.enabled),
+            requests: layer.requests == Some(true),
             mirror: layer.mirror.is_some(),
             thorough,
             data_dir: layer.data_dir.clone(),

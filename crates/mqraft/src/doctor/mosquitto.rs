@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
-use raft_over_mqtt::doctor::{Access, Right, Rights};
+use raft_over_mqtt::doctor::{Access, Right};
 use serde_json::json;
 
 use super::Print;
+use super::node::rights;
 use crate::cli::Format;
 use crate::exit::{Exit, Failure};
 use crate::output;
@@ -82,7 +83,7 @@ struct Listener {
 
 impl Listener {
     fn of(layer: &Layer) -> Result<Listener, Failure> {
-        let Some(url) = layer.broker.texts().into_iter().next() else {
+        let Some(url) = layer.brokers().first() else {
             return Ok(Listener {
                 port: 8883,
                 bind: None,
@@ -91,8 +92,8 @@ impl Listener {
             });
         };
         // What the library takes for a broker's URL has one of four schemes.
-        raft_over_mqtt::Mqtt::new(&url)?;
-        let (scheme, rest) = url.split_once("://").unwrap_or(("mqtt", &url));
+        raft_over_mqtt::Mqtt::new(url)?;
+        let (scheme, rest) = url.split_once("://").unwrap_or(("mqtt", url));
         let authority = rest.split('/').next().unwrap_or_default();
         let host = authority.rsplit('@').next().unwrap_or_default();
         let (host, port) = match host.strip_prefix('[').and_then(|v6| v6.split_once(']')) {
@@ -127,21 +128,8 @@ fn loopback(host: &str) -> Option<IpAddr> {
 }
 
 fn acl(layer: &mut Layer, print: Print) -> Result<String, Failure> {
-    let prefix = layer.prefix.take().unwrap_or_else(|| "raft".to_owned());
-    let cluster = layer.cluster.take();
-    let cluster = cluster.unwrap_or_else(|| "default".to_owned());
-    let home_assistant = layer.homeassistant.take().map(|section| section.prefix);
-    let rights = Rights::new(&prefix, &cluster)?
-        .requests(
-            layer
-                .requests
-                .as_ref()
-                .is_some_and(|section| section.enabled),
-        )
-        .mirror(layer.mirror.is_some())
-        .home_assistant(home_assistant)
-        .legacy(layer.legacy.take().map(|section| section.prefix));
-    let mut nodes = layer.voters.texts();
+    let rights = rights(layer)?;
+    let mut nodes = layer.voters().to_vec();
     // Where any node may join, that of this machine's configuration is one of many.
     let joins = layer.is_auto() || layer.expect.is_some();
     nodes.extend(layer.id.take().filter(|_| !joins));
@@ -301,7 +289,7 @@ mod tests {
         ];
         for (url, line, tls, websocket) in table {
             let layer = Layer {
-                broker: vec![url.to_owned()].into(),
+                broker: Some(vec![url.to_owned()]),
                 ..Layer::default()
             };
             let listener = Listener::of(&layer).unwrap();

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::{Key, cannot};
 use crate::exit::Failure;
-use crate::places::CLUSTER_KEY;
-use crate::settings::{Layer, Texts};
+use crate::settings::Layer;
+use crate::settings::places::CLUSTER_KEY;
 
 /// The configuration: what was given, each with what it is, and what many want to set next.
 pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Failure> {
@@ -21,7 +21,7 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
     file.about("Each setting has the name of its flag: `mqraft node --help` describes them all.");
 
     file.part("The MQTT broker; up to four, as in [\"mqtt://one\", \"mqtt://two\"].");
-    file.set("broker", listed(&layer.broker));
+    file.set("broker", listed(layer.brokers()));
     file.set(
         "mqtt-version",
         layer
@@ -39,10 +39,7 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
     file.set_or_show("key", path(&layer.key)?, "\"node.key\"");
 
     file.part("Nodes with the same cluster name and cluster key belong together.");
-    file.set(
-        "cluster",
-        Some(quoted(layer.cluster.as_deref().unwrap_or("default"))),
-    );
+    file.set("cluster", Some(quoted(layer.cluster())));
     file.set("prefix", text(&layer.prefix));
     match key {
         Key::Insecure => {
@@ -82,7 +79,7 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
             file.part("The nodes that form the cluster, the same list on each; any other joins as an observer.");
             file.set_or_show(
                 "voters",
-                listed(&layer.voters),
+                listed(layer.voters()),
                 "[\"gw-1\", \"gw-2\", \"gw-3\"]",
             );
         }
@@ -136,8 +133,7 @@ fn quoted(text: &str) -> String {
     json!(text).to_string()
 }
 
-fn listed(texts: &Texts) -> Option<String> {
-    let texts = texts.texts();
+fn listed(texts: &[String]) -> Option<String> {
     let all: Vec<String> = texts.iter().map(|text| quoted(text)).collect();
     match &all[..] {
         [] => None,

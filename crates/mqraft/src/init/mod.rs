@@ -16,9 +16,9 @@ use serde_json::json;
 
 use crate::cli::Format;
 use crate::exit::{Exit, Failure};
-use crate::places::{self, CLUSTER_KEY, CONFIG};
-use crate::settings::{Layer, NodeSettings, Texts, read_key_file, unlisted};
-use crate::{keygen, node, output};
+use crate::settings::places::{self, CLUSTER_KEY, CONFIG};
+use crate::settings::{Layer, NodeSettings, read_key_file, unlisted};
+use crate::{keygen, output};
 use service::{Copied, how_to_start};
 
 /// Writes what `flags` say to `dir`, or to where the platform has such files.
@@ -49,7 +49,7 @@ pub(crate) fn run(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<
     make_dir(&dir)?;
     key.write()?;
     copies.iter().try_for_each(Copied::write)?;
-    let has_secret = layer.broker.texts().iter().any(|url| holds_secret(url));
+    let has_secret = layer.brokers().iter().any(|url| holds_secret(url));
     let is_known = has_secret
         || layer.username.is_some()
         || layer.password_file.is_some()
@@ -60,7 +60,7 @@ pub(crate) fn run(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<
     let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
     let id = layer.id.clone().unwrap_or_default();
     let next = next_machine(&layer, &key);
-    let doubt = unlisted(&id, &layer.voters.texts());
+    let doubt = unlisted(&id, layer.voters());
     output::answer(
         format,
         || {
@@ -114,14 +114,14 @@ fn complete(mut layer: Layer) -> Result<Layer, Failure> {
     if !layer.is_told_voters() {
         layer.auto = Some(true);
     }
-    if matches!(layer.broker, Texts::None) {
+    if layer.broker.is_none() {
         if !io::stdin().is_terminal() {
             return Err(Failure::usage(
                 "which broker? --broker URL, as in --broker mqtt://broker.example:1883",
             ));
         }
         let answer = ask("MQTT broker, as in mqtt://broker.example:1883")?;
-        layer.broker = input::urls(&answer).into();
+        layer.broker = Some(input::urls(&answer));
     }
     Ok(layer)
 }
@@ -262,7 +262,7 @@ fn check(text: &str, key: &Key, copies: &[Copied]) -> Result<(), Failure> {
             layer.cluster_key = Some(text.clone());
         }
     }
-    Ok(node::builder(NodeSettings::resolve(layer)?).verify()?)
+    Ok(NodeSettings::resolve(layer)?.builder.verify()?)
 }
 
 /// Whether a URL holds what only its node should know: a user and password, or a query, which may be a signature.
@@ -278,10 +278,10 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
             words.extend([format!("--{name}"), for_shell(&value)]);
         }
     };
-    for url in layer.broker.texts() {
-        let shown = match holds_secret(&url) {
-            true => Mqtt::new(&url).map_or(String::new(), |broker| broker.url()),
-            false => url,
+    for url in layer.brokers() {
+        let shown = match holds_secret(url) {
+            true => Mqtt::new(url).map_or(String::new(), |broker| broker.url()),
+            false => url.clone(),
         };
         flag("broker", Some(shown));
     }
@@ -296,7 +296,7 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
     flag("prefix", layer.prefix.clone());
     flag(
         "voters",
-        Some(layer.voters.texts().join(",")).filter(|voters| !voters.is_empty()),
+        Some(layer.voters().join(",")).filter(|voters| !voters.is_empty()),
     );
     flag("expect", layer.expect.map(|expect| expect.to_string()));
     match key {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use super::{cannot, for_shell};
 use crate::exit::Failure;
 use crate::keygen;
-use crate::places::{CLUSTER_KEY, CONFIG};
 use crate::settings::Layer;
+use crate::settings::places::{CLUSTER_KEY, CONFIG};
 
 /// What the unit hides from its program (`ProtectHome=`).
 const HOMES: [&str; 3] = ["/root", "/home", "/run/user"];

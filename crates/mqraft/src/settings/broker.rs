@@ -5,11 +5,11 @@ use std::path::Path;
 use raft_over_mqtt::input;
 use raft_over_mqtt::{KeyFile, KeyRing, Mqtt};
 
-use super::Layer;
 use super::file::in_file;
+use super::layer::Layer;
+use super::mqtt_version::MqttVersion;
+use super::places;
 use crate::exit::{self, Failure};
-use crate::mqtt_version::MqttVersion;
-use crate::places;
 
 pub(super) fn no_broker(layer: &Layer) -> Failure {
     Failure::usage(format!(
@@ -18,16 +18,13 @@ pub(super) fn no_broker(layer: &Layer) -> Failure {
     ))
 }
 
-/// The broker, and how it lets us in.
+/// The brokers, with the login and TLS settings.
 pub(crate) fn mqtt(layer: Layer) -> Result<Mqtt, Failure> {
     let password = password(&layer)?;
-    let from = match layer.broker_from.as_str() {
-        "" => "--broker",
-        from => from,
-    };
+    let from = layer.broker_from.as_deref().unwrap_or("--broker");
     let wrong = |error| Failure::usage(format!("{from}: {error}"));
     let missing = no_broker(&layer);
-    let brokers = layer.broker.into_vec();
+    let brokers = layer.broker.unwrap_or_default();
     let mut each = brokers.iter().map(|url| Mqtt::new(url).map_err(wrong));
     let Some(first) = each.next() else {
         return Err(missing);
@@ -50,7 +47,7 @@ pub(crate) fn mqtt(layer: Layer) -> Result<Mqtt, Failure> {
         let untrusted = |error| Failure::usage(format!("--trust-broker: {error}"));
         mqtt = mqtt.trust_broker().map_err(untrusted)?;
     }
-    // Read again at each connect; what has been read of it was to be checked.
+    // The file is read again at each connect; above it was read only to check it.
     if let Some(file) = layer.password_file {
         mqtt = mqtt.password_file(file);
     }
@@ -83,8 +80,8 @@ fn password(layer: &Layer) -> Result<Option<String>, Failure> {
     }
 }
 
-/// Notes what of a password may not be meant to belong to it. It is sent as it stands, and this is told once a
-/// broker has refused it: a password may hold anything.
+/// Notes spaces, quotes and line ends that may be in a password by mistake. The password is sent unchanged, and the
+/// note is shown if a broker refuses it.
 fn suspect(from: &str, password: &str) {
     let is_quoted = input::value(password).len() + 2 <= password.trim().len();
     let why = if password.is_empty() {

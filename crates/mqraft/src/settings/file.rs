@@ -1,173 +1,240 @@
-//! Settings from the configuration file, and what may be wrong there.
+//! Settings from the configuration file, and the mistakes it may contain.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use raft_over_mqtt::input::{self, InputError};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
-use super::{Layer, Reader};
-use crate::exit::{self, Failure};
-use crate::spelling;
+use super::layer::{DISCOVERY_PREFIX, Layer};
+use super::spec::{InFile, SETTINGS};
+use super::spelling;
+use crate::exit::{Failure, plain_words};
 
-impl Layer {
-    pub(super) fn from_file(path: &Path) -> Result<Layer, Failure> {
+/// A configuration file that has been read.
+#[derive(Default)]
+pub(super) struct File {
+    pub(super) layer: Layer,
+    path: PathBuf,
+    /// Keys below `[tags]` that may be misplaced settings.
+    doubtful_tags: Vec<String>,
+}
+
+impl File {
+    /// Reads a file. Paths in it are relative to the file.
+    pub(super) fn read(path: &Path) -> Result<File, Failure> {
         let text = input::read_text(path).map_err(in_file("the configuration file"))?;
-        let layer = Layer::from_toml(&text)
+        let mut file = File::parse(&text)
             .map_err(|why| Failure::usage(format!("{}, {why}", path.display())))?;
-        let beside = path.parent().unwrap_or(Path::new(""));
-        let resolved = |path: Option<PathBuf>| path.map(|path| beside.join(path));
-        Ok(Layer {
-            password_file: resolved(layer.password_file),
-            ca: resolved(layer.ca),
-            cert: resolved(layer.cert),
-            key: resolved(layer.key),
-            cluster_key_file: resolved(layer.cluster_key_file),
-            data_dir: resolved(layer.data_dir),
-            http_token_file: resolved(layer.http_token_file),
-            broker_from: format!("{}, `broker`", path.display()),
-            path: path.to_owned(),
-            ..layer
-        })
+        let dir = path.parent().unwrap_or(Path::new(""));
+        for named in file.layer.fields().filter_map(|(_, field)| field.path()) {
+            *named = dir.join(&named);
+        }
+        file.layer.broker_from = Some(format!("{}, `broker`", path.display()));
+        file.path = path.to_owned();
+        Ok(file)
     }
 
-    /// The first of these files that is there, for a client. For a node it is only named.
-    pub(super) fn from_usual_file(files: &[PathBuf], reader: Reader) -> Result<Layer, Failure> {
-        let mut no_broker = String::new();
-        for path in files {
+    /// Reads the first of the default files that exists. For a node it only mentions that file in messages.
+    pub(super) fn read_default(paths: &[PathBuf], for_node: bool) -> Result<File, Failure> {
+        let mut file = File::default();
+        for path in paths {
             let shown = path.display();
             match std::fs::File::open(path) {
-                Ok(_) if reader == Reader::Node => {
-                    no_broker = format!(", such as {shown}");
-                    break;
-                }
+                Ok(_) if for_node => file.layer.no_broker = format!(", such as {shown}"),
                 Ok(_) => {
-                    let no_broker = format!("; {shown} names none");
-                    let layer = Layer::from_file(path)?;
-                    return Ok(Layer {
-                        no_broker,
-                        // Where the node of this machine listens, `mqraft ui` cannot.
-                        http: None,
-                        http_token_file: None,
-                        ..layer
-                    });
+                    file = File::read(path)?;
+                    file.layer.no_broker = format!("; {shown} names none");
+                    // `mqraft ui` cannot listen on the address of this machine's node.
+                    (file.layer.http, file.layer.http_token_file) = (None, None);
                 }
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => {
-                    no_broker = format!("; {shown} may name one, but cannot be read: {error}")
+                    file.layer.no_broker =
+                        format!("; {shown} may name one, but cannot be read: {error}");
+                    continue;
                 }
             }
+            break;
         }
-        Ok(Layer {
-            no_broker,
-            ..Layer::default()
-        })
+        Ok(file)
     }
 
-    /// Says which settings of the file seem to have slipped below `[tags]`.
-    pub(super) fn judge_tags(&self, given: &Layer) {
+    /// Logs settings that seem to have slipped below `[tags]` and that flags and environment do not set.
+    pub(super) fn warn_of_doubtful_tags(&self, given: &Layer) {
         for key in &self.doubtful_tags {
             let is_given = match key.as_str() {
                 "cluster" => given.cluster.is_some(),
                 "id" => given.id.is_some(),
                 "prefix" => given.prefix.is_some(),
-                "voters" => given.names_voters() || self.names_voters(),
+                "voters" => given.names_voters() || self.layer.names_voters(),
                 _ => false,
             };
             if is_given {
                 continue;
             }
-            let told = format!(
-                "{}, `{key}` stands below [tags]: move it above the first table",
+            tracing::error!(
+                "{}, `{key}` stands below [tags]: move it above the first table, unless it is meant as a tag",
                 self.path.display()
             );
-            tracing::error!("{told}, unless it is meant as a tag");
         }
     }
 
-    /// Reads the file's text. What is wrong is told with its line, and without the line itself: a secret may
-    /// stand there.
-    pub(crate) fn from_toml(text: &str) -> Result<Layer, String> {
-        let told = |error: toml::de::Error| {
-            let before =
-                &text.as_bytes()[..error.span().map_or(0, |span| span.start.min(text.len()))];
-            let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-            format!("line {line}: {}", in_words(error.message()))
+    /// An error has the line's number but not its text, which may hold a secret.
+    fn parse(text: &str) -> Result<File, String> {
+        let with_line = |Mistake { offset, message }| {
+            let before = text.bytes().take(offset);
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            format!("line {line}: {message}")
         };
-        let tables: toml::Table = toml::from_str(text).map_err(told)?;
-        let doubtful_tags = swallowed(&tables)?;
-        let layer: Layer = toml::from_str(text).map_err(told)?;
-        Ok(Layer {
-            doubtful_tags,
-            ..layer
-        })
+        let top = DeTable::parse(text).map_err(|error| with_line(Mistake::of(&error, 0)))?;
+        let mut file = File {
+            doubtful_tags: misplaced(top.get_ref())?,
+            ..File::default()
+        };
+        file.layer
+            .read_table(None, top.get_ref())
+            .map_err(with_line)?;
+        Ok(file)
     }
 }
 
-/// What is wrong with a file, and which one it was to be.
-pub(super) fn in_file(what: &str) -> impl Fn(InputError) -> Failure {
-    move |error| Failure::usage(format!("{what}: {error}"))
+/// A mistake in the file, and the byte where it begins.
+struct Mistake {
+    offset: usize,
+    message: String,
 }
 
-/// What the parser says of the configuration file, with what to do about it.
-fn in_words(message: &str) -> String {
-    let mut quoted = message.split('`').skip(1).step_by(2);
-    let (true, Some(field)) = (message.starts_with("unknown field `"), quoted.next()) else {
-        return exit::plain_words(message);
-    };
-    let remedy = match field.to_lowercase().replace('_', "-").as_str() {
-        "password" => {
-            return "a password stands in a file of its own: name it by `password-file`".to_owned();
+impl Mistake {
+    fn at<T>(place: &Spanned<T>, message: String) -> Mistake {
+        let offset = place.span().start;
+        Mistake { offset, message }
+    }
+
+    /// An error of the parser; `offset` counts if the error has no place of its own.
+    fn of(error: &toml::de::Error, offset: usize) -> Mistake {
+        Mistake {
+            offset: error.span().map_or(offset, |span| span.start),
+            message: plain_words(error.message()),
         }
-        "cluster-key" => {
-            return "a cluster key stands in a file of its own: name it by `cluster-key-file`"
+    }
+}
+
+impl Layer {
+    /// Reads the text of a configuration file.
+    pub(crate) fn from_toml(text: &str) -> Result<Layer, String> {
+        File::parse(text).map(|file| file.layer)
+    }
+
+    /// Reads the keys of one table; `None` is the top level.
+    fn read_table(&mut self, name: Option<&str>, table: &DeTable<'_>) -> Result<(), Mistake> {
+        for (spanned, value) in table {
+            let key: &str = spanned.get_ref();
+            let found = self
+                .fields()
+                .find(|(setting, _)| setting.keys_in(name).contains(&key));
+            match found {
+                Some((setting, field)) if field.is_set() => {
+                    return Err(Mistake::at(
+                        spanned,
+                        format!("duplicate field `{}`", setting.name),
+                    ));
+                }
+                Some((setting, field)) => field
+                    .read_file(value.clone().into(), setting)
+                    .map_err(|error| Mistake::of(&error, value.span().start))?,
+                None if keys(name).contains(&key) => self.read_section(key, value)?,
+                None => return Err(Mistake::at(spanned, unknown(key, name))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a table of settings, such as `[requests]`.
+    fn read_section(&mut self, name: &str, value: &Spanned<DeValue<'_>>) -> Result<(), Mistake> {
+        let Some(table) = value.get_ref().as_table() else {
+            let first = keys(Some(name))[0];
+            let message = format!("`{name}` is a table: write [{name}], and below it `{first}`");
+            return Err(Mistake::at(value, message));
+        };
+        self.read_table(Some(name), table)?;
+        if name == "homeassistant" {
+            self.homeassistant_prefix
+                .get_or_insert(DISCOVERY_PREFIX.to_owned());
+        }
+        self.fields()
+            .try_for_each(|(setting, field)| match setting.spec.file {
+                InFile::Required(table, key) if table == name && !field.is_set() => Err(
+                    Mistake::at(value, format!("missing field `{key}` in [{name}]")),
+                ),
+                _ => Ok(()),
+            })
+    }
+}
+
+/// Describes the error of an input file, and the file's purpose.
+pub(super) fn in_file(purpose: &str) -> impl Fn(InputError) -> Failure {
+    move |error| Failure::usage(format!("{purpose}: {error}"))
+}
+
+/// The valid keys of a table. Those of the top level (`None`) include the names of the tables.
+fn keys(table: Option<&str>) -> Vec<&'static str> {
+    let keys = SETTINGS.iter().flat_map(|setting| setting.keys_in(table));
+    let tables = SETTINGS
+        .iter()
+        .filter_map(|setting| setting.table_and_key());
+    let tables = tables.filter(|_| table.is_none()).map(|(name, _)| name);
+    keys.chain(tables).collect()
+}
+
+/// The message for an unknown key, with a remedy.
+fn unknown(key: &str, table: Option<&str>) -> String {
+    let name = key.to_lowercase().replace('_', "-");
+    let setting = SETTINGS.iter().find(|setting| setting.name == name);
+    let in_table = setting.and_then(|setting| setting.table_and_key());
+    let remedy = match (name.as_str(), in_table.filter(|(table, _)| *table != name)) {
+        ("password", _) => {
+            return "the password belongs in a file of its own: name that file in `password-file`"
                 .to_owned();
         }
-        "tag" => {
-            return "tags stand in a table: [tags], and below it a line KEY = \"VALUE\" for each"
+        ("cluster-key", _) => {
+            return "the cluster key belongs in a file of its own: name that file in `cluster-key-file`".to_owned();
+        }
+        ("tag", _) => {
+            return "tags belong in a table: [tags], and below it a line KEY = \"VALUE\" for each"
                 .to_owned();
         }
-        "log" => "a log filter is set by --log or RUST_LOG".to_owned(),
-        "legacy-prefix" => "write [legacy], and below it `prefix`".to_owned(),
-        "homeassistant-prefix" => "write [homeassistant], and below it `prefix`".to_owned(),
-        "request-write" => "write [requests], and below it `write`".to_owned(),
-        // What is left in quotes are the names that may stand there.
-        _ => match spelling::nearest(field, quoted) {
+        ("log", _) => "a log filter is set by --log or RUST_LOG".to_owned(),
+        (_, Some((table, key))) => format!("write [{table}], and below it `{key}`"),
+        (_, None) => match spelling::nearest(key, keys(table)) {
             Some(meant) => format!("write `{meant}`"),
             None => "`mqraft node --help` lists the settings".to_owned(),
         },
     };
-    format!("unknown field `{field}`: {remedy}")
+    format!("unknown field `{key}`: {remedy}")
 }
 
-/// Whether a key may stand above the tables.
-fn is_setting(key: &str) -> bool {
-    let alone = toml::Table::from_iter([(key.to_owned(), toml::Value::Boolean(true))]);
-    let read: Result<Layer, _> = alone.try_into();
-    read.map_or_else(|error| !error.message().contains("unknown field"), |_| true)
-}
-
-/// Finds a setting that stands below a table's head, and so belongs to the table. What may be a tag as
-/// well is returned: it has a value that the setting could have.
-fn swallowed(file: &toml::Table) -> Result<Vec<String>, String> {
+/// Refuses top-level settings that stand below a table's header. Returns those that are valid both as a tag and as
+/// a setting.
+fn misplaced(top: &DeTable<'_>) -> Result<Vec<String>, String> {
     let mut doubtful = Vec::new();
-    for (table, content) in file {
-        let own: &[&str] = match table.as_str() {
-            "legacy" | "homeassistant" => &["prefix"],
-            _ => &[],
-        };
-        let keys = content.as_table().into_iter().flatten();
-        for (key, value) in keys.filter(|(key, _)| !own.contains(&key.as_str())) {
-            if file.contains_key(key) || !is_setting(key) {
+    for (table, content) in top {
+        let table: &str = table.get_ref();
+        for (spanned, value) in content.get_ref().as_table().into_iter().flatten() {
+            let key: &str = spanned.get_ref();
+            let is_own = keys(Some(table)).contains(&key);
+            if is_own || top.contains_key(key) || !keys(None).contains(&key) {
                 continue;
             }
-            if table != "tags" || !value.is_str() || key.contains('-') {
+            if table != "tags" || !value.get_ref().is_str() || key.contains('-') {
                 return Err(format!(
                     "`{key}` stands below [{table}]: move it above the first table"
                 ));
             }
-            let alone = toml::Table::from_iter([(key.clone(), value.clone())]);
-            if alone.try_into::<Layer>().is_ok() {
-                doubtful.push(key.clone());
+            let alone = DeTable::from_iter([(spanned.clone(), value.clone())]);
+            if Layer::default().read_table(None, &alone).is_ok() {
+                doubtful.push(key.to_owned());
             }
         }
     }

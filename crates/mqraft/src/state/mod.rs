@@ -249,7 +249,7 @@ pub(crate) fn not_to_be_told(why: impl Into<String>) -> Failure {
 }
 
 /// The time to live of a party at a barrier, or of a process in a group.
-fn session_ttl(kv: &raft_over_mqtt::Kv, set: Option<crate::duration::Span>) -> std::time::Duration {
+fn session_ttl(kv: &raft_over_mqtt::Kv, set: Option<crate::settings::Span>) -> std::time::Duration {
     const DEFAULT: std::time::Duration = std::time::Duration::from_secs(10);
     set.map_or(kv.ttl_or_longer(DEFAULT), |span| span.0)
 }

@@ -444,8 +444,8 @@ mod tests {
         AWS_IOT, AZURE_EVENT_GRID, EMQX_DEDICATED, EMQX_SERVERLESS, HIVEMQ_CLOUD,
     };
     use super::*;
-    use crate::duration::Span;
-    use crate::settings::{Layer, MirrorSection};
+    use crate::settings::Layer;
+    use crate::settings::Span;
 
     const ALL: [&Service; 5] = [
         &AWS_IOT,
@@ -461,11 +461,7 @@ mod tests {
 
     fn voters(names: &[&str]) -> Layer {
         Layer {
-            voters: names
-                .iter()
-                .map(|name| (*name).to_owned())
-                .collect::<Vec<_>>()
-                .into(),
+            voters: Some(names.iter().map(|name| (*name).to_owned()).collect()),
             ..Layer::default()
         }
     }
@@ -492,7 +488,7 @@ mod tests {
     #[test]
     fn each_number_has_the_page_on_which_it_stands() {
         let mirrored = Layer {
-            mirror: MirrorSection::of(vec!["door/".to_owned()]),
+            mirror: Some(vec!["door/".to_owned()]),
             ..Layer::default()
         };
         let needs = of(mirrored);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::doctor::{Access, Right, Rights, Timeouts};
+use raft_over_mqtt::doctor::{Access, Right, Timeouts};
 
-use super::super::ELECTION_TIMEOUT;
+use super::super::node::{ELECTION_TIMEOUT, rights};
 use crate::exit::Failure;
 use crate::settings::Layer;
 
@@ -38,16 +38,8 @@ pub(super) struct Needs {
 
 impl Needs {
     pub(super) fn of(mut layer: Layer) -> Result<Needs, Failure> {
-        let prefix = layer.prefix.take().unwrap_or_else(|| "raft".to_owned());
-        let cluster = layer.cluster.take();
-        let cluster = cluster.unwrap_or_else(|| "default".to_owned());
-        let requests = layer.requests.as_ref();
-        let rights = Rights::new(&prefix, &cluster)?
-            .requests(requests.is_some_and(|section| section.enabled))
-            .mirror(layer.mirror.is_some())
-            .home_assistant(layer.homeassistant.take().map(|section| section.prefix))
-            .legacy(layer.legacy.take().map(|section| section.prefix));
-        let mut names = layer.voters.texts();
+        let rights = rights(&layer)?;
+        let mut names = layer.voters().to_vec();
         names.extend(layer.id.take().filter(|id| !names.contains(id)));
         let expected = layer.expect.and_then(|count| usize::try_from(count).ok());
         let nodes = match names.len() {
@@ -61,7 +53,7 @@ impl Needs {
         let each = each?;
         let election_timeout = layer.election_timeout.map_or(ELECTION_TIMEOUT, |t| t.0);
         let heartbeat = layer.heartbeat_interval.map(|interval| interval.0);
-        let broker = layer.broker.texts().into_iter().next();
+        let broker = layer.brokers().first().cloned();
         Ok(Needs {
             root: rights.root().to_owned(),
             nodes,
@@ -74,7 +66,7 @@ impl Needs {
                 None => longest(&names).len() + CLIENT_ID_BESIDE_NAME,
             },
             subscriptions: each.first().map_or(0, |rights| subscriptions(rights)),
-            mirrored: layer.mirror.take().map_or_else(Vec::new, |m| m.prefixes),
+            mirrored: layer.mirror.unwrap_or_default(),
             tls: broker.map(|url| url.starts_with("mqtts:") || url.starts_with("wss:")),
         })
     }

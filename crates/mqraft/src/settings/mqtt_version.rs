@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn a_file_may_name_it_as_number_or_text() {
         let read = |value: &str| {
-            let layer: Result<Layer, _> = toml::from_str(&format!("mqtt-version = {value}"));
+            let layer = Layer::from_toml(&format!("\nmqtt-version = {value}"));
             layer.map(|layer| layer.mqtt_version.map(|version| version.0))
         };
         for (value, version) in [
@@ -68,7 +68,7 @@ mod tests {
         ] {
             assert_eq!(read(value).expect(value), Some(version), "{value}");
         }
-        let error = read("4").expect_err("no version of ours").to_string();
-        assert!(error.contains("write 5, 3.1.1 or auto"), "{error}");
+        let error = read("4").expect_err("no version of ours");
+        assert!(error.contains("line 2: write 5, 3.1.1 or auto"), "{error}");
     }
 }

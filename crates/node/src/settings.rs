@@ -1,0 +1,154 @@
+//! The table of settings. The program derives its flags, `MQRAFT_*` variables and file keys from it, and the
+//! packages for Node.js and Python derive their options.
+
+/// Passes the table of settings to the macro `$derive`. Not part of the public interface.
+///
+/// A row has these parts:
+///
+/// - A doc comment, which is the help text.
+/// - `name: Type`. `data_dir` is the flag `--data-dir`, the variable `MQRAFT_DATA_DIR` and the file key `data-dir`.
+///   The caller defines `Time`, `Version` and `LogFormat`, since each face spells them in its own way.
+/// - In braces, fields of `Spec` in `crates/mqraft/src/settings/spec.rs`: default, aliases, conflicts and others.
+/// - `option NAME`, if the packages take the same value. JavaScript spells `NAME` in camel case.
+/// - `=> CLOSURE` after that, if the value goes straight to a [`NodeBuilder`](crate::NodeBuilder).
+///
+/// The group of a row decides which commands have its flag.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! settings_table {
+    ($derive:ident) => { $derive! {
+        BROKER {
+            /// Broker URL: mqtt://HOST, mqtts://, ws:// or wss://, with :PORT if it is not the usual one.
+            /// Repeatable: all brokers are used at once, so that one may fail
+            broker: Vec<String> { value: "URL", split: $crate::input::urls };
+            /// User name for the broker
+            username: String { value: "NAME" } option username;
+            /// File with the password for the broker
+            password_file: PathBuf { value: "FILE" } option password_file;
+            /// CA certificate (PEM) that the broker's certificate is checked against
+            ca: PathBuf { value: "FILE", default: "the system's authorities" } option ca;
+            /// TLS client certificate (PEM)
+            cert: PathBuf { value: "FILE" } option certificate;
+            /// Private key of the TLS client certificate (PEM)
+            key: PathBuf { value: "FILE", variables: &["CERT_KEY", "KEY"] } option key;
+            /// MQTT version: 5, 3.1.1, or auto, which tries 5 first
+            mqtt_version: Version { value: "VERSION", default: "auto" } option mqtt_version;
+            /// ALPN protocol name for the TLS handshake
+            alpn: String { value: "NAME", default: "none; on port 443 of AWS IoT Core the name it requires" }
+                option alpn;
+        }
+        CLUSTER {
+            /// Name of the cluster
+            cluster: String { value: "NAME", default: "default" } option cluster => |node, name| node.cluster(name);
+            /// First part of every topic, before the cluster's name
+            prefix: String { value: "PREFIX", default: "raft" } option prefix => |node, prefix| node.prefix(prefix);
+            /// File with the cluster key, the secret that all nodes and clients share
+            cluster_key_file: PathBuf {
+                value: "FILE",
+                default: "/etc/mqraft/cluster.key for root, else ~/.config/mqraft/cluster.key",
+                aliases: &["key-file"],
+                conflicts: &["--insecure"]
+            } option cluster_key_file;
+            /// Runs without a cluster key; only with a broker on this machine
+            insecure: bool {} option insecure;
+            /// Runs without a cluster key if the broker authenticates its clients, as by certificates: any client
+            /// that may publish below the cluster's topics is a member. Needs TLS
+            trust_broker: bool { conflicts: &["--cluster-key-file", "--insecure"] } option trust_broker;
+            /// How long to wait for an answer
+            timeout: Time { value: "TIME", default: "10s" }
+                option request_timeout => |node, time| node.request_timeout(time.0);
+            /// MQTT client id, for brokers that identify clients by it
+            client_id: String { value: "ID", default: "random for each session" } option client_id;
+        }
+        IDENTITY {
+            /// Name of the node, unique in the cluster
+            id: String { value: "ID", default: "the host name" } option id;
+            /// The voters that form a new cluster, the same list on each; the first start needs all of them. A node
+            /// that is not in the list joins as an observer
+            voters: Vec<String> { value: "A,B,C", split: $crate::input::words }
+                option voters => |node, names| node.voters(names);
+            /// Forms a new cluster from the first N nodes started with the same N, in place of --voters. Safe only
+            /// while fewer than 2N nodes are ever started with --expect, a node that lost its data directory counted
+            /// twice: 2N nodes that cannot all reach each other may form two clusters. Prefer --voters
+            expect: u32 { value: "N", conflicts: &["--voters"] }
+                option expect_voters => |node, count| node.expect_voters(count);
+            /// Joins the existing cluster or forms one, without a list: the node with the smallest name forms it,
+            /// and up to five nodes get a vote. Nodes that cannot reach each other at their first start may form two
+            /// clusters; to rule that out, use --join or --voters
+            auto: bool { conflicts: &["--voters", "--expect"] }
+                option auto => |node, on| if on { node.auto() } else { node };
+            /// Like --auto, but waits for a cluster instead of forming one: for every machine but the first
+            join: bool { conflicts: &["--voters", "--expect"] }
+                option join => |node, on| if on { node.join() } else { node };
+            /// Data directory, for this node alone
+            data_dir: PathBuf { value: "DIR", default: "/var/lib/mqraft for root, else ~/.local/state/mqraft" }
+                option data_dir => |node, dir| node.data_dir(dir);
+            /// Leader preference: the voter with the lowest metric is preferred, and voters without a metric come last
+            metric: f64 { value: "N", default: "none" } option metric => |node, metric| node.metric(metric);
+        }
+        NODE {
+            /// Label shown with the node in `mqraft nodes`; repeatable
+            tags: BTreeMap<String, String> { value: "KEY=VALUE", flag: "tag" }
+                option tags => |node, tags| tags.into_iter().fold(node, |node, (key, value)| node.tag(key, value));
+            /// How long a voter waits for a silent leader before it starts an election; 40s on all voters saves
+            /// messages where they cost money
+            election_timeout: Time { value: "TIME", default: "1s" }
+                option election_timeout => |node, time| node.election_timeout(time.0);
+            /// Interval of an idle leader's heartbeats
+            heartbeat_interval: Time { value: "TIME", default: "two fifths of the election timeout" }
+                option heartbeat_interval => |node, time| node.heartbeat_interval(time.0);
+            /// Transfers leadership to a voter whose metric has been better for this long; `never` turns it off
+            transfer_after: String { value: "TIME", default: "5s", aliases: &["hand-over-after"] };
+            /// By how much the other voter's metric must be better
+            transfer_margin: f64 { value: "N", default: "0", aliases: &["hand-over-margin"] };
+            /// Minimum time as leader before such a transfer; doubled with each change of leader in the last hour
+            transfer_tenure: Time { value: "TIME", default: "10s", aliases: &["hand-over-tenure"] };
+            /// Keeps the number of voters at 3, 5 or 7: an observer replaces a voter that is unreachable for
+            /// --autopilot-dwell
+            autopilot: u32 { value: "N", default: "off" }
+                option autopilot => |node, voters| node.autopilot($crate::Autopilot::of(voters as usize));
+            /// How long a voter must be unreachable, and its replacement online
+            autopilot_dwell: Time { value: "TIME", default: "5m" };
+            /// Leads a fleet of node-raft-over-mqtt 1.2.1 nodes whose certificates have this common name
+            legacy_prefix: String { value: "CN", default: "off", file: InFile::Required("legacy", "prefix") }
+                option legacy => |node, name| node.legacy(name);
+            /// Serves JSON requests of any MQTT client while this node is leader; clients may read all keys
+            requests: bool { default: "off", file: InFile::Required("requests", "enabled") };
+            /// Key prefix that JSON requests may write; repeatable
+            request_write: Vec<String> { value: "PREFIX", file: InFile::Optional("requests", "write") };
+            /// Key prefix to publish as retained messages while this node is leader; '' is all keys; repeatable
+            mirror: Vec<String> { value: "PREFIX", default: "none", file: InFile::Required("mirror", "prefixes") }
+                option mirror => |node, prefixes| node.mirror(prefixes);
+            /// Uses one MQTT session for everything, for brokers that allow one session for each user or client id
+            one_session: bool { default: "detected at the start, with a short interruption" }
+                option one_session => |node, on| if on { node.one_session() } else { node };
+            /// Shows the cluster in Home Assistant, below this discovery prefix (usually `homeassistant`)
+            homeassistant_prefix: String {
+                value: "PREFIX",
+                default: "off",
+                file: InFile::Optional("homeassistant", "prefix")
+            } option home_assistant => |node, prefix| node.home_assistant(prefix);
+            /// For a rolling upgrade or downgrade: the newest frame version to speak, 1 to 3
+            frame_version: u8 { value: "N", default: "3", range: Some(1..=3) }
+                option frame_version => |node, newest| node.frame_version(newest);
+        }
+        HTTP {
+            /// Serves a dashboard, metrics, health and JSON requests over HTTP on this address, such as
+            /// 127.0.0.1:7373
+            http: String { value: "ADDRESS", default: "off; for `mqraft ui` 127.0.0.1:7373" };
+            /// File with the token that HTTP clients must send; required if other machines can reach the address
+            http_token_file: PathBuf { value: "FILE" };
+        }
+        LOG {
+            /// Format of the log on stderr
+            log_format: LogFormat { value: "FORMAT", default: "text" };
+        }
+        // No flags, since every user of a machine can read the flags of its processes.
+        SECRET {
+            /// Password for the broker
+            password: String { verbatim: true, file: InFile::No } option password;
+            /// The cluster key
+            cluster_key: String { file: InFile::No } option cluster_key;
+        }
+    }};
+}
