@@ -15,7 +15,7 @@ use crate::limit::LimitSource;
 use crate::options::{Options, Qos, Will};
 use crate::queue::{Queue, Refused, Weight};
 use crate::reason::DisconnectReason;
-use crate::subscriptions::Wanted;
+use crate::subscriptions::Subscriptions;
 
 /// What an event or a publish costs beside its bytes.
 const ITEM_OVERHEAD: usize = 64;
@@ -120,7 +120,7 @@ pub(crate) struct Link {
     pub(crate) outbound: Queue<Outgoing>,
     /// What leaves while `outbound` is empty.
     pub(crate) background: Queue<Outgoing>,
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: Subscriptions,
     pub(crate) inbound: Queue<Event>,
     /// The session that is up, or 0.
     pub(crate) epoch: AtomicU64,
@@ -140,7 +140,7 @@ impl Link {
         Self {
             outbound: Queue::new(options.outbound_queue, options.outbound_bytes),
             background: Queue::new(options.outbound_queue, options.outbound_bytes),
-            wanted: Wanted::default(),
+            wanted: Subscriptions::default(),
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),
             epoch: AtomicU64::new(0),
             max_outgoing: AtomicUsize::new(options.max_packet),

@@ -17,9 +17,9 @@ pub(crate) const MAX_FILTERS: usize = 8;
 /// How many filters may be wanted beside those of the setup.
 const MAX_WANTED: usize = 4_096;
 
-/// What is wanted, by filter.
+/// The subscriptions that callers have asked for, by filter.
 #[derive(Default)]
-pub(crate) struct Wanted {
+pub(crate) struct Subscriptions {
     filters: Mutex<BTreeMap<String, Request>>,
     /// Counts the calls that changed something.
     version: AtomicU64,
@@ -34,7 +34,7 @@ struct Request {
     version: u64,
 }
 
-impl Wanted {
+impl Subscriptions {
     /// False if there would be too many.
     pub(crate) fn add(&self, filters: Vec<(String, Qos)>) -> bool {
         let mut wanted = self.filters();
@@ -82,7 +82,7 @@ pub(crate) struct Asked {
     /// Answered, whether granted or refused: a refusal is not asked again in this session.
     answered: BTreeMap<String, Request>,
     waiting: Option<Ask>,
-    /// The version of [`Wanted`] of which nothing is left to ask.
+    /// The version of [`Subscriptions`] of which nothing is left to ask.
     settled: u64,
 }
 
@@ -95,7 +95,7 @@ pub(crate) enum Ask {
 
 impl Asked {
     /// What to ask next; `None` while an answer is awaited or nothing differs.
-    pub(crate) fn next(&mut self, wanted: &Wanted) -> Option<Ask> {
+    pub(crate) fn next(&mut self, wanted: &Subscriptions) -> Option<Ask> {
         let version = wanted.version.load(Ordering::Acquire);
         if self.waiting.is_some() || self.settled == version {
             return None;
@@ -147,7 +147,7 @@ impl Asked {
 
     /// The session has ended. What it was asking for is no longer wanted: a broker that hangs up on a
     /// filter that it does not allow would do so in every session to come.
-    pub(crate) fn end(self, wanted: &Wanted) {
+    pub(crate) fn end(self, wanted: &Subscriptions) {
         if let Some(Ask::Subscribe(filters)) = self.waiting {
             wanted.remove(filters.iter().map(|(filter, _)| filter.as_str()));
         }
@@ -164,7 +164,7 @@ mod tests {
     }
 
     /// The number of filters of each packet, until nothing differs; the broker answers each.
-    fn packets(asked: &mut Asked, wanted: &Wanted) -> Vec<isize> {
+    fn packets(asked: &mut Asked, wanted: &Subscriptions) -> Vec<isize> {
         let mut packets = Vec::new();
         while let Some(ask) = asked.next(wanted) {
             assert!(asked.next(wanted).is_none(), "one at a time");
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_session_asks_for_what_differs_eight_filters_at_a_time() {
-        let (wanted, mut asked) = (Wanted::default(), Asked::default());
+        let (wanted, mut asked) = (Subscriptions::default(), Asked::default());
         assert!(packets(&mut asked, &wanted).is_empty());
         assert!(wanted.add(filters(0..18)));
         assert_eq!(packets(&mut asked, &wanted), [8, 8, 2]);
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn what_had_no_answer_when_the_session_ended_is_not_asked_again() {
-        let (wanted, mut asked) = (Wanted::default(), Asked::default());
+        let (wanted, mut asked) = (Subscriptions::default(), Asked::default());
         assert!(wanted.add(filters(0..10)));
         assert!(asked.next(&wanted).is_some());
         asked.end(&wanted);
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn what_is_wanted_has_a_bound() {
-        let wanted = Wanted::default();
+        let wanted = Subscriptions::default();
         assert!(wanted.add(filters(0..MAX_WANTED)));
         assert!(!wanted.add(filters(MAX_WANTED..MAX_WANTED + 1)));
         assert!(wanted.add(filters(0..10)), "they are there already");

@@ -61,4 +61,5 @@ pub use id::{
 pub use message::Message;
 pub use pace::Measured;
 pub use raft::{Follower, Lease, Options, Raft, Role};
+pub use rng::Rng;
 pub use sessions::Sessions;

@@ -1,17 +1,19 @@
-//! A seeded generator for election jitter: reproducible, not secret.
+//! The seeded generator of the pure crates, the simulator and their tests.
 
 use std::time::Duration;
 
-/// SplitMix64: enough to spread candidates in time.
-#[derive(Clone, Debug)]
-pub(crate) struct Rng(u64);
+/// SplitMix64: reproducible, not secret. A seed gives the same numbers in every build.
+#[derive(Clone, Debug, Default)]
+pub struct Rng(u64);
 
 impl Rng {
-    pub(crate) fn new(seed: u64) -> Rng {
+    /// A generator with this seed.
+    pub fn new(seed: u64) -> Rng {
         Rng(seed)
     }
 
-    fn next(&mut self) -> u64 {
+    /// The next number.
+    pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -19,10 +21,15 @@ impl Rng {
         z ^ (z >> 31)
     }
 
+    /// A number from zero up to, not including, `bound`; zero for a bound of zero.
+    pub fn number_below(&mut self, bound: u64) -> u64 {
+        self.draw() % bound.max(1)
+    }
+
     /// A duration from zero up to, not including, `bound`; zero for a bound of zero.
-    pub(crate) fn below(&mut self, bound: Duration) -> Duration {
-        let bound = u64::try_from(bound.as_micros()).unwrap_or(u64::MAX).max(1);
-        Duration::from_micros(self.next() % bound)
+    pub fn below(&mut self, bound: Duration) -> Duration {
+        let bound = u64::try_from(bound.as_micros()).unwrap_or(u64::MAX);
+        Duration::from_micros(self.number_below(bound))
     }
 }
 
@@ -42,7 +49,7 @@ mod tests {
             16_408_922_859_458_223_821,
         ];
         for number in numbers {
-            assert_eq!(rng.next(), number);
+            assert_eq!(rng.draw(), number);
         }
     }
 

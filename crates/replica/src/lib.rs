@@ -20,7 +20,6 @@
 mod channel;
 mod client;
 mod clock;
-mod dice;
 mod formation;
 mod hash;
 mod name;
@@ -36,11 +35,12 @@ mod trouble;
 mod utc;
 mod wire;
 
-pub use channel::endpoint::{Publish, Refused};
+pub use channel::endpoint::Publish;
 pub use channel::frame::{FrameError, HEADER, MAX_FRAME, VERSION};
 pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing};
 pub use channel::link::{Link, Session};
 pub use channel::peers::MAX_PEERS;
+pub use channel::refused::Refused;
 pub use client::requests::{Done, RequestError, Token, full};
 pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
@@ -66,18 +66,21 @@ pub use outside::mirror::{Mirror, MirrorRecord, Retain};
 pub use outside::rate_limit::{Admission, Allowance, Bucket, Senders};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
+pub use presence::session_plan::SessionPlan;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
     Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Mark, Part, Replica,
-    SessionPlan, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState,
-    Work,
+    Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work,
 };
-pub use state::history::{MAX_HISTORY, MAX_HISTORY_BYTES};
+pub use state::bounds::{
+    Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
+};
 pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
+pub use state::pair::PAIR_OVERHEAD;
 pub use state::restore::{FoundError, Founder, Founding, INDEX_RAISE, Survivor, TERM_RAISE};
 pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
-pub use state::snapshot_file::{Download, SavedError, SavedMeta, SavedSnapshot};
-pub use state::store::{Bounds, KEPT_BYTES, MAX_STATE_BYTES, PAIR_OVERHEAD, SNAPSHOT_BYTES, Store};
+pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};
+pub use state::store::Store;
 pub use state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue,
     LEASE_TTL_MS, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, MAX_ANSWER_BYTES, MAX_DELETED,
@@ -89,5 +92,6 @@ pub use topic::{OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics};
 pub use trouble::Trouble;
 pub use wire::{
     Answer, Change, Export, Formation, Holds, MAX_KEY, MAX_VALUE, Member, MemberOperation, Members,
-    NodeStatus, Operation, Origin, Reading, Reply, Request, Save, Transfer, Value, Write, Written,
+    NodeStatus, Operation, Origin, Reading, Reply, Request, Save, SavedMeta, Transfer, Value,
+    Write, Written,
 };

@@ -4,7 +4,8 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::topic::ALL;
+/// The destination in a topic that means every node. No node may have this name.
+pub(crate) const ALL: &str = "all";
 
 /// The longest name of a node, a cluster or a prefix level, in bytes.
 pub const MAX_NAME: usize = 64;

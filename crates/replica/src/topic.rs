@@ -4,10 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::name::{Name, NameError};
-
-/// The word in a destination's place that means every node.
-pub(crate) const ALL: &str = "all";
+use crate::name::{ALL, Name, NameError};
 
 /// Where one cluster's topics begin, and how they are built and read.
 #[derive(Clone, Debug)]

@@ -670,13 +670,8 @@ fn a_hostile_fleet_stays_within_bounds() {
         leader: Some(me),
         leads: true,
     };
-    let mut state = 1_u64;
-    let mut draw = |bound: u64| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (state >> 33) % bound
-    };
+    let mut rng = raft::Rng::new(1);
+    let mut draw = |bound: u64| rng.number_below(bound);
     let words: [&[u8]; 14] = [
         b":",
         b"::",

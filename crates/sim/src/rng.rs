@@ -1,25 +1,23 @@
 //! The one source of chance: everything a seed decides, it decides here, in order.
 
-/// SplitMix64.
+/// The seeded generator, with the distributions that the simulator needs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rng(u64);
+pub(crate) struct Rng(raft::Rng);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Rng {
-        Rng(seed.wrapping_mul(0xd134_2543_de82_ef95) ^ 0x5851_f42d_4c95_7f2d)
+        Rng(raft::Rng::new(
+            seed.wrapping_mul(0xd134_2543_de82_ef95) ^ 0x5851_f42d_4c95_7f2d,
+        ))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.draw()
     }
 
     /// From zero up to, not including, `bound`; zero for a bound of zero.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound.max(1)
+        self.0.number_below(bound)
     }
 
     /// From `low` to `high`, both included.

@@ -59,7 +59,7 @@ pub struct Counts {
 
 #[derive(Debug, Default)]
 struct State {
-    random: u64,
+    rng: raft::Rng,
     names: BTreeMap<String, u64>,
     /// What the names changed since the last directory sync durably stand for.
     unsynced_names: BTreeMap<String, Option<u64>>,
@@ -107,7 +107,7 @@ impl CrashDisk {
     /// An empty disk whose crashes follow from `seed`.
     pub fn new(seed: u64) -> CrashDisk {
         let state = State {
-            random: seed,
+            rng: raft::Rng::new(seed),
             ..State::default()
         };
         CrashDisk {
@@ -253,15 +253,6 @@ impl CrashDisk {
 }
 
 impl State {
-    /// SplitMix64: small, and good enough to draw faults.
-    fn draw(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
-    }
-
     fn add(&mut self, contents: Contents) -> u64 {
         self.next_file += 1;
         self.files.insert(self.next_file, contents);
@@ -290,7 +281,7 @@ impl State {
         self.new_life();
         let mut crashed = Crashed::default();
         // In eighths: some crashes lose everything, some nothing, most tear.
-        let keep = self.draw() % 9;
+        let keep = self.rng.draw() % 9;
         self.crash_names(keep, &mut crashed);
         self.drop_nameless_files();
         let mut files = std::mem::take(&mut self.files);
@@ -303,7 +294,7 @@ impl State {
 
     fn crash_names(&mut self, keep: u64, crashed: &mut Crashed) {
         for (name, durable) in std::mem::take(&mut self.unsynced_names) {
-            if self.names.get(&name).copied() == durable || self.draw() % 8 < keep {
+            if self.names.get(&name).copied() == durable || self.rng.draw() % 8 < keep {
                 continue;
             }
             crashed.lost_names += 1;
@@ -336,15 +327,15 @@ impl State {
 
     fn crash_contents(&mut self, contents: &mut Contents, keep: u64, crashed: &mut Crashed) {
         let mut durable = contents.durable();
-        if contents.cached.len() > durable.len() && self.draw() % 8 < keep {
+        if contents.cached.len() > durable.len() && self.rng.draw() % 8 < keep {
             durable.resize(contents.cached.len(), 0);
         }
         let mut survivors = BTreeMap::new();
         for sector in contents.unsynced_sectors() {
             let writes = contents.writes_to(sector).count();
-            let survive = match self.draw() % 8 < keep {
+            let survive = match self.rng.draw() % 8 < keep {
                 true => writes,
-                false => self.draw() as usize % writes,
+                false => self.rng.draw() as usize % writes,
             };
             match survive == writes {
                 true => crashed.kept_sectors += 1,

@@ -6,11 +6,11 @@
 
 use raft::NodeKey;
 
+use crate::directory::{list, lock, remove_leftovers};
 use crate::disk::Disk;
 use crate::error::{Doing, OpenError, replaced};
 use crate::files::{self, Name};
 use crate::identity;
-use crate::store::{list, lock, remove_leftovers};
 
 /// Gives up the node with this key for good: its directory is a new node's to use.
 ///

@@ -46,6 +46,7 @@
 //! ```
 
 mod crash;
+mod directory;
 mod disk;
 mod error;
 mod files;

@@ -13,8 +13,9 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::hub::{ClientNumber, Hub, Outgoing};
-use super::packets::{self, Connect, Malformed, Received, Told};
+use super::hub::{Hub, Outgoing};
+use super::packets::{self, Connect, Control, Malformed, Received};
+use super::subscribers::ClientNumber;
 use crate::codec::Protocol;
 
 /// How long a client may take to send its CONNECT.
@@ -127,25 +128,25 @@ impl Session {
                 QoS::AtMostOnce => hub.publish(number, message),
                 QoS::AtLeastOnce => {
                     hub.publish(number, message);
-                    hub.tell(number, Told::PubAck(packet_id));
+                    hub.tell(number, Control::PubAck(packet_id));
                 }
                 QoS::ExactlyOnce => {
                     if passed_on.insert(packet_id) {
                         hub.publish(number, message);
                     }
-                    hub.tell(number, Told::PubRec(packet_id));
+                    hub.tell(number, Control::PubRec(packet_id));
                 }
             },
             Received::PubRel(packet_id) => {
                 passed_on.remove(&packet_id);
-                hub.tell(number, Told::PubComp(packet_id));
+                hub.tell(number, Control::PubComp(packet_id));
             }
             Received::PubAck => hub.acknowledged(number),
             Received::Subscribe { packet_id, filters } => hub.subscribe(number, packet_id, filters),
             Received::Unsubscribe { packet_id, filters } => {
                 hub.unsubscribe(number, packet_id, &filters);
             }
-            Received::PingReq => hub.tell(number, Told::PingResp),
+            Received::PingReq => hub.tell(number, Control::PingResp),
             Received::Disconnect { with_will } => {
                 if !with_will {
                     hub.drop_will(number);

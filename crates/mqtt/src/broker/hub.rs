@@ -8,12 +8,9 @@ use rumqttc_v5::mqttbytes::{QoS, matches, valid_filter};
 use tokio::sync::Notify;
 
 use super::outbox::Outbox;
-use super::packets::{Connect, Message, Retained, Told, Wish};
-use super::subscribers::Subscribers;
+use super::packets::{Connect, Control, Message, Retained, Wish};
+use super::subscribers::{ClientNumber, Subscribers};
 use crate::codec::Protocol;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct ClientNumber(u64);
 
 #[derive(Default)]
 pub(super) struct Hub {
@@ -34,7 +31,7 @@ struct Client {
     will: Option<Message>,
     filters: HashSet<String>,
     outbox: Outbox,
-    /// Told when there is something in the outbox, or the client has to go.
+    /// Notified when there is something in the outbox, or the client has to go.
     news: Arc<Notify>,
     leaves: bool,
 }
@@ -72,7 +69,7 @@ impl Hub {
             state.take_over(before);
         }
         let mut outbox = Outbox::new(protocol, connect.receive_maximum, connect.max_packet);
-        outbox.tell(Told::Connected {
+        outbox.tell(Control::Connected {
             assigned: is_assigned.then_some(assigned.as_str()),
         });
         news.notify_one();
@@ -114,8 +111,8 @@ impl Hub {
         })
     }
 
-    pub(super) fn tell(&self, number: ClientNumber, told: Told<'_>) {
-        self.state().with(number, |outbox| outbox.tell(told));
+    pub(super) fn tell(&self, number: ClientNumber, control: Control<'_>) {
+        self.state().with(number, |outbox| outbox.tell(control));
     }
 
     pub(super) fn acknowledged(&self, number: ClientNumber) {
@@ -151,7 +148,7 @@ impl Hub {
             }
         }
         state.with(number, |outbox| {
-            outbox.tell(Told::Subscribed { packet_id, granted });
+            outbox.tell(Control::Subscribed { packet_id, granted });
             retained
                 .into_iter()
                 .for_each(|message| outbox.push(message));
@@ -167,8 +164,8 @@ impl Hub {
             }
         }
         let count = filters.len();
-        let told = Told::Unsubscribed { packet_id, count };
-        state.with(number, |outbox| outbox.tell(told));
+        let control = Control::Unsubscribed { packet_id, count };
+        state.with(number, |outbox| outbox.tell(control));
     }
 }
 
@@ -209,7 +206,7 @@ impl State {
 
     /// Ends a session whose name another connection has now.
     fn take_over(&mut self, number: ClientNumber) {
-        self.with(number, |outbox| outbox.tell(Told::TakenOver));
+        self.with(number, |outbox| outbox.tell(Control::TakenOver));
         let Some(client) = self.clients.get_mut(&number) else {
             return;
         };

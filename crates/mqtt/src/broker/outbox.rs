@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use rumqttc_v5::mqttbytes::QoS;
 
-use super::packets::{self, Message, Told};
+use super::packets::{self, Control, Message};
 use crate::codec::Protocol;
 
 /// How much may wait for a client that does not read. What comes on top is dropped.
@@ -42,8 +42,8 @@ impl Outbox {
         self.bytes.split()
     }
 
-    pub(super) fn tell(&mut self, told: Told<'_>) {
-        packets::write(self.protocol, told, &mut self.bytes);
+    pub(super) fn tell(&mut self, control: Control<'_>) {
+        packets::write(self.protocol, control, &mut self.bytes);
     }
 
     /// The message is to be at the quality that the client hears it with.

@@ -73,7 +73,7 @@ pub(super) enum Received {
 }
 
 /// A packet for a client, other than a message.
-pub(super) enum Told<'a> {
+pub(super) enum Control<'a> {
     /// `Some`: the name that a client without one was given.
     Connected {
         assigned: Option<&'a str>,
@@ -321,20 +321,20 @@ pub(super) fn write_message(
 }
 
 /// Writes anything else.
-pub(super) fn write(protocol: Protocol, told: Told<'_>, out: &mut BytesMut) {
+pub(super) fn write(protocol: Protocol, control: Control<'_>, out: &mut BytesMut) {
     let before = out.len();
     let written = match protocol {
-        Protocol::V5 => told_v5(told).write(out, None).is_ok(),
-        Protocol::V311 => told_v311(told).is_none_or(|told| told.write(out, usize::MAX).is_ok()),
+        Protocol::V5 => told_v5(control).write(out, None).is_ok(),
+        Protocol::V311 => told_v311(control).is_none_or(|told| told.write(out, usize::MAX).is_ok()),
     };
     if !written {
         out.truncate(before);
     }
 }
 
-fn told_v5(told: Told<'_>) -> v5::Packet {
-    match told {
-        Told::Connected { assigned } => v5::Packet::ConnAck(v5::ConnAck {
+fn told_v5(control: Control<'_>) -> v5::Packet {
+    match control {
+        Control::Connected { assigned } => v5::Packet::ConnAck(v5::ConnAck {
             session_present: false,
             code: v5::ConnectReturnCode::Success,
             properties: Some(v5::ConnAckProperties {
@@ -357,10 +357,10 @@ fn told_v5(told: Told<'_>) -> v5::Packet {
                 authentication_data: None,
             }),
         }),
-        Told::PubAck(id) => v5::Packet::PubAck(v5::PubAck::new(id, None)),
-        Told::PubRec(id) => v5::Packet::PubRec(v5::PubRec::new(id, None)),
-        Told::PubComp(id) => v5::Packet::PubComp(v5::PubComp::new(id, None)),
-        Told::Subscribed { packet_id, granted } => {
+        Control::PubAck(id) => v5::Packet::PubAck(v5::PubAck::new(id, None)),
+        Control::PubRec(id) => v5::Packet::PubRec(v5::PubRec::new(id, None)),
+        Control::PubComp(id) => v5::Packet::PubComp(v5::PubComp::new(id, None)),
+        Control::Subscribed { packet_id, granted } => {
             let code = |granted: Option<QoS>| match granted {
                 Some(qos) => v5::SubscribeReasonCode::Success(qos),
                 None => v5::SubscribeReasonCode::TopicFilterInvalid,
@@ -371,29 +371,29 @@ fn told_v5(told: Told<'_>) -> v5::Packet {
                 properties: None,
             })
         }
-        Told::Unsubscribed { packet_id, count } => v5::Packet::UnsubAck(v5::UnsubAck {
+        Control::Unsubscribed { packet_id, count } => v5::Packet::UnsubAck(v5::UnsubAck {
             pkid: packet_id,
             reasons: vec![v5::UnsubAckReason::Success; count],
             properties: None,
         }),
-        Told::PingResp => v5::Packet::PingResp,
-        Told::TakenOver => v5::Packet::Disconnect(v5::Disconnect::new(
+        Control::PingResp => v5::Packet::PingResp,
+        Control::TakenOver => v5::Packet::Disconnect(v5::Disconnect::new(
             v5::DisconnectReasonCode::SessionTakenOver,
         )),
     }
 }
 
 /// `None`: a broker of that version says nothing, it hangs up.
-fn told_v311(told: Told<'_>) -> Option<v311::Packet> {
-    Some(match told {
-        Told::Connected { .. } => {
+fn told_v311(control: Control<'_>) -> Option<v311::Packet> {
+    Some(match control {
+        Control::Connected { .. } => {
             let code = v311::ConnectReturnCode::Success;
             v311::Packet::ConnAck(v311::ConnAck::new(code, false))
         }
-        Told::PubAck(id) => v311::Packet::PubAck(v311::PubAck::new(id)),
-        Told::PubRec(id) => v311::Packet::PubRec(v311::PubRec::new(id)),
-        Told::PubComp(id) => v311::Packet::PubComp(v311::PubComp::new(id)),
-        Told::Subscribed { packet_id, granted } => {
+        Control::PubAck(id) => v311::Packet::PubAck(v311::PubAck::new(id)),
+        Control::PubRec(id) => v311::Packet::PubRec(v311::PubRec::new(id)),
+        Control::PubComp(id) => v311::Packet::PubComp(v311::PubComp::new(id)),
+        Control::Subscribed { packet_id, granted } => {
             let code = |granted: Option<QoS>| match granted {
                 Some(qos) => v311::SubscribeReasonCode::Success(qos),
                 None => v311::SubscribeReasonCode::Failure,
@@ -401,11 +401,11 @@ fn told_v311(told: Told<'_>) -> Option<v311::Packet> {
             let codes = granted.into_iter().map(code).collect();
             v311::Packet::SubAck(v311::SubAck::new(packet_id, codes))
         }
-        Told::Unsubscribed { packet_id, .. } => {
+        Control::Unsubscribed { packet_id, .. } => {
             v311::Packet::UnsubAck(v311::UnsubAck::new(packet_id))
         }
-        Told::PingResp => v311::Packet::PingResp,
-        Told::TakenOver => return None,
+        Control::PingResp => v311::Packet::PingResp,
+        Control::TakenOver => return None,
     })
 }
 

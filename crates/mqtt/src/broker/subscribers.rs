@@ -4,8 +4,11 @@ use std::collections::HashMap;
 
 use rumqttc_v5::mqttbytes::{QoS, has_wildcards, matches};
 
-use super::hub::ClientNumber;
 use super::packets::Wish;
+
+/// Identifies one connection to the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct ClientNumber(pub(super) u64);
 
 type Wishes = HashMap<ClientNumber, Wish>;
 

@@ -190,7 +190,7 @@ fn message(dice: &mut Dice, term: Term) -> Message {
 }
 
 fn run(seed: u64) {
-    let mut dice = Dice(seed);
+    let mut dice = Dice(raft::Rng::new(seed));
     let first = Entry {
         index: Index(1),
         term: Term(1),

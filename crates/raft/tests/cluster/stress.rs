@@ -35,20 +35,11 @@ const RECOVERY_TIMEOUTS: u32 = 10;
 /// Messages per node and second of quiet that no correct cluster of this size exceeds.
 const MESSAGES_PER_SECOND: u64 = 2_000;
 
-/// `SplitMix64`.
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Dice(pub(crate) raft::Rng);
 
 impl Dice {
-    pub(crate) fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.roll() % bound.max(1)
+        self.0.number_below(bound)
     }
 
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
@@ -151,7 +142,7 @@ impl Storm {
     }
 
     fn with(seed: u64, told: bool, patient: Option<(NodeKey, u32)>) -> Storm {
-        let mut dice = Dice(seed);
+        let mut dice = Dice(raft::Rng::new(seed));
         let voters = dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5]);
         // A crowd asks for more than any node answers at a time.
         let observers = match dice.percent(2) {

@@ -31,7 +31,7 @@ use raft::{
     Effect, Index, Input, Message, NodeKey, Options, PersistSeq, SessionId, Settings, Term,
 };
 
-use tape::{After, Tape, Told};
+use tape::{After, Incident, Tape};
 use world::World;
 
 /// Traces of a run that does not say how many.
@@ -43,20 +43,11 @@ const CHOICES: u64 = 220;
 /// More messages than this are not kept under way: the oldest are lost.
 const UNDER_WAY: usize = 24;
 
-/// `SplitMix64`.
-struct Dice(u64);
+struct Dice(raft::Rng);
 
 impl Dice {
-    fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
     fn below(&mut self, bound: u64) -> u64 {
-        self.roll() % bound.max(1)
+        self.0.number_below(bound)
     }
 
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
@@ -81,7 +72,7 @@ struct Recorder {
 
 impl Recorder {
     fn new(seed: u64) -> Recorder {
-        let mut dice = Dice(seed);
+        let mut dice = Dice(raft::Rng::new(seed));
         let voters = if seed.is_multiple_of(2) { 3 } else { 5 };
         let options = Options {
             max_append_bytes: dice.pick(&[40, 100, 4_000]),
@@ -193,14 +184,14 @@ impl Recorder {
         let key = self.dice.pick(&leaders);
         let data: Vec<String> = (0..=self.dice.below(3)).map(|n| format!("x{n}")).collect();
         let effects = self.world.propose(key, &data);
-        self.tell(key, Told::Propose, &effects);
+        self.tell(key, Incident::Propose, &effects);
     }
 
     fn compact(&mut self, key: NodeKey) {
         let applied = self.world.node(key).applied;
         if self.world.raft(key).is_some() && applied > Index(0) {
             let effects = self.world.compact(key, applied);
-            self.tell(key, Told::Compact(applied), &effects);
+            self.tell(key, Incident::Compact(applied), &effects);
         }
     }
 
@@ -214,7 +205,7 @@ impl Recorder {
             self.write(key);
         }
         self.world.crash(key, 0);
-        self.tell(key, Told::Crash, &[]);
+        self.tell(key, Incident::Crash, &[]);
     }
 
     fn revive(&mut self, key: NodeKey) {
@@ -222,19 +213,19 @@ impl Recorder {
             self.start(key);
         } else if self.world.node(key).connected.is_empty() {
             let effects = self.world.connect(key);
-            self.tell(key, Told::Session, &effects);
+            self.tell(key, Incident::Session, &effects);
         }
     }
 
     fn start(&mut self, key: NodeKey) {
         let effects = self.world.start(key);
-        self.tell(key, Told::Start, &effects);
+        self.tell(key, Incident::Start, &effects);
     }
 
     fn disconnect(&mut self, key: NodeKey) {
         if self.world.raft(key).is_some() && !self.world.node(key).connected.is_empty() {
             let effects = self.world.disconnect(key);
-            self.tell(key, Told::Session, &effects);
+            self.tell(key, Incident::Session, &effects);
         }
     }
 
@@ -260,16 +251,16 @@ impl Recorder {
 
     fn step(&mut self, key: NodeKey, input: Input) {
         let effects = self.world.step(key, input.clone());
-        self.tell(key, Told::from(&input), &effects);
+        self.tell(key, Incident::from(&input), &effects);
     }
 
     fn write(&mut self, key: NodeKey) -> Option<PersistSeq> {
         let seq = self.world.write(key)?;
-        self.tell(key, Told::Written, &[]);
+        self.tell(key, Incident::Written, &[]);
         Some(seq)
     }
 
-    fn tell(&mut self, key: NodeKey, told: Told, effects: &[Effect]) {
+    fn tell(&mut self, key: NodeKey, told: Incident, effects: &[Effect]) {
         let node = self.world.node(key);
         let after = After {
             raft: node.raft.as_ref(),
@@ -332,5 +323,5 @@ fn a_message_that_nobody_said_ends_the_run() {
         body: Body::Vote(Vote { granted: true }),
     };
     let message = &message;
-    recorder.tell(key, Told::Message { from, message }, &[]);
+    recorder.tell(key, Incident::Message { from, message }, &[]);
 }

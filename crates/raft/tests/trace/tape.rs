@@ -12,9 +12,9 @@ use std::fmt::Write as _;
 use raft::message::{Append, Body};
 use raft::{Durable, Effect, Entry, Index, Input, LogPosition, Message, NodeKey, Raft, Role, Time};
 
-/// What happened to a node.
+/// One event at a node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Told<'a> {
+pub(crate) enum Incident<'a> {
     /// Its process begins with what its disk holds.
     Start,
     /// Its process ends.
@@ -38,19 +38,19 @@ pub(crate) enum Told<'a> {
     Tick,
 }
 
-impl<'a> From<&'a Input> for Told<'a> {
-    fn from(input: &'a Input) -> Told<'a> {
+impl<'a> From<&'a Input> for Incident<'a> {
+    fn from(input: &'a Input) -> Incident<'a> {
         match input {
-            Input::Message { from, message } => Told::Message {
+            Input::Message { from, message } => Incident::Message {
                 from: *from,
                 message,
             },
-            Input::Persisted(_) => Told::Persisted,
-            Input::Sessions(_) => Told::Session,
-            Input::LeaderGone { .. } => Told::Will,
-            Input::Propose(_) => Told::Propose,
-            Input::Compact { through, .. } => Told::Compact(*through),
-            Input::Tick | Input::Read(_) | Input::Rank(_) | Input::Sources(_) => Told::Tick,
+            Input::Persisted(_) => Incident::Persisted,
+            Input::Sessions(_) => Incident::Session,
+            Input::LeaderGone { .. } => Incident::Will,
+            Input::Propose(_) => Incident::Propose,
+            Input::Compact { through, .. } => Incident::Compact(*through),
+            Input::Tick | Input::Read(_) | Input::Rank(_) | Input::Sources(_) => Incident::Tick,
             Input::Reconfigure { .. }
             | Input::Transfer { .. }
             | Input::Relinquished
@@ -92,7 +92,7 @@ impl Tape {
     }
 
     /// Adds a line.
-    pub(crate) fn tell(&mut self, key: NodeKey, told: Told, effects: &[Effect], after: After) {
+    pub(crate) fn tell(&mut self, key: NodeKey, told: Incident, effects: &[Effect], after: After) {
         let input = self.input_json(key, told);
         let out: Vec<String> = effects
             .iter()
@@ -111,23 +111,23 @@ impl Tape {
         .expect("a string takes all");
     }
 
-    fn input_json(&self, key: NodeKey, told: Told) -> String {
+    fn input_json(&self, key: NodeKey, told: Incident) -> String {
         let name = match told {
-            Told::Start => "start",
-            Told::Crash => "crash",
-            Told::Written => "written",
-            Told::Persisted => "persisted",
-            Told::Session => "session",
-            Told::Will => "will",
-            Told::Propose => "propose",
-            Told::Compact(through) => {
+            Incident::Start => "start",
+            Incident::Crash => "crash",
+            Incident::Written => "written",
+            Incident::Persisted => "persisted",
+            Incident::Session => "session",
+            Incident::Will => "will",
+            Incident::Propose => "propose",
+            Incident::Compact(through) => {
                 return format!("\"input\":\"compact\",\"through\":{through}");
             }
-            Told::Message { from, message } => {
+            Incident::Message { from, message } => {
                 let id = self.number_of(from, key, message);
                 return format!("\"input\":\"message\",\"id\":{id}");
             }
-            Told::Tick => "tick",
+            Incident::Tick => "tick",
         };
         format!("\"input\":\"{name}\"")
     }

@@ -21,14 +21,13 @@ use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use crate::channel::link::Session;
 use crate::channel::parts::{self, ANY_PACKET, Assembly, LEAST_PACKET};
 use crate::channel::peers::Peers;
+use crate::channel::speaker::Speaker;
 use crate::name::Name;
-use crate::presence::Speaker;
 use crate::topic::{Topic, Topics};
 use crate::wire::{Body, Formation, to_vec};
+use send::Gathered;
 
 pub(crate) use receive::Incoming;
-pub use receive::Refused;
-use send::Gathered;
 pub use send::Publish;
 
 /// A body that does not reach its receiver: it is larger than one packet, and the receiver knows no

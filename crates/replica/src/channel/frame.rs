@@ -19,8 +19,7 @@ use ring::aead::{self, Aad, LessSafeKey, Nonce};
 use crate::channel::keys::{
     ClusterId, ClusterKey, FrameKey, INSECURE, Incarnation, KeyId, KeyRing, frame_key,
 };
-use crate::name::{MAX_NAME, Name};
-use crate::topic::ALL;
+use crate::name::{ALL, MAX_NAME, Name};
 
 /// The newest frame version that this build speaks. It reads and writes every older one too.
 ///

@@ -6,4 +6,6 @@ pub(crate) mod keys;
 pub(crate) mod link;
 pub(crate) mod parts;
 pub(crate) mod peers;
+pub(crate) mod refused;
+pub(crate) mod speaker;
 pub(crate) mod window;

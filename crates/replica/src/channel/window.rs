@@ -136,13 +136,10 @@ mod tests {
     fn window_agrees_with_a_set() {
         let mut window = Window::opened_by(0, std::iter::empty());
         let mut seen = std::collections::BTreeSet::from([0]);
-        let mut state = 1u64;
+        let mut rng = raft::Rng::new(1);
         let mut newest = 0u64;
         for _ in 0..200_000 {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
-            let spread = (state >> 33) % (WINDOW + WINDOW / 2);
+            let spread = rng.number_below(WINDOW + WINDOW / 2);
             let sequence = (newest + 40).saturating_sub(spread);
             newest = newest.max(sequence);
             let expected = newest - sequence < WINDOW && seen.insert(sequence);

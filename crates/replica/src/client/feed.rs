@@ -223,27 +223,25 @@ impl Feed {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use raft::Rng;
 
     use super::*;
-    use crate::dice::Dice;
     use crate::state::KeyValue;
     use crate::state::history::History;
 
     const REVISIONS: u64 = 60;
 
-    /// A number from 0 up to, not including, `bound`.
-    fn draw(dice: &mut Dice, bound: u64) -> u64 {
-        dice.below(Duration::from_micros(bound)).as_micros() as u64
-    }
-
     /// Some revisions change several keys, and some values fill an answer.
-    fn history(dice: &mut Dice) -> Vec<KeyEvent> {
+    fn history(rng: &mut Rng) -> Vec<KeyEvent> {
         let mut events = Vec::new();
         for revision in 1..=REVISIONS {
-            for n in 0..=draw(dice, 4) {
-                let key = if draw(dice, 3) == 0 { "other" } else { "a/" };
-                let size = [10, 10, 10, 40_000, 65_530][draw(dice, 5) as usize];
+            for n in 0..=rng.number_below(4) {
+                let key = if rng.number_below(3) == 0 {
+                    "other"
+                } else {
+                    "a/"
+                };
+                let size = [10, 10, 10, 40_000, 65_530][rng.number_below(5) as usize];
                 events.push(KeyEvent::Put(KeyValue {
                     key: format!("{key}{n}").into(),
                     value: vec![b'x'; size].into(),
@@ -279,17 +277,17 @@ mod tests {
     #[test]
     fn each_caller_reads_every_change_once() {
         for seed in 0..200 {
-            let dice = &mut Dice(seed);
-            let events = history(dice);
+            let rng = &mut Rng::new(seed);
+            let events = history(rng);
             let kept = History::restored(0, events.clone());
             let range = KeyRange::Prefix("a/".into());
             let since = |from| match kept.since(&range, from, REVISIONS) {
                 Watched::Events { events, next } => (events, next),
                 other => panic!("{other:?}"),
             };
-            let mut feed = Feed::new(range.clone(), Cursor::from(1 + draw(dice, 20)));
+            let mut feed = Feed::new(range.clone(), Cursor::from(1 + rng.number_below(20)));
             let mut callers: Vec<Caller> = (0..4)
-                .map(|_| 1 + draw(dice, 50))
+                .map(|_| 1 + rng.number_below(50))
                 .map(|begun| Caller {
                     begun,
                     next: Cursor::from(begun),
@@ -299,10 +297,10 @@ mod tests {
                 .collect();
             let mut places = vec![feed.end()];
             for step in 0..2_000 {
-                let place = draw(dice, callers.len() as u64) as usize;
+                let place = rng.number_below(callers.len() as u64) as usize;
                 let caller = &mut callers[place];
                 // In the end all there is arrives.
-                match draw(dice, if step < 1_500 { 6 } else { 3 }) {
+                match rng.number_below(if step < 1_500 { 6 } else { 3 }) {
                     0 if !caller.waits && feed.covers(caller.next) => {
                         caller.waits = true;
                         if let Some(watched) = feed.ask(Token(place as u64), caller.next) {
@@ -324,7 +322,7 @@ mod tests {
                     }
                     1 | 2 => {}
                     _ => {
-                        let from = places[draw(dice, places.len() as u64) as usize];
+                        let from = places[rng.number_below(places.len() as u64) as usize];
                         let (events, next) = since(from);
                         feed.arrive(from, events, next);
                         let early = Cursor::from(feed.end().revision + 1);

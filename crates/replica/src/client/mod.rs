@@ -13,9 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{ClientId, Index, Time};
 
-use crate::channel::endpoint::{Endpoint, Incoming, Publish, Refused};
+use crate::channel::endpoint::{Endpoint, Incoming, Publish};
 use crate::channel::keys::{KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
+use crate::channel::refused::Refused;
 use crate::client::requests::{Done, RequestError, Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
 use crate::name::Name;

@@ -14,12 +14,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::Time;
+use raft::{Rng, Time};
 
 use crate::client::feed::{Arrival, Feed, WINDOW};
 use crate::client::requests::Token;
-use crate::dice::Dice;
-use crate::state::history::{MAX_HISTORY, cost};
+use crate::state::bounds::MAX_HISTORY;
+use crate::state::history::cost;
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::wire::{WatchReply, WatchRequest};
 
@@ -60,7 +60,7 @@ pub(crate) struct ClientWatches {
     last_id: u64,
     /// What nodes need no longer send.
     ended: Vec<WatchRequest>,
-    dice: Dice,
+    rng: Rng,
 }
 
 struct Followed {
@@ -98,7 +98,7 @@ impl ClientWatches {
             followed: BTreeMap::new(),
             last_id: 0,
             ended: Vec::new(),
-            dice: Dice(seed),
+            rng: Rng::new(seed),
         }
     }
 
@@ -196,7 +196,7 @@ impl ClientWatches {
             if asks {
                 unheard |= followed.times > 0;
                 let wait = AGAIN.saturating_mul(1 << followed.times.min(2));
-                followed.ask_at = now + wait + self.dice.below(wait / 4);
+                followed.ask_at = now + wait + self.rng.below(wait / 4);
                 followed.asks_anew = false;
                 followed.times += 1;
             }
@@ -239,7 +239,7 @@ impl ClientWatches {
                 // A node goes on only while it hears of us: what it says unasked is confirmed.
                 let is_confirmed = !is_quiet || is_unasked && arrival == Arrival::New;
                 if pushes && is_confirmed {
-                    let more = self.dice.below(RECEIPT);
+                    let more = self.rng.below(RECEIPT);
                     followed.unconfirmed.add(bytes, now, more);
                 } else if !is_quiet {
                     followed.ask_at = now;

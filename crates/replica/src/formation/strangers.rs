@@ -70,7 +70,7 @@ struct Stranger {
     ask_at: Time,
     gone_at: Time,
     said: Said,
-    told: Option<Told>,
+    told: Option<Announced>,
 }
 
 /// What a stranger said in its last hello.
@@ -100,9 +100,9 @@ pub(crate) enum Rank {
     Unled,
 }
 
-/// What a stranger was last told.
+/// The parts of our report that a stranger has to learn at once when they change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct Announced {
     pub(crate) leads: bool,
     pub(crate) active_members: u32,
     pub(crate) bid: Option<u64>,
@@ -155,7 +155,7 @@ impl Strangers {
     }
 
     /// Whether a stranger has yet to be told this. From now on it counts as told.
-    pub(crate) fn is_news(&mut self, key: NodeKey, told: Told) -> bool {
+    pub(crate) fn is_news(&mut self, key: NodeKey, told: Announced) -> bool {
         let stranger = self.met.get_mut(&key);
         stranger.is_some_and(|stranger| stranger.told.replace(told) != Some(told))
     }

@@ -17,12 +17,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::Time;
+use raft::{Rng, Time};
 use serde_json::{Value, json};
 
 use crate::channel::endpoint::Publish;
 use crate::channel::keys::hex;
-use crate::dice::Dice;
 use crate::hash::sha256;
 use crate::name::Name;
 use crate::topic::{OtherPrefixError, Topics, check_other_prefix};
@@ -53,7 +52,7 @@ pub struct HomeAssistant {
     device: Device,
     /// `<prefix>/status`.
     birth: String,
-    dice: Dice,
+    rng: Rng,
     connected: bool,
     view: HomeView,
     /// The device was removed.
@@ -134,7 +133,7 @@ impl HomeAssistant {
         Ok(HomeAssistant {
             device: Device::of(prefix, topics, version)?,
             birth: format!("{prefix}/status"),
-            dice: Dice(seed),
+            rng: Rng::new(seed),
             connected: false,
             view: HomeView::default(),
             withdrawn: false,
@@ -195,7 +194,7 @@ impl HomeAssistant {
         if view.leader.is_some() || !view.votes {
             self.leaderless_at = None;
         } else if self.leaderless_at.is_none() {
-            let spread = self.dice.below(LEADERLESS_SPREAD);
+            let spread = self.rng.below(LEADERLESS_SPREAD);
             self.leaderless_at = Some(now + LEADERLESS + spread);
         }
         self.view = view;
@@ -283,7 +282,7 @@ impl HomeAssistant {
         }
         let said: Value = serde_json::from_slice(payload).unwrap_or_default();
         if said.get("leader").is_some_and(Value::is_null) && self.leaderless_at.is_some() {
-            let spread = self.dice.below(LEADERLESS_SPREAD);
+            let spread = self.rng.below(LEADERLESS_SPREAD);
             self.leaderless_at = Some(now + REFRESH + spread);
         }
     }

@@ -19,9 +19,12 @@
 //! and take the rest from what the cluster has agreed (`agreed.rs`).
 
 pub(crate) mod agreed;
+mod node;
 pub(crate) mod observer;
+pub(crate) mod session_plan;
 mod sessions;
 mod status;
+pub(crate) mod window;
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,10 +37,10 @@ use crate::channel::link::Link;
 use crate::name::Name;
 use crate::presence::agreed::AgreedNode;
 
+pub use node::ActiveNode;
 use sessions::{Announcement, EndedProcess, SeenSession};
-pub use status::ActiveNode;
 use status::STOPPED;
-pub(crate) use status::{Claim, Condition, OBSERVER, Speaker, Status};
+pub(crate) use status::{Claim, Condition, OBSERVER, Status};
 
 /// How many nodes are tracked.
 pub const MAX_NODES: usize = 65_536;

@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! birth, will ──► nodes/<me>/status       roll/<me>/+, roll/all/+ ──► RollCall
-//!                                          roll/<from>/<me> ◄── Present, at a random moment
+//!                                          roll/<from>/<me> ◄── RollAnswer, at a random moment
 //! ```
 //!
 //! It has no disk: each process of it is a node of its own, with a key drawn at its start. Its name
@@ -23,12 +23,12 @@ use crate::channel::endpoint::{Endpoint, Publish};
 use crate::channel::keys::{KeyRing, Nonces};
 use crate::channel::link::Session;
 use crate::name::{Metric, Name};
+use crate::presence::session_plan::SessionPlan;
+use crate::presence::window::draw_in;
 use crate::presence::{Condition, OBSERVER, Status};
-use crate::replica::SessionPlan;
-use crate::replica::roll_call::draw_in;
 use crate::tags::Tags;
 use crate::topic::{PrefixError, Topic, Topics};
-use crate::wire::{Body, Present};
+use crate::wire::{Body, RollAnswer};
 
 /// How many answers wait for their moment.
 const MAX_ANSWERS: usize = 4;
@@ -139,7 +139,7 @@ impl Observer {
         let due: Vec<_> = due.collect();
         for (_, to, echo) in due {
             let birth = self.birth(epoch);
-            let present = Body::Present(Present { echo, birth });
+            let present = Body::RollAnswer(RollAnswer { echo, birth });
             self.endpoint.call(Some(&to), &present);
         }
         out.append(&mut self.endpoint.take_out());

@@ -4,10 +4,12 @@ use bytes::Bytes;
 use raft::NodeKey;
 use serde::{Deserialize, Serialize};
 
-use crate::channel::endpoint::Refused;
 use crate::channel::keys::{Incarnation, KeyRing, hex, hex_decode};
 use crate::channel::link::{Link, Session};
+use crate::channel::refused::Refused;
+use crate::channel::speaker::Speaker;
 use crate::name::{Metric, Name};
+use crate::presence::ActiveNode;
 use crate::presence::agreed::AgreedNode;
 use crate::tags::Tags;
 
@@ -23,23 +25,6 @@ const ADOPTED: u64 = 0;
 /// A status is a few hundred bytes, and as much again as its tags have, were every character one to
 /// escape.
 const MAX_STATUS: usize = 12 << 10;
-
-/// One node that is there.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ActiveNode {
-    /// Its name.
-    pub name: Name,
-    /// Its key.
-    pub key: NodeKey,
-    /// Its role as it last said, as `status` JSON spells it.
-    pub role: String,
-    /// Its term as it last said.
-    pub term: u64,
-    /// Its metric.
-    pub metric: Metric,
-    /// Its tags.
-    pub tags: Tags,
-}
 
 fn is_zero(link: &u8) -> bool {
     *link == 0
@@ -88,17 +73,6 @@ pub(crate) struct Condition {
     pub(crate) term: u64,
     pub(crate) metric: Metric,
     pub(crate) tags: Tags,
-}
-
-/// The process and session that a status speaks of.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Speaker<'a> {
-    /// The cluster's topics begin with this.
-    pub(crate) root: &'a str,
-    pub(crate) name: &'a Name,
-    pub(crate) key: NodeKey,
-    pub(crate) incarnation: Incarnation,
-    pub(crate) session: Session,
 }
 
 impl Status {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::channel::keys::KeyRing;
 use crate::channel::link::Session;
+use crate::channel::speaker::Speaker;
 use crate::name::Metric;
 use crate::tags::Tags;
 

@@ -8,7 +8,7 @@ use super::*;
 /// How much of the state one step encodes at most, but for a single pair.
 const PIECE: usize = 256 << 10;
 
-/// The parts of a piece's bound in [`store::Bounds::log_bytes`]: where little is logged, pieces are small.
+/// The parts of a piece's bound in [`Bounds::log_bytes`](crate::Bounds::log_bytes): where little is logged, pieces are small.
 const PIECES: usize = 16;
 
 /// The places of nodes that do not vote.

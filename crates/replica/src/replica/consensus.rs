@@ -163,7 +163,7 @@ impl Replica {
                 refusal,
             } => {
                 self.room.release(client, request);
-                if client == store::OWN {
+                if client == command::OWN {
                     self.on_record_refused(request);
                     return self.on_expiry_refused(request);
                 }
@@ -200,7 +200,7 @@ impl Replica {
         self.roll_call.applied_term = entry.term;
         self.count_leases(entry.term, applied.as_ref().map(|applied| &applied.answer));
         if let Payload::Command(command) = &entry.payload
-            && command.client == store::OWN
+            && command.client == command::OWN
         {
             self.on_own_applied(command.request);
             self.notice_retirement();

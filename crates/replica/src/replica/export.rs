@@ -6,8 +6,8 @@
 use raft::Index;
 
 use super::*;
-use crate::state::snapshot_file::{CHUNK, SavedMeta};
-use crate::wire::{Chunk, ChunkRequest, Export, Save, SaveRequest};
+use crate::state::snapshot_file::CHUNK;
+use crate::wire::{Chunk, ChunkRequest, Export, Save, SaveRequest, SavedMeta};
 
 /// How long a copy is kept after the last request for it.
 const KEPT: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::channel::frame::VERSION;
 use crate::channel::link::{Link, Session};
-use crate::state::store::Bounds;
+use crate::state::bounds::Bounds;
 use crate::state::{Cursor, KeyRange, Watched};
 
 /// What a node is started with.
@@ -317,86 +317,6 @@ pub enum StopReason {
     /// A snapshot that this build cannot read.
     #[error("the leader's snapshot cannot be read: {0}; is this node older than the leader?")]
     Snapshot(String),
-}
-
-/// What a new session with a broker needs.
-#[derive(Clone, Debug)]
-pub struct SessionPlan {
-    pub(super) name: Name,
-    pub(super) key: NodeKey,
-    pub(super) incarnation: Incarnation,
-    pub(super) topics: Topics,
-    pub(super) ring: KeyRing,
-}
-
-impl SessionPlan {
-    pub(crate) fn of(endpoint: &Endpoint) -> SessionPlan {
-        let Endpoint {
-            name,
-            key,
-            incarnation,
-            topics,
-            ring,
-            ..
-        } = endpoint;
-        SessionPlan {
-            name: name.clone(),
-            key: *key,
-            incarnation: *incarnation,
-            topics: topics.clone(),
-            ring: ring.clone(),
-        }
-    }
-
-    /// The MQTT client id: no two sessions share one, so that no broker ever takes a session
-    /// over (a takeover can suppress a will).
-    pub fn client_id(&self, session: Session) -> String {
-        let incarnation = self.incarnation.to_string();
-        let Session { link, epoch } = session;
-        match link {
-            Link::FIRST => format!("{}-{}-{epoch}", self.name, &incarnation[..8]),
-            // Two brokers of the list may be one.
-            link => format!("{}-{}-{link}-{epoch}", self.name, &incarnation[..8]),
-        }
-    }
-
-    /// The Last Will.
-    pub fn will(&self, session: Session) -> Publish {
-        self.status(Status::will(&self.ring, self.speaker(session)))
-    }
-
-    /// What a node publishes in the place of its will when it is stopped.
-    pub(crate) fn farewell(&self, session: Session) -> Publish {
-        self.status(Status::farewell(&self.ring, self.speaker(session)))
-    }
-
-    fn speaker(&self, session: Session) -> Speaker<'_> {
-        Speaker {
-            root: self.topics.root(),
-            name: &self.name,
-            key: self.key,
-            incarnation: self.incarnation,
-            session,
-        }
-    }
-
-    fn status(&self, payload: Bytes) -> Publish {
-        Publish {
-            topic: self.topics.status(&self.name),
-            payload,
-            retain: true,
-        }
-    }
-
-    /// The topic on which this node speaks to itself.
-    pub fn own_topic(&self) -> String {
-        self.topics.unicast(&self.name, &self.name)
-    }
-
-    /// The topic filters to subscribe to.
-    pub fn subscriptions(&self) -> [String; 5] {
-        self.topics.subscriptions(&self.name)
-    }
 }
 
 /// Why a node cannot be started.

@@ -34,7 +34,7 @@ mod pace;
 mod precedence;
 mod quorum;
 mod retirement;
-pub(crate) mod roll_call;
+mod roll_call;
 mod room;
 mod serve;
 mod sizes;
@@ -55,37 +55,29 @@ use raft::{
     RequestNumber, Role, Settings, Term, Time,
 };
 
-use crate::channel::endpoint::{Endpoint, Incoming, Publish, Refused};
+use crate::channel::endpoint::{Endpoint, Incoming, Publish};
 use crate::channel::frame::FrameError;
 use crate::channel::keys::{ClusterKey, Incarnation, KeyRing, Nonces};
 use crate::channel::link::{Link, Live, Session};
+use crate::channel::refused::Refused;
 use crate::client::requests::{Done, RequestError, Requests, Token, fits, older_leader};
 use crate::formation::strangers::Strangers;
 use crate::formation::{Lobby, Plan, Step};
 use crate::name::{Metric, Name};
+use crate::presence::session_plan::SessionPlan;
 use crate::presence::{
-    ActiveNode, Claim, Condition, Meaning, Presence, PresenceEvent, Read, Speaker, Status,
+    ActiveNode, Claim, Condition, Meaning, Presence, PresenceEvent, Read, Status,
 };
-use crate::state::store::{self, Store};
+use crate::state::store::Store;
 use crate::state::{LeaseId, RangeRequest};
 use crate::tags::Tags;
 use crate::topic::{PrefixError, Topic, Topics};
 use crate::trouble::Trouble;
 use crate::wire::{
     Answer, Body, Change, Formation, Holds, MAX_VALUE, NodeStatus, Occupied, Operation, Reply,
-    Request, Stale, StaleRead, from_slice, name, payload_version, snapshot_version, to_vec,
+    Request, Stale, StaleRead, command, from_slice, name, payload_version, snapshot_version,
+    to_vec,
 };
-
-pub use autopilot::Autopilot;
-pub use hand_over::HandOver;
-pub use interface::{Config, Effect, Event, Input, SessionPlan, StartError, StopReason};
-pub use pace::{Limit, TooShort};
-pub use sizes::Sizes;
-
-pub use tasks::{LeaderTask, Mark, TaskEnd, Work};
-pub use transfer::TransferReason;
-pub use voters::{Part, VoterState};
-
 use autopilot::AutopilotState;
 use conflicts::Conflicts;
 use growth::Growth;
@@ -96,6 +88,16 @@ use retirement::Retirement;
 use status::Hint;
 use transfer::Transfers;
 use voters::VoterReports;
+
+pub use autopilot::Autopilot;
+pub use hand_over::HandOver;
+pub use interface::{Config, Effect, Event, Input, StartError, StopReason};
+pub use pace::{Limit, TooShort};
+pub use sizes::Sizes;
+
+pub use tasks::{LeaderTask, Mark, TaskEnd, Work};
+pub use transfer::TransferReason;
+pub use voters::{Part, VoterState};
 
 /// How long a starting node waits for an answer of another node of its name, at least.
 const PROBE_TIME: Duration = Duration::from_millis(100);

@@ -22,11 +22,11 @@ use std::cmp::Ordering;
 use raft::Index;
 
 use super::*;
-use crate::formation::strangers::{Rank, Said, Told};
+use crate::formation::strangers::{Announced, Rank, Said};
 use crate::formation::suspects::ANSWER_TIME;
 use crate::presence::agreed::AgreedRole;
-use crate::state::claims::MAX_TOKEN_FLOOR;
 use crate::state::restore::MAX_TERM;
+use crate::state::store::claims::MAX_TOKEN_FLOOR;
 use crate::wire::{Hello, Report, Write};
 
 /// The term of a cluster's first leader.
@@ -260,8 +260,8 @@ impl Replica {
     }
 
     /// What a stranger has to learn at once when it changes.
-    fn to_tell(&self, key: NodeKey, said: &Said) -> Told {
-        Told {
+    fn to_tell(&self, key: NodeKey, said: &Said) -> Announced {
+        Announced {
             leads: self.leads(),
             active_members: if said.is_fork {
                 self.active_members()
@@ -429,7 +429,7 @@ impl Replica {
         }
         self.take_stance();
         let strangers = self.conflicts.strangers.all();
-        let news: Vec<(Name, NodeKey, Told)> = strangers
+        let news: Vec<(Name, NodeKey, Announced)> = strangers
             .map(|(name, key, said)| (name.clone(), key, self.to_tell(key, said)))
             .collect();
         for (name, key, told) in news {

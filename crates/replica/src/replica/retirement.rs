@@ -25,7 +25,7 @@ use raft::{LogPosition, Payload};
 
 use super::*;
 use crate::formation::strangers::Rank;
-use crate::state::claims::TOKEN_FLOOR;
+use crate::state::store::claims::TOKEN_FLOOR;
 use crate::state::{Action, NODES};
 use crate::wire::{Hello, Write};
 
@@ -199,7 +199,7 @@ impl Replica {
                     store.apply(&entry);
                     // A write behind the cluster's end is never applied, and so was never acknowledged.
                     let is_own =
-                        matches!(&entry.payload, Payload::Command(c) if c.client == store::OWN);
+                        matches!(&entry.payload, Payload::Command(c) if c.client == command::OWN);
                     if is_own && retired_for(&store).is_some() {
                         break;
                     }

@@ -5,7 +5,7 @@
 //! birth ──► presence ── proved? ──► ledger ── Write::Own ──► log ──► _/node/<name> on every node
 //!             ▲   │ not yet
 //!             │   └─► RollCall { challenge, window } ──► one node, or all by one word
-//!             └────── Present { echo, birth } ◄── each at a random moment of the window
+//!             └────── RollAnswer { echo, birth } ◄── each at a random moment of the window
 //! ```
 //!
 //! - The leader writes only nodes that have proved that they live: by a handshake, by any fresh frame, or by
@@ -30,9 +30,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::metric_updates::MetricUpdates;
 use super::*;
 use crate::presence::agreed::{Agreed, AgreedNode, AgreedRole};
+use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{Asks, Standing};
 use crate::state::{Action, KeyRange};
-use crate::wire::{Present, RollCall as Call, Write};
+use crate::wire::{RollAnswer, RollCall as Call, Write};
 
 /// How many records one entry writes, and how many bytes of them.
 const BATCH: usize = 256;
@@ -46,9 +47,6 @@ const METRIC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many records one entry writes whose metric alone has changed.
 const METRICS: usize = 16;
-
-/// The longest window in which to answer.
-const MAX_WINDOW: Duration = Duration::from_secs(120);
 
 /// How many answers wait for their moment.
 const MAX_ANSWERS: usize = 4;
@@ -222,7 +220,7 @@ impl Replica {
         let due: Vec<(Time, Name, u64)> = due;
         for (_, to, echo) in due {
             let birth = self.birth();
-            let present = Body::Present(Present { echo, birth });
+            let present = Body::RollAnswer(RollAnswer { echo, birth });
             self.endpoint.call(Some(&to), &present);
         }
     }
@@ -271,7 +269,7 @@ impl Replica {
         };
         match body {
             Body::RollCall(call) => self.on_call(from, call),
-            Body::Present(present) => {
+            Body::RollAnswer(present) => {
                 let Endpoint { topics, ring, .. } = &self.endpoint;
                 let claim = Status::parse(ring, topics.root(), &from, &present.birth)?;
                 if claim.process() != (key, incarnation) {
@@ -602,11 +600,4 @@ impl Replica {
 fn watching(all: bool, raft: &Option<Raft>) -> Watching<'_> {
     let raft = raft.as_ref();
     Watching { all, raft }
-}
-
-/// A random moment of a window.
-pub(crate) fn draw_in(nonces: &mut Nonces, window_ms: u32) -> Duration {
-    let window = MAX_WINDOW.min(Duration::from_millis(window_ms.into()));
-    let micros = window.as_micros() as u64;
-    Duration::from_micros(nonces.draw() % (micros + 1))
 }

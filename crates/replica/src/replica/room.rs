@@ -17,8 +17,8 @@
 
 use super::*;
 use crate::state::Action;
-use crate::state::draft::SizeChange;
-use crate::state::store::PAIR_OVERHEAD;
+use crate::state::pair::PAIR_OVERHEAD;
+use crate::state::store::draft::SizeChange;
 use crate::wire::Write;
 
 /// How many digits a counter has at most, with its sign.
@@ -120,7 +120,7 @@ impl Replica {
     pub(super) fn propose_own(&mut self, write: Write) -> RequestNumber {
         self.last_own = self.last_own.next();
         self.proposals
-            .push(store::own_command(self.last_own, write));
+            .push(command::own_command(self.last_own, write));
         self.last_own
     }
 

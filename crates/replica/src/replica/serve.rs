@@ -31,7 +31,7 @@ impl Replica {
                 Fits::Yes(bytes) => {
                     let begun = begun.filter(|_| !self.is_mixed());
                     self.waiting.insert((client, number), asked.origin);
-                    let command = store::command(client, number, settled, begun, write);
+                    let command = command::command(client, number, settled, begun, write);
                     self.propose_write(command, bytes);
                 }
                 Fits::NotYet => self.reply(&asked, Answer::Busy),

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::room::Fits;
 use super::*;
 use crate::hash::digest;
-use crate::state::store::PAIR_OVERHEAD;
+use crate::state::pair::PAIR_OVERHEAD;
 use crate::state::{Action, KeyRange, RangeReading, Transaction};
 use crate::wire::{Members, Write};
 
@@ -474,7 +474,7 @@ impl Replica {
         let (number, begun) = (session.next, session.begun);
         let oldest = self.tasks.proposed.keys().next().copied();
         let settled = session.known.then(|| oldest.unwrap_or(number));
-        let command = store::command(client, number, settled, Some(begun), write);
+        let command = command::command(client, number, settled, Some(begun), write);
         self.propose_write(command, bytes);
         self.tasks.proposed.insert(number, Proposed { term, what });
     }

@@ -3,14 +3,8 @@
 
 use std::collections::VecDeque;
 
-use crate::state::store::Bounds;
+use crate::state::bounds::Bounds;
 use crate::state::{Cursor, KeyEvent, KeyRange, MAX_ANSWER_BYTES, Watched};
-
-/// How many changes are kept at least, where they are no larger than [`MAX_HISTORY_BYTES`].
-pub const MAX_HISTORY: usize = 10_000;
-
-/// How many bytes of keys and values are kept at most, but for the newest revision.
-pub const MAX_HISTORY_BYTES: usize = 4 << 20;
 
 /// What one kept change costs beside its key and value.
 const OVERHEAD: usize = 32;

@@ -1,11 +1,10 @@
 //! What may be asked of the replicated state, and what it answers. CBOR as in `wire`.
 
-pub(crate) mod claims;
-pub(crate) mod draft;
-pub(crate) mod encoding;
+pub(crate) mod bounds;
 pub(crate) mod history;
 pub(crate) mod large_buffer;
 pub(crate) mod leases;
+pub(crate) mod pair;
 pub(crate) mod restore;
 pub(crate) mod sessions;
 pub(crate) mod snapshot_file;

@@ -248,8 +248,8 @@ mod tests {
     use raft::{ClientId, Command, Entry, RequestNumber};
 
     use super::*;
-    use crate::state::store::command;
     use crate::wire::Write;
+    use crate::wire::command::command;
 
     fn founder(n: u8) -> Founder {
         Founder {

@@ -17,13 +17,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use minicbor::{Decode, Encode};
-use raft::{Configuration, Index, Term, Time};
+use raft::Time;
 
-use crate::channel::keys::ClusterId;
 use crate::hash::sha256;
 use crate::state::store::Store;
-use crate::wire::{Export, Formation, from_slice, to_vec};
+use crate::wire::{Export, SavedMeta, from_slice, to_vec};
 
 const MAGIC: &[u8; 8] = b"RoMsave\n";
 
@@ -35,50 +33,6 @@ const HEADER: usize = 28;
 
 /// The SHA-256 at the end.
 const DIGEST: usize = 32;
-
-/// Which state of which cluster a snapshot holds.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct SavedMeta {
-    /// `<prefix>/<cluster>`, as it stands before every topic.
-    #[n(0)]
-    pub root: String,
-    /// How the cluster was formed.
-    #[n(1)]
-    pub formation: Formation,
-    /// The node that the state was taken from.
-    #[n(2)]
-    pub node: String,
-    /// The last entry whose effect the state contains.
-    #[n(3)]
-    pub index: Index,
-    /// The newest term that the node had taken part in.
-    #[n(4)]
-    pub term: Term,
-    /// The store's revision.
-    #[n(5)]
-    pub revision: u64,
-    /// The members, and what the cluster had settled, as the node knew them.
-    #[n(6)]
-    pub configuration: Configuration,
-    /// Whether the state holds every write that had been acknowledged when the saving began; without
-    /// it, it is a node's own copy, perhaps behind.
-    #[n(7)]
-    pub complete: bool,
-}
-
-impl SavedMeta {
-    /// The cluster as every frame names it.
-    pub fn cluster_id(&self) -> ClusterId {
-        ClusterId::new(&self.root, Some(&self.formation.digest()))
-    }
-
-    /// The cluster's name, without the prefix.
-    pub fn cluster(&self) -> &str {
-        self.root
-            .rsplit_once('/')
-            .map_or(&self.root, |(_, cluster)| cluster)
-    }
-}
 
 /// A saved state that was read and checked.
 #[derive(Clone, Debug)]
@@ -333,8 +287,10 @@ mod tests {
     use raft::{ClientId, Entry, NodeKey, Payload, RequestNumber, Settings};
 
     use super::*;
-    use crate::state::store::command;
+    use crate::wire::Formation;
     use crate::wire::Write;
+    use crate::wire::command::command;
+    use raft::{Configuration, Index, Term};
 
     fn store(keys: u64) -> Store {
         let mut store = Store::default();
@@ -423,16 +379,13 @@ mod tests {
     #[test]
     fn bytes_with_right_checksums_do_not_panic() {
         let whole = saved(3).to_bytes();
-        let mut state = 7u64;
+        let mut rng = raft::Rng::new(7);
         let mut unreadable = 0;
         for _ in 0..20_000 {
             let mut bytes = whole[..whole.len() - DIGEST].to_vec();
             for _ in 0..3 {
-                state = state
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1_442_695_040_888_963_407);
-                let at = HEADER + (state >> 33) as usize % (bytes.len() - HEADER);
-                bytes[at] = (state >> 24) as u8;
+                let at = HEADER + rng.draw() as usize % (bytes.len() - HEADER);
+                bytes[at] = rng.draw() as u8;
             }
             let digest = sha256(&bytes);
             bytes.extend_from_slice(&digest);

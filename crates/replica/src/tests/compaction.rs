@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::world::{World, cluster_key, name};
 use crate::channel::keys::KeyRing;
 use crate::replica::Config;
-use crate::state::store::Bounds;
+use crate::state::bounds::Bounds;
 use crate::wire::{Operation, Write};
 
 const NODES: [&str; 3] = ["a", "b", "c"];

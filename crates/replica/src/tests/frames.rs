@@ -2,11 +2,11 @@
 
 use raft::{ClientId, Index, Payload, RequestNumber};
 
-use crate::state::store;
 use crate::state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue, LeaseGrant,
     LeaseId, LeaseStatus, RangeReading, RangeRequest, Target, Transacted, Transaction, Watched,
 };
+use crate::wire::command::{command, own_command};
 use crate::wire::{
     Answer, Body, Operation, Reply, Request, Value, WatchReply, WatchRequest, Write,
 };
@@ -98,13 +98,7 @@ fn transacted() -> Transacted {
 pub(super) fn payloads() -> Vec<Payload> {
     let logged = |begun, write| {
         let settled = Some(RequestNumber(41));
-        Payload::Command(store::command(
-            CLIENT,
-            RequestNumber(42),
-            settled,
-            begun,
-            write,
-        ))
+        Payload::Command(command(CLIENT, RequestNumber(42), settled, begun, write))
     };
     let put = |lease| Write::Put {
         key: "k".into(),
@@ -120,11 +114,11 @@ pub(super) fn payloads() -> Vec<Payload> {
         logged(Some(Index(900)), put(None)),
         logged(None, put(Some(LeaseId(800)))),
         logged(None, Write::Transaction(transaction())),
-        Payload::Command(store::own_command(
+        Payload::Command(own_command(
             RequestNumber(0),
             Write::Expire(vec![LeaseId(800)]),
         )),
-        Payload::Command(store::own_command(RequestNumber(0), Write::Own(vec![own]))),
+        Payload::Command(own_command(RequestNumber(0), Write::Own(vec![own]))),
     ]
 }
 

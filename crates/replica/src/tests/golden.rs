@@ -27,18 +27,19 @@ use crate::channel::frame::{
 };
 use crate::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
 use crate::channel::link::Session;
+use crate::channel::speaker::Speaker;
 use crate::name::Metric;
-use crate::presence::{Condition, Speaker, Status};
+use crate::presence::{Condition, Status};
 use crate::state::Watched;
-use crate::state::snapshot_file::{SavedMeta, SavedSnapshot};
-use crate::state::store::own_command;
-use crate::state::store::{self, Store};
+use crate::state::snapshot_file::SavedSnapshot;
+use crate::state::store::Store;
 use crate::tags::Tags;
+use crate::wire::command::{self, own_command};
 use crate::wire::{
     Answer, Body, Change, Chunk, ChunkRequest, Committed, Export, Formation, Handshake, Hello,
     Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin, Part,
-    Present, Reading, Reply, Report, Request, RollCall, Save, SaveRequest, Stale, StaleRead,
-    Transfer, Twin, Value, Write, Written, from_slice, to_vec,
+    Reading, Reply, Report, Request, RollAnswer, RollCall, Save, SaveRequest, SavedMeta, Stale,
+    StaleRead, Transfer, Twin, Value, Write, Written, from_slice, to_vec,
 };
 
 const ROOT: &str = "raft/plant-a";
@@ -111,7 +112,7 @@ fn put(value: usize) -> Write {
 
 fn command(write: Write) -> Payload {
     let client = ClientId(0x1122_3344_5566_7788);
-    Payload::Command(store::command(
+    Payload::Command(command::command(
         client,
         RequestNumber(42),
         Some(RequestNumber(41)),
@@ -598,7 +599,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("several", several()),
         (
             "present",
-            Body::Present(Present {
+            Body::RollAnswer(RollAnswer {
                 echo: 0x0102_0304_0506_0708,
                 birth: "{\"v\":1}".into(),
             }),
@@ -756,7 +757,7 @@ fn variant(body: &Body) -> String {
         },
         Body::Twin(_) => "twin",
         Body::RollCall(_) => "roll-call",
-        Body::Present(_) => "present",
+        Body::RollAnswer(_) => "present",
         Body::Part(_) => "part",
         Body::Several(_) => "several",
     };
@@ -1081,7 +1082,7 @@ fn records() {
         store.apply(&Entry {
             index: Index(n),
             term: Term(2),
-            payload: Payload::Command(store::command(
+            payload: Payload::Command(command::command(
                 ClientId(5),
                 RequestNumber(n),
                 (n > 1).then_some(RequestNumber(n - 1)),

@@ -19,7 +19,8 @@ use raft::{
 use super::world::{World, name};
 use crate::Input;
 use crate::replica::StopReason;
-use crate::state::store::{self, Store};
+use crate::state::store::Store;
+use crate::wire::command::command;
 use crate::wire::{
     Answer, Body, Handshake, Hello, Holds, Operation, Reply, Request, Value, Write, to_vec,
 };
@@ -396,7 +397,7 @@ fn payload() -> BoxedStrategy<Payload> {
             value: "v".into(),
             lease: None,
         };
-        Payload::Command(store::command(
+        Payload::Command(command(
             ClientId(9),
             RequestNumber(request),
             settled,

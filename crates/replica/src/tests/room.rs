@@ -9,7 +9,8 @@ use super::world::{World, name};
 use crate::Trouble;
 use crate::client::requests::{Done, RequestError, Token};
 use crate::replica::{Config, Event, Input, LeaderTask, Mark, TaskEnd, Work};
-use crate::state::store::{Bounds, PAIR_OVERHEAD};
+use crate::state::bounds::Bounds;
+use crate::state::pair::PAIR_OVERHEAD;
 use crate::state::{
     Action, Cursor, KeyEvent, KeyRange, LeaseId, MAX_ANSWER_BYTES, Transaction, Watched,
 };

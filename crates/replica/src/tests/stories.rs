@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 use goldenscript::{Argument, Context, Runner};
 use raft::{ClientId, Entry, Index, Payload, RequestNumber, Term};
 
-use crate::state::store::{Bounds, Store, command, own_command};
+use crate::state::bounds::Bounds;
+use crate::state::store::Store;
 use crate::state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue, LeaseId,
     RangeRequest, Target, Transaction, Watched,
 };
+use crate::wire::command::{command, own_command};
 use crate::wire::{Answer, Value, Write};
 
 struct Story {
@@ -31,7 +33,7 @@ struct Client {
     sent: Vec<Payload>,
 }
 
-type Told = Result<String, Box<dyn Error>>;
+type Output = Result<String, Box<dyn Error>>;
 
 /// One command's arguments.
 struct Arguments<'a>(&'a goldenscript::Command);
@@ -68,7 +70,7 @@ impl<'a> Arguments<'a> {
 impl Runner for Story {
     type Command = goldenscript::Command;
 
-    fn run(&mut self, command: &goldenscript::Command, context: &Context) -> Told {
+    fn run(&mut self, command: &goldenscript::Command, context: &Context) -> Output {
         let client = context.prefix.as_deref().unwrap_or("a");
         self.act(client, &command.name, &Arguments(command))
     }
@@ -83,7 +85,7 @@ impl Story {
         }
     }
 
-    fn act(&mut self, client: &str, command: &str, arguments: &Arguments<'_>) -> Told {
+    fn act(&mut self, client: &str, command: &str, arguments: &Arguments<'_>) -> Output {
         let write = match command {
             // bounds clients=4096 changes=10000 bytes=67108864: before anything else.
             "bounds" => {
@@ -221,7 +223,7 @@ impl Story {
         }
     }
 
-    fn range(&self, arguments: &Arguments<'_>) -> Told {
+    fn range(&self, arguments: &Arguments<'_>) -> Output {
         let has = |flag| arguments.words().contains(&flag);
         let request = RangeRequest {
             range: range(arguments.word(0)?)?,

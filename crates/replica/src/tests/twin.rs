@@ -6,11 +6,13 @@ use proptest::prelude::*;
 use raft::{ClientId, Entry, Index, Payload, RequestNumber, Settings, Term};
 
 use self::model::Model;
-use crate::state::store::{Bounds, Store, command, own_command};
+use crate::state::bounds::Bounds;
+use crate::state::store::Store;
 use crate::state::{
     Action, Comparison, Condition, Cursor, KeyRange, LeaseId, RangeRequest, Target, Transaction,
     Watched,
 };
+use crate::wire::command::{command, own_command};
 use crate::wire::{Answer, Value, Write};
 
 #[expect(dead_code, reason = "the simulator asks it for more")]

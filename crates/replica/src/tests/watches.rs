@@ -13,8 +13,7 @@ use crate::client::requests::{Done, Token};
 use crate::client::watches::MAX_RANGES;
 use crate::client::{Client, ClientEffect, ClientInput};
 use crate::replica::{Config, Effect, Input};
-use crate::state::history::MAX_HISTORY;
-use crate::state::store::Bounds;
+use crate::state::bounds::{Bounds, MAX_HISTORY};
 use crate::state::{Action, Cursor, KeyEvent, KeyRange, Transaction, Watched};
 use crate::wire::{Body, Operation, WatchRequest, Write};
 

@@ -1,5 +1,6 @@
 //! Writing and reading CBOR.
 
+use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
 /// The CBOR of `value`.
@@ -36,3 +37,8 @@ pub(crate) fn several(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let bodies: Option<Vec<&[u8]>> = (0..count).map(|_| decoder.bytes().ok()).collect();
     bodies.filter(|_| decoder.position() == bytes.len())
 }
+
+/// A value where it may be absent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Value(#[cbor(n(0), with = "raft::codec")] pub Bytes);

@@ -3,6 +3,7 @@
 //! [`Body`] lists what a frame may hold. The types of its variants stand by subject in the files beside this one.
 
 mod cbor;
+pub(crate) mod command;
 mod formation;
 mod members;
 mod request;
@@ -17,6 +18,7 @@ use raft::NodeKey;
 
 use crate::name::Name;
 
+pub use cbor::Value;
 pub(crate) use cbor::{append_to, from_slice, several, to_vec};
 pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
@@ -24,9 +26,9 @@ pub use members::{Change, Member, MemberOperation, Members, Transfer};
 pub use request::{Answer, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written};
 pub(crate) use request::{Stale, StaleRead};
 pub(crate) use snapshot::{Chunk, ChunkRequest, SaveRequest};
-pub use snapshot::{Export, Save};
+pub use snapshot::{Export, Save, SavedMeta};
 pub use status::NodeStatus;
-pub(crate) use status::{Present, RollCall};
+pub(crate) use status::{RollAnswer, RollCall};
 pub(crate) use version::{payload_version, snapshot_version};
 pub(crate) use watch::{WatchReply, WatchRequest};
 
@@ -94,7 +96,7 @@ pub(crate) enum Body {
     RollCall(#[n(0)] RollCall),
     /// The answer.
     #[n(32)]
-    Present(#[n(0)] Present),
+    RollAnswer(#[n(0)] RollAnswer),
     /// A part of a body that is too large for one packet.
     #[n(40)]
     Part(#[n(0)] Part),
@@ -156,11 +158,6 @@ pub(crate) struct Occupied {
     #[cbor(n(0), with = "minicbor::bytes")]
     pub(crate) incarnation: [u8; 16],
 }
-
-/// A value where it may be absent.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-#[cbor(transparent)]
-pub struct Value(#[cbor(n(0), with = "raft::codec")] pub Bytes);
 
 /// The name in a wire field, where it is one.
 pub(crate) fn name(text: &str) -> Option<Name> {

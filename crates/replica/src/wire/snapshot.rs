@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use raft::{Configuration, Index, Term};
 
-use crate::state::snapshot_file::SavedMeta;
+use crate::channel::keys::ClusterId;
+use crate::wire::Formation;
 
 /// Asks a node for a copy of its state, to be fetched in chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -68,4 +70,48 @@ pub(crate) struct Chunk {
     /// The bytes.
     #[cbor(n(2), with = "raft::codec")]
     pub(crate) data: Bytes,
+}
+
+/// Which state of which cluster a snapshot holds.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SavedMeta {
+    /// `<prefix>/<cluster>`, as it stands before every topic.
+    #[n(0)]
+    pub root: String,
+    /// How the cluster was formed.
+    #[n(1)]
+    pub formation: Formation,
+    /// The node that the state was taken from.
+    #[n(2)]
+    pub node: String,
+    /// The last entry whose effect the state contains.
+    #[n(3)]
+    pub index: Index,
+    /// The newest term that the node had taken part in.
+    #[n(4)]
+    pub term: Term,
+    /// The store's revision.
+    #[n(5)]
+    pub revision: u64,
+    /// The members, and what the cluster had settled, as the node knew them.
+    #[n(6)]
+    pub configuration: Configuration,
+    /// Whether the state holds every write that had been acknowledged when the saving began; without
+    /// it, it is a node's own copy, perhaps behind.
+    #[n(7)]
+    pub complete: bool,
+}
+
+impl SavedMeta {
+    /// The cluster as every frame names it.
+    pub fn cluster_id(&self) -> ClusterId {
+        ClusterId::new(&self.root, Some(&self.formation.digest()))
+    }
+
+    /// The cluster's name, without the prefix.
+    pub fn cluster(&self) -> &str {
+        self.root
+            .rsplit_once('/')
+            .map_or(&self.root, |(_, cluster)| cluster)
+    }
 }

@@ -90,7 +90,7 @@ pub(crate) struct RollCall {
 
 /// Proves that a node lives, and repeats what it last said of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Present {
+pub(crate) struct RollAnswer {
     /// The number that was asked for.
     #[n(0)]
     pub(crate) echo: u64,

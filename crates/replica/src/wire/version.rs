@@ -4,7 +4,7 @@
 use raft::message::Fetched;
 use raft::{Configuration, Entry, Payload};
 
-use crate::state::store::command_version;
+use crate::wire::command::command_version;
 use crate::wire::{Answer, Body, Operation, Write};
 
 impl Body {
@@ -64,7 +64,7 @@ impl Body {
             | Body::Watched(_)
             | Body::Twin(_)
             | Body::RollCall(_)
-            | Body::Present(_)
+            | Body::RollAnswer(_)
             | Body::Part(_)
             | Body::Several(_) => 2,
         }

@@ -3,6 +3,7 @@ use raft::Time;
 
 use super::send::TOGETHER;
 use super::*;
+use crate::channel::refused::Refused;
 use crate::wire::Value;
 
 fn process(node: &str, key: u128, incarnation: u8) -> Endpoint {

@@ -1,9 +1,11 @@
 //! Requests against the state that they reach, and against leaders that put them off.
 
+use raft::{Entry, Index, Payload, Term};
+
 use super::*;
 use crate::state::sessions::MAX_SESSIONS;
-use crate::state::store::{self, Store};
-use raft::{Entry, Index, Payload, Term};
+use crate::state::store::Store;
+use crate::wire::command::command;
 
 /// A client and the state that its requests reach, with nothing in between.
 struct Story {
@@ -63,7 +65,7 @@ impl Story {
         let entry = Entry {
             index: Index(self.store.applied().0 + 1),
             term: Term(2),
-            payload: Payload::Command(store::command(client, number, settled, begun, write)),
+            payload: Payload::Command(command(client, number, settled, begun, write)),
         };
         self.store.apply(&entry).expect("a command").answer
     }

@@ -34,9 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{NodeKey, Time};
+use raft::{NodeKey, Rng, Time};
 
-use crate::dice::Dice;
 use crate::hash::sha256;
 use crate::name::{MAX_NAME, Metric, Name};
 use crate::presence::{ActiveNode, PresenceEvent};
@@ -97,7 +96,7 @@ pub struct Legacy {
     /// `<prefix>/<cluster>/`: how our cluster's heartbeats are marked.
     cluster: String,
     me: Name,
-    dice: Dice,
+    rng: Rng,
     connected: bool,
     /// All nodes of the fleet are heard by then; `None` once that is past.
     listen_until: Option<Time>,
@@ -212,7 +211,7 @@ impl Legacy {
             topics: format!("{prefix}/raft/"),
             cluster: format!("{root}/"),
             me,
-            dice: Dice(seed),
+            rng: Rng::new(seed),
             connected: false,
             listen_until: None,
             nodes: BTreeMap::new(),
@@ -454,7 +453,7 @@ impl Legacy {
         let first = self.view.leads || (self.keeper && self.view.leader.is_none());
         let wished = match first {
             true => now,
-            false => now + ANSWER + self.dice.below(ANSWER_SPREAD),
+            false => now + ANSWER + self.rng.below(ANSWER_SPREAD),
         };
         let allowed = self.answered_at.map_or(now, |at| at + ANSWER_GAP);
         let at = self.challenge.map_or(wished, |c| c.at.min(wished));
@@ -481,7 +480,7 @@ impl Legacy {
             self.beat_at = match &self.view.leader {
                 _ if self.view.leads => now,
                 Some(_) => self.take_over_at(now),
-                None => now + self.dice.below(TAKE_OVER_SPREAD),
+                None => now + self.rng.below(TAKE_OVER_SPREAD),
             };
         }
     }
@@ -533,7 +532,7 @@ impl Legacy {
     }
 
     fn take_over_at(&mut self, now: Time) -> Time {
-        now + TAKE_OVER + self.dice.below(TAKE_OVER_SPREAD)
+        now + TAKE_OVER + self.rng.below(TAKE_OVER_SPREAD)
     }
 
     fn forget(&mut self, now: Time) {

@@ -1,7 +1,9 @@
 //! The state on its own: what each write does to it.
 
 use super::*;
-use crate::wire::to_vec;
+use crate::state::sessions::MAX_SESSIONS;
+use crate::wire::command::command;
+use crate::wire::{from_slice, to_vec};
 
 struct Story {
     store: Store,

@@ -12,8 +12,9 @@ use raft::{ClientId, Index};
 
 use crate::state::large_buffer::LargeBuffer;
 use crate::state::leases::Lease;
+use crate::state::pair::Pair;
 use crate::state::sessions::Session;
-use crate::state::store::{Pair, SNAPSHOT_VERSION, Store};
+use crate::state::store::{SNAPSHOT_VERSION, Store};
 use crate::state::{KeyEvent, LeaseId};
 use crate::wire::{Value, append_to};
 

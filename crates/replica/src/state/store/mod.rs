@@ -9,80 +9,31 @@
 //! that changes nothing has none. A write is checked as a whole first (`draft.rs`), so that it is
 //! done entirely or not at all.
 
+pub(crate) mod claims;
+pub(crate) mod draft;
+mod encoding;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use minicbor::{Decode, Encode};
 use raft::{ClientId, Command, Entry, Index, Payload, RequestNumber, Settings, Term};
 
-use crate::state::claims::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
-use crate::state::draft::{Draft, Failed, SizeChange};
-use crate::state::encoding::Encoding;
-use crate::state::history::{History, MAX_HISTORY, MAX_HISTORY_BYTES};
+use crate::state::bounds::Bounds;
+use crate::state::history::History;
 use crate::state::leases::{Leases, MAX_LEASES};
-use crate::state::sessions::{Introduction, MAX_SESSIONS, Session, Sessions};
+use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
+use crate::state::sessions::{Introduction, Session, Sessions};
+use crate::state::store::claims::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
+use crate::state::store::draft::{Draft, Failed, SizeChange};
+use crate::state::store::encoding::Encoding;
 use crate::state::{
-    Action, ActionResult, Condition, Cursor, KeyEvent, KeyRange, KeyValue, LEASE_TTL_MS,
-    LeaseGrant, LeaseId, MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted,
-    Transaction, Watched,
+    Action, ActionResult, Condition, Cursor, KeyEvent, KeyRange, LEASE_TTL_MS, LeaseGrant, LeaseId,
+    MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted, Transaction,
+    Watched,
 };
-use crate::wire::{Answer, Reading, Value, Write, Written, append_to, from_slice};
-
-/// How many bytes all keys and values may have, each pair counted with [`PAIR_OVERHEAD`]. Beyond it
-/// what would make the state larger is answered `Full`; the leader answers so earlier for users' keys, see
-/// [`Bounds::user_bytes`].
-pub const MAX_STATE_BYTES: usize = 64 << 20;
-
-/// How many of these bytes the leader keeps for keys of the cluster (locks, elections, barriers, presence),
-/// so that a full state stops no coordination.
-pub const KEPT_BYTES: usize = 4 << 20;
-
-/// How many bytes of applied entries call for a snapshot, at least.
-pub const SNAPSHOT_BYTES: usize = 4 << 20;
-
-/// What a pair costs beside its key and value.
-pub const PAIR_OVERHEAD: usize = 64;
-
-/// How much the replicated state holds. Part of what the log means: where two nodes of a cluster differ
-/// in it, their states part. So there is one for all, and another only for tests, which cannot fill it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
-    /// Clients that are remembered; default [`MAX_SESSIONS`].
-    pub sessions: usize,
-    /// Changes that are kept; default [`MAX_HISTORY`].
-    pub history: usize,
-    /// Bytes of them; default [`MAX_HISTORY_BYTES`].
-    pub history_bytes: usize,
-    /// Bytes of all pairs; default [`MAX_STATE_BYTES`].
-    pub state_bytes: usize,
-    /// How many of them the leader keeps for keys of the cluster; in this nodes may differ. Default
-    /// [`KEPT_BYTES`].
-    pub kept_bytes: usize,
-    /// Bytes of log from which on a node takes a snapshot, unless the last one was larger; in this nodes
-    /// may differ. Default [`SNAPSHOT_BYTES`].
-    pub log_bytes: usize,
-}
-
-impl Bounds {
-    /// From how many bytes on the leader takes no write that makes users' keys larger.
-    pub fn user_bytes(&self) -> usize {
-        self.state_bytes.saturating_sub(self.kept_bytes)
-    }
-}
-
-impl Default for Bounds {
-    fn default() -> Bounds {
-        Bounds {
-            sessions: MAX_SESSIONS,
-            history: MAX_HISTORY,
-            history_bytes: MAX_HISTORY_BYTES,
-            state_bytes: MAX_STATE_BYTES,
-            kept_bytes: KEPT_BYTES,
-            log_bytes: SNAPSHOT_BYTES,
-        }
-    }
-}
+use crate::wire::command::LoggedWrite;
+use crate::wire::{Answer, Reading, Value, Write, Written};
 
 /// The replicated state as of one applied entry.
 #[derive(Clone, Debug, Default)]
@@ -100,141 +51,6 @@ pub struct Store {
     pub(crate) digest: u32,
     /// The snapshot that is being made of it.
     encoding: Option<Box<Encoding>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Pair {
-    #[cbor(n(0), with = "raft::codec")]
-    pub(crate) value: Bytes,
-    /// The revision at which the key came to be.
-    #[n(1)]
-    pub(crate) created: u64,
-    /// The revision that last changed it.
-    #[n(2)]
-    pub(crate) modified: u64,
-    /// How often it was set since it came to be.
-    #[n(3)]
-    pub(crate) version: u64,
-    #[cbor(n(4), with = "raft::codec::unless_default", has_nil)]
-    pub(crate) lease: LeaseId,
-}
-
-impl Pair {
-    pub(crate) fn called(&self, key: &Bytes) -> KeyValue {
-        KeyValue {
-            key: key.clone(),
-            value: self.value.clone(),
-            created: self.created,
-            modified: self.modified,
-            version: self.version,
-            lease: self.lease,
-        }
-    }
-}
-
-/// What stands in a log entry's command.
-#[derive(Debug, Encode, Decode)]
-struct LoggedWrite {
-    #[n(0)]
-    settled: Option<RequestNumber>,
-    #[n(1)]
-    write: Write,
-    #[n(2)]
-    begun: Option<Index>,
-}
-
-impl LoggedWrite {
-    fn read(data: &Bytes) -> Result<LoggedWrite, minicbor::decode::Error> {
-        match LoggedWrite::read_put(data) {
-            Some(put) => Ok(put),
-            None => from_slice(data),
-        }
-    }
-
-    /// A put without a lease, as this build writes it: most writes are. Its value is no copy but a part of
-    /// the entry, which is little longer.
-    fn read_put(data: &Bytes) -> Option<LoggedWrite> {
-        let mut decoder = minicbor::Decoder::new(data);
-        let fields = decoder.array().ok()??;
-        let settled = decoder.decode().ok()?;
-        let is_put = decoder.array().ok()? == Some(3) && decoder.u32().ok()? == 0;
-        if !is_put {
-            return None;
-        }
-        let key = data.slice_ref(decoder.bytes().ok()?);
-        let value = data.slice_ref(decoder.bytes().ok()?);
-        let begun = match fields {
-            2 => None,
-            3 => decoder.decode().ok()?,
-            _ => return None,
-        };
-        (decoder.position() == data.len()).then_some(LoggedWrite {
-            settled,
-            write: Write::Put {
-                key,
-                value,
-                lease: None,
-            },
-            begun,
-        })
-    }
-}
-
-/// A client's command for the log.
-pub(crate) fn command(
-    client: ClientId,
-    request: RequestNumber,
-    settled: Option<RequestNumber>,
-    begun: Option<Index>,
-    write: Write,
-) -> Command {
-    let mut data = Vec::with_capacity(match &write {
-        Write::Put { key, value, .. } => key.len() + value.len() + PAIR_OVERHEAD,
-        _ => 0,
-    });
-    let logged = LoggedWrite {
-        settled,
-        write,
-        begun,
-    };
-    append_to(&logged, &mut data);
-    Command {
-        client,
-        request,
-        data: data.into(),
-    }
-}
-
-/// The leader's own command for the log; the number tells it which one was refused.
-pub(crate) fn own_command(number: RequestNumber, write: Write) -> Command {
-    command(OWN, number, None, None, write)
-}
-
-/// The client of the leader's own commands.
-pub(crate) const OWN: ClientId = ClientId(0);
-
-/// The lowest frame version in which a command may be said: an older build would apply it to nothing,
-/// and have another state from then on. It looks at the least that tells.
-pub(crate) fn command_version(command: &Command) -> u8 {
-    if command.client == OWN {
-        return LoggedWrite::read(&command.data).map_or(2, |logged| logged.write.version().max(2));
-    }
-    older(&command.data).map_or(2, |older| if older { 1 } else { 2 })
-}
-
-/// Whether a logged write is one that every build applies alike.
-fn older(data: &[u8]) -> Result<bool, minicbor::decode::Error> {
-    let mut decoder = minicbor::Decoder::new(data);
-    if decoder.array()? != Some(2) {
-        return Ok(false); // It says when its session began.
-    }
-    decoder.skip()?;
-    let fields = decoder.array()?;
-    Ok(match decoder.u32()? {
-        0 => fields == Some(3), // A put without a lease.
-        1 | 2 => true,
-        _ => false,
-    })
 }
 
 /// The answer to a command that was applied.
@@ -270,7 +86,7 @@ impl Store {
         self.digest
     }
 
-    /// What all pairs cost, in bytes, against [`MAX_STATE_BYTES`].
+    /// What all pairs cost, in bytes, against [`MAX_STATE_BYTES`](crate::MAX_STATE_BYTES).
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -883,11 +699,6 @@ pub(crate) const SNAPSHOT_VERSION: u32 = 2;
 
 fn wrong(what: &'static str) -> minicbor::decode::Error {
     minicbor::decode::Error::message(what)
-}
-
-/// What a pair counts against the state's bound.
-pub(crate) fn cost(key: &[u8], pair: &Pair) -> usize {
-    key.len() + pair.value.len() + PAIR_OVERHEAD
 }
 
 /// Whether an action writes to the list of nodes, which only the leader may.

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::store::{Pair, Store};
-use super::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
+use crate::state::pair::Pair;
+use crate::state::store::Store;
+use crate::state::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
 use crate::wire::Write;
 
 /// What the keys of claims begin with.

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::state::leases::MAX_LEASE_KEYS;
-use crate::state::store::{PAIR_OVERHEAD, Pair, Store, cost};
+use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
+use crate::state::store::Store;
 use crate::state::{
     Action, ActionResult, Comparison, Condition, KeyEvent, KeyRange, KeyValue, LeaseId,
     MAX_DELETED, MAX_LOOKED_AT, MAX_TRANSACTION_READ, RESERVED, Target,

@@ -1,0 +1,92 @@
+//! The parameters of the MQTT sessions of a node or an observer.
+
+use bytes::Bytes;
+use raft::NodeKey;
+
+use crate::channel::endpoint::{Endpoint, Publish};
+use crate::channel::keys::{Incarnation, KeyRing};
+use crate::channel::link::{Link, Session};
+use crate::channel::speaker::Speaker;
+use crate::name::Name;
+use crate::presence::Status;
+use crate::topic::Topics;
+
+/// The client id, Last Will and subscriptions of a new session with a broker.
+#[derive(Clone, Debug)]
+pub struct SessionPlan {
+    name: Name,
+    key: NodeKey,
+    incarnation: Incarnation,
+    topics: Topics,
+    ring: KeyRing,
+}
+
+impl SessionPlan {
+    pub(crate) fn of(endpoint: &Endpoint) -> SessionPlan {
+        let Endpoint {
+            name,
+            key,
+            incarnation,
+            topics,
+            ring,
+            ..
+        } = endpoint;
+        SessionPlan {
+            name: name.clone(),
+            key: *key,
+            incarnation: *incarnation,
+            topics: topics.clone(),
+            ring: ring.clone(),
+        }
+    }
+
+    /// The MQTT client id: no two sessions share one, so that no broker ever takes a session
+    /// over (a takeover can suppress a will).
+    pub fn client_id(&self, session: Session) -> String {
+        let incarnation = self.incarnation.to_string();
+        let Session { link, epoch } = session;
+        match link {
+            Link::FIRST => format!("{}-{}-{epoch}", self.name, &incarnation[..8]),
+            // Two brokers of the list may be one.
+            link => format!("{}-{}-{link}-{epoch}", self.name, &incarnation[..8]),
+        }
+    }
+
+    /// The Last Will.
+    pub fn will(&self, session: Session) -> Publish {
+        self.status(Status::will(&self.ring, self.speaker(session)))
+    }
+
+    /// The status that a node publishes instead of its will when it is stopped.
+    pub(crate) fn farewell(&self, session: Session) -> Publish {
+        self.status(Status::farewell(&self.ring, self.speaker(session)))
+    }
+
+    fn speaker(&self, session: Session) -> Speaker<'_> {
+        Speaker {
+            root: self.topics.root(),
+            name: &self.name,
+            key: self.key,
+            incarnation: self.incarnation,
+            session,
+        }
+    }
+
+    fn status(&self, payload: Bytes) -> Publish {
+        Publish {
+            topic: self.topics.status(&self.name),
+            payload,
+            retain: true,
+        }
+    }
+
+    /// The topic on which this node speaks to itself.
+    pub fn own_topic(&self) -> String {
+        self.topics.unicast(&self.name, &self.name)
+    }
+
+    /// The topic filters to subscribe to.
+    pub fn subscriptions(&self) -> [String; 5] {
+        self.topics.subscriptions(&self.name)
+    }
+}

@@ -1,0 +1,44 @@
+//! A stored value with its revisions, and its cost against the limit of the state.
+
+use bytes::Bytes;
+use minicbor::{Decode, Encode};
+
+use crate::state::{KeyValue, LeaseId};
+
+/// What a pair costs beside its key and value.
+pub const PAIR_OVERHEAD: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Pair {
+    #[cbor(n(0), with = "raft::codec")]
+    pub(crate) value: Bytes,
+    /// The revision at which the key came to be.
+    #[n(1)]
+    pub(crate) created: u64,
+    /// The revision that last changed it.
+    #[n(2)]
+    pub(crate) modified: u64,
+    /// How often it was set since it came to be.
+    #[n(3)]
+    pub(crate) version: u64,
+    #[cbor(n(4), with = "raft::codec::unless_default", has_nil)]
+    pub(crate) lease: LeaseId,
+}
+
+impl Pair {
+    pub(crate) fn called(&self, key: &Bytes) -> KeyValue {
+        KeyValue {
+            key: key.clone(),
+            value: self.value.clone(),
+            created: self.created,
+            modified: self.modified,
+            version: self.version,
+            lease: self.lease,
+        }
+    }
+}
+
+/// What a pair counts against the state's bound.
+pub(crate) fn cost(key: &[u8], pair: &Pair) -> usize {
+    key.len() + pair.value.len() + PAIR_OVERHEAD
+}
