@@ -9,7 +9,8 @@ cd "$(dirname "$0")/.."
 if [ "${1:-}" = --install ]; then
   shift
   scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
-    nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2
+    nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
+    node:nodejs python3:python3
   command -v cargo-nextest >/dev/null || cargo install --locked --debug cargo-nextest
 fi
 if ! command -v cargo-nextest >/dev/null; then
@@ -21,6 +22,9 @@ fi
 MQRAFT_SKIPPED=$(mktemp)
 export MQRAFT_SKIPPED
 trap 'rm -f "$MQRAFT_SKIPPED"' EXIT
+
+# nextest does not build the packages' native libraries, which a test loads.
+cargo build --locked --workspace --lib --bins --examples --tests
 
 result=0
 cargo nextest run --workspace --locked "$@" || result=$?

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fuzz::Reader;
 use libfuzzer_sys::fuzz_target;
 use replica::{
-    Action, ApiRequest, KeyRange, MAX_RESPONSE_TOPIC, Name, Question, RESERVED, Target,
+    Action, ApiRequest, Call, KeyRange, MAX_RESPONSE_TOPIC, Name, OwnedPlace, Question, RESERVED, Target,
     WriteAccess, answer_topic, check_response_topic, request_sender,
 };
 
@@ -57,6 +57,30 @@ fn request(bytes: &[u8]) {
                 }
             }
         }
+        Question::Transact(transaction) => {
+            let is_listed = |key: &Bytes| {
+                key.starts_with(b"door/") || key.starts_with(b"_") && !key.starts_with(RESERVED)
+            };
+            for condition in &transaction.conditions {
+                assert!(!condition.key.starts_with(RESERVED));
+            }
+            for action in transaction.then.iter().chain(&transaction.otherwise) {
+                match action {
+                    Action::Put { key, lease, .. } => assert!(is_listed(key) && lease.is_none()),
+                    Action::Add { key, .. } => assert!(is_listed(key)),
+                    Action::Delete(range) => assert!(is_listed(range.start())),
+                    Action::Get { range, .. } => plain(range),
+                }
+            }
+        }
+        Question::Release(key) | Question::Call(Call::Keep(OwnedPlace { key, .. })) => {
+            let parts: Vec<&[u8]> = key.split(|byte| *byte == b'/').collect();
+            let [b"_", b"lock" | b"election", name, _owner] = parts[..] else {
+                panic!("{key:?}");
+            };
+            assert!(name == b"door" || name.starts_with(b"_"), "{key:?}");
+        }
+        Question::Call(call) => assert!(matches!(call, Call::Elected(_)), "{call:?}"),
         Question::Leader | Question::Members => {}
     }
 }

@@ -1,7 +1,7 @@
-//! What is held and can be lost: the lead, a lock, an election that was won.
+//! Claims, which are held and can be lost: leadership, a lock, an election that was won.
 //!
 //! A task holds it until it is released. So a hand-over of the lead waits for the work that it protects, even
-//! though the language that does the work never holds the thing itself.
+//! though the language that does the work never holds the claim itself.
 
 use std::sync::{Arc, Weak};
 
@@ -18,21 +18,21 @@ pub(crate) struct Claim {
     token: u64,
     lost: watch::Receiver<bool>,
     release: oneshot::Sender<Released>,
-    thing: Weak<dyn Thing>,
+    holding: Weak<dyn Holding>,
 }
 
-/// What the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
-trait Thing: Send + Sync {
+/// The leadership or place that the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
+trait Holding: Send + Sync {
     fn is_held(&self) -> bool;
 }
 
-impl Thing for Leadership {
+impl Holding for Leadership {
     fn is_held(&self) -> bool {
         Leadership::is_held(self)
     }
 }
 
-impl Thing for Held {
+impl Holding for Held {
     fn is_held(&self) -> bool {
         Held::is_held(self)
     }
@@ -42,8 +42,8 @@ impl Claim {
     pub(crate) fn on_lead(leadership: Leadership) -> Claim {
         let token = leadership.token().0;
         let leadership = Arc::new(leadership);
-        let thing = Arc::downgrade(&leadership);
-        let (claim, lost, release) = Claim::new(token, thing);
+        let holding = Arc::downgrade(&leadership);
+        let (claim, lost, release) = Claim::new(token, holding);
         tokio::spawn(async move {
             let asked = until_released(leadership.lost(), &lost, release).await;
             drop(taken(leadership).await);
@@ -55,8 +55,8 @@ impl Claim {
     pub(crate) fn on_place(held: Held) -> Claim {
         let token = held.token().value();
         let held = Arc::new(held);
-        let thing = Arc::downgrade(&held);
-        let (claim, lost, release) = Claim::new(token, thing);
+        let holding = Arc::downgrade(&held);
+        let (claim, lost, release) = Claim::new(token, holding);
         tokio::spawn(async move {
             let asked = until_released(held.lost(), &lost, release).await;
             // Its session has nothing else: dropped with it, it ends.
@@ -74,7 +74,7 @@ impl Claim {
 
     fn new(
         token: u64,
-        thing: Weak<dyn Thing>,
+        holding: Weak<dyn Holding>,
     ) -> (Claim, watch::Sender<bool>, oneshot::Receiver<Released>) {
         let (is_lost, lost) = watch::channel(false);
         let (release, released) = oneshot::channel();
@@ -82,7 +82,7 @@ impl Claim {
             token,
             lost,
             release,
-            thing,
+            holding,
         };
         (claim, is_lost, released)
     }
@@ -93,8 +93,8 @@ impl Claim {
 
     /// Whether it is certainly held at this moment.
     pub(crate) fn is_held(&self) -> bool {
-        let is_held = |thing: Arc<dyn Thing>| thing.is_held();
-        !*self.lost.borrow() && self.thing.upgrade().is_some_and(is_held)
+        let is_held = |holding: Arc<dyn Holding>| holding.is_held();
+        !*self.lost.borrow() && self.holding.upgrade().is_some_and(is_held)
     }
 
     /// Tells when it is lost or given back.
@@ -111,12 +111,12 @@ impl Claim {
     }
 }
 
-/// The thing itself, as soon as no caller is asking whether it is held.
-async fn taken<T>(mut thing: Arc<T>) -> T {
+/// The holding itself, as soon as no caller is asking whether it is held.
+async fn taken<T>(mut holding: Arc<T>) -> T {
     loop {
-        match Arc::try_unwrap(thing) {
-            Ok(thing) => return thing,
-            Err(shared) => thing = shared,
+        match Arc::try_unwrap(holding) {
+            Ok(holding) => return holding,
+            Err(shared) => holding = shared,
         }
         tokio::task::yield_now().await;
     }
@@ -155,7 +155,7 @@ mod tests {
 
     struct Expires(AtomicBool);
 
-    impl Thing for Expires {
+    impl Holding for Expires {
         fn is_held(&self) -> bool {
             !self.0.load(Ordering::Relaxed)
         }
@@ -164,13 +164,13 @@ mod tests {
     /// After a pause of the process its timers are late: what they would tell counts at once.
     #[test]
     fn what_has_expired_is_not_held_though_no_task_has_told_it() {
-        let thing = Arc::new(Expires(AtomicBool::new(false)));
-        let weak = Arc::downgrade(&thing);
+        let holding = Arc::new(Expires(AtomicBool::new(false)));
+        let weak = Arc::downgrade(&holding);
         let (claim, is_lost, _release) = Claim::new(7, weak);
         assert!(claim.is_held());
-        thing.0.store(true, Ordering::Relaxed);
+        holding.0.store(true, Ordering::Relaxed);
         assert!(!claim.is_held());
-        thing.0.store(false, Ordering::Relaxed);
+        holding.0.store(false, Ordering::Relaxed);
         is_lost.send_replace(true);
         assert!(!claim.is_held());
     }

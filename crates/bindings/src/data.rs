@@ -1,41 +1,10 @@
-//! Keys and values as another language gives and takes them, and times in milliseconds.
+//! Numbers, times and ranges of keys as another language gives and takes them.
 
-use std::fmt;
 use std::time::Duration;
 
-use bytes::Bytes;
-use raft_over_mqtt::KeyRange;
-use serde::de::{self, Deserialize, Deserializer, Visitor};
+use raft_over_mqtt::{Data, KeyRange};
+use serde::de::{self, Deserialize, Deserializer};
 use serde::ser::{Serialize, Serializer};
-
-/// A key or a value: given as text or as bytes, taken as bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Data(pub Bytes);
-
-impl Serialize for Data {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Data {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Data, D::Error> {
-        struct TextOrBytes;
-        impl Visitor<'_> for TextOrBytes {
-            type Value = Data;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("text or bytes")
-            }
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Data, E> {
-                Ok(Data(Bytes::copy_from_slice(text.as_bytes())))
-            }
-            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Data, E> {
-                Ok(Data(Bytes::copy_from_slice(bytes)))
-            }
-        }
-        deserializer.deserialize_any(TextOrBytes)
-    }
-}
 
 /// A whole number that may lie beyond those that JavaScript's numbers tell apart; a bigint there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,11 +10,14 @@
 //!                  promise, future     ◄─ answers(17, …) ◄┘
 //! ```
 
+mod answer;
 mod claim;
 mod data;
 mod engine;
 mod failure;
+mod handles;
 mod node;
+mod operations;
 mod options;
 mod outbox;
 mod request;
@@ -24,15 +27,13 @@ mod subscriptions;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use data::{Data, Millis, Range, Sum};
+pub use answer::{Answer, Change, Entry, Event, MemberInfo, NodeInfo, Outcome, Reply, StatusInfo};
+pub use data::{Millis, Range, Sum};
 pub use engine::Engine;
-pub use failure::{CODES, Failure};
-pub use node::Look;
+pub use failure::Failure;
+pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
-pub use request::{
-    Answer, Change, Entry, Event, MemberInfo, NodeInfo, Outcome, Request, StatusInfo, Told,
-    TransactionRequest,
-};
+pub use request::Request;
 
 /// A new cluster key, as it stands in a key file.
 ///

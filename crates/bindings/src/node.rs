@@ -1,6 +1,6 @@
 //! A running node: its events, and how it gives up the lead when its program hangs.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use serde::Serialize;
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
 use tokio::task::JoinSet;
 
+use crate::answer::{Event, NodeInfo, StatusInfo};
 use crate::failure::Failure;
 use crate::lock;
 use crate::options::{Options, SwitchOr};
-use crate::request::{Event, NodeInfo, StatusInfo};
 
 /// How many events may wait for a slow program. Beyond it log lines and changes are left out.
 const EVENTS: usize = 1_024;
@@ -32,15 +32,15 @@ pub(crate) struct Node {
     _tasks: JoinSet<()>,
 }
 
-/// How a node is at this moment.
+/// The state of a node at this moment.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Look {
+pub struct NodeState {
     /// Whether it is the only leader.
     pub is_leader: bool,
     /// The fencing token, if it is.
     pub token: Option<u64>,
-    /// The rest.
+    /// Role, term, leader and problems.
     pub status: StatusInfo,
     /// The nodes that are there.
     pub nodes: Vec<NodeInfo>,
@@ -129,10 +129,10 @@ impl Node {
         Ok(())
     }
 
-    pub(crate) fn look(&self) -> Look {
+    pub(crate) fn state(&self) -> NodeState {
         let token = self.raft.fencing_token();
         let nodes = self.raft.presence_manager().active_nodes();
-        Look {
+        NodeState {
             is_leader: token.is_some(),
             token: token.map(|token| token.0),
             status: StatusInfo::from(&self.raft.status()),
@@ -224,19 +224,5 @@ impl Stall {
         if let Some(metric) = metric {
             let _ = self.raft.set_metric(metric).await;
         }
-    }
-}
-
-/// Set once an engine is to take no more.
-#[derive(Default)]
-pub(crate) struct Shut(AtomicBool);
-
-impl Shut {
-    pub(crate) fn set(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Acquire)
     }
 }

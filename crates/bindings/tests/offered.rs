@@ -98,23 +98,30 @@ kv.rs         leases              - for operators: `mqraft lease` shows them
 kv.rs         until               - as `remaining`
 kv.rs         next                watch
 kv.rs         next_batch          watch
-lock.rs       value               token
-lock.rs       token               token
-lock.rs       term                - the token alone decides
-lock.rs       until               - as `remaining`
-lock.rs       is_held             isHeld
-lock.rs       lost                signal
-lock.rs       session             - each lock has a session of its own
-lock.rs       release             release
-lock.rs       lock                lock
-lock.rs       try_lock            tryLock
-lock.rs       semaphore           permits
-lock.rs       try_semaphore       permits
-lock.rs       campaign            campaign
-lock.rs       elected             elected
-lock.rs       lock_holder         - of use to operators alone
-lock.rs       watch_election      - whileElected and elected answer what it was wanted for
-elected.rs    while_elected       whileElected
+lock/mod.rs   value               token
+lock/mod.rs   token               token
+lock/mod.rs   term                - the token alone decides
+lock/mod.rs   until               - as `remaining`
+lock/mod.rs   is_held             isHeld
+lock/mod.rs   lost                signal
+lock/mod.rs   session             - each lock has a session of its own
+lock/mod.rs   release             release
+lock/mod.rs   lock                lock
+lock/mod.rs   try_lock            tryLock
+lock/mod.rs   semaphore           permits
+lock/mod.rs   try_semaphore       permits
+lock/mod.rs   campaign            campaign
+lock/mod.rs   elected             elected
+lock/mod.rs   lock_holder         - of use to operators alone
+lock/mod.rs   watch_election      - whileElected and elected answer what it was wanted for
+contender.rs  while_elected       whileElected
+contender.rs  contend             lock
+contender.rs  next                lock
+contender.rs  or_longer           - the default of `ttl`
+contender.rs  failing_at_first    - lock and campaign do so
+contender.rs  set_ttl             - for `mqraft run`
+contender.rs  step                - as `set_ttl`
+contender.rs  try_step            tryLock
 session.rs    begin               grant
 session.rs    lease               lease
 session.rs    ttl                 ttl
@@ -195,7 +202,12 @@ fn every_function_is_offered_or_left_out_for_a_reason() {
         listed.entry(file).or_default().push(function);
     }
     for file in files() {
-        let text = fs::read_to_string(root().join("crates/node/src").join(file)).expect("a file");
+        let folders = ["", "brokers", "handle", "recipes", "state"].into_iter();
+        let mut paths =
+            folders.map(|folder| root().join("crates/node/src").join(folder).join(file));
+        let text = paths
+            .find_map(|path| fs::read_to_string(path).ok())
+            .expect(file);
         let text = text.split("mod tests {").next().unwrap_or_default();
         let public = text.lines().filter_map(|line| {
             let line = line.strip_prefix("    pub ")?;

@@ -10,7 +10,6 @@
 //! | `guard.rs` | which clients may ask: host, origin, token, rate |
 //! | `metrics.rs` | `/metrics`, `/healthz`, `/readyz` |
 //! | `requests.rs` | `/api`: the JSON requests of docs/mqtt-api.md |
-//! | `operator.rs` | those of them that need the token: transfers, leases, locks |
 //! | `view/` | what the dashboard shows, gathered while it is open |
 //! | `page.rs` | the dashboard itself, from `page/` |
 
@@ -22,14 +21,15 @@
 
 mod guard;
 mod metrics;
-mod operator;
 mod page;
 mod reply;
 mod requests;
 mod server;
+mod settings;
 mod source;
 mod view;
 
 pub use guard::{Token, TokenError};
-pub use server::{Door, Settings, open};
+pub use server::{Door, open};
+pub use settings::Settings;
 pub use source::{Connect, Keys, Source};

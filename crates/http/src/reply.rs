@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
@@ -22,6 +23,9 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (header::REFERRER_POLICY, "no-referrer"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
 ];
+
+/// How often a stream says that it lives, so that neither end keeps a connection that is none.
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// A body: all of it, or piece after piece.
 pub(crate) enum Content {
@@ -100,4 +104,18 @@ pub(crate) fn events(pieces: mpsc::Receiver<Bytes>) -> Reply {
 pub(crate) fn refusal(status: StatusCode, error: &str, message: &str) -> Reply {
     let text = json!({ "error": error, "message": message }).to_string();
     json(status, text.as_bytes())
+}
+
+/// The HTTP status of an `error` of docs/mqtt-api.md.
+pub(crate) fn status(error: &str) -> StatusCode {
+    match error {
+        "bad_request" => StatusCode::BAD_REQUEST,
+        "read_only" | "forbidden" => StatusCode::FORBIDDEN,
+        "compacted" => StatusCode::GONE,
+        "too_large" => StatusCode::PAYLOAD_TOO_LARGE,
+        "refused" => StatusCode::CONFLICT,
+        "full" => StatusCode::INSUFFICIENT_STORAGE,
+        "unknown" => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
 }

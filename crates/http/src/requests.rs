@@ -10,21 +10,17 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use raft_over_mqtt::{JsonApi, JsonChanges, JsonReply, WriteAccess};
+use raft_over_mqtt::{JsonApi, JsonChanges, JsonReply, MAX_JSON_REQUEST, WriteAccess};
 use serde_json::{Map, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::guard::Access;
-use crate::operator::Operator;
-use crate::reply::{Reply, events, json, refusal};
-use crate::server::Settings;
+use crate::reply::{KEEP_ALIVE, Reply, events, json, refusal, status};
+use crate::settings::Settings;
 use crate::source::Source;
 use crate::view::Views;
 
-/// The longest request, in bytes: the same as over MQTT.
-const MAX_BODY: usize = 96 << 10;
-
-/// So much of a longer one is read and thrown away, so that its sender hears why it is refused.
+/// So much of a request that is too long is read and thrown away, so that its sender hears why it is refused.
 const MAX_THROWN_AWAY: usize = 1 << 20;
 
 /// How long a body may take to arrive.
@@ -40,17 +36,16 @@ const EVENT_BYTES: usize = 96 << 10;
 /// How many events wait for a slow reader.
 const EVENTS: usize = 8;
 
-/// How often a stream says that it lives, so that neither end keeps a connection that is none.
-pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// The operations that GET can ask for, with their fields in the query.
+const READS: [&str; 6] = ["get", "list", "watch", "elected", "leader", "members"];
 
-/// What can be asked by GET, with its fields in the query.
-const READS: [&str; 5] = ["get", "list", "watch", "leader", "members"];
+/// The description of `/api`.
+const OPENAPI: &str = include_str!("../openapi.json");
 
 pub(crate) struct Requests {
     api: JsonApi,
-    /// What requests without the token may write.
+    /// The rights of requests without the token.
     access: WriteAccess,
-    operator: Operator,
     views: Views,
     working: Semaphore,
     streams: Arc<Semaphore>,
@@ -59,9 +54,8 @@ pub(crate) struct Requests {
 impl Requests {
     pub(crate) fn new(settings: &Settings, source: &Source) -> Requests {
         Requests {
-            api: source.json_api(),
+            api: JsonApi::new(source.cluster()),
             access: settings.access.clone(),
-            operator: Operator::new(source.clone()),
             views: Views::new(source.clone(), &settings.cluster),
             working: Semaphore::new(MAX_WORKING),
             streams: Arc::new(Semaphore::new(MAX_STREAMS)),
@@ -72,10 +66,13 @@ impl Requests {
         let path = head.uri.path().trim_start_matches("/api").trim_matches('/');
         let request = match (&head.method, path) {
             (&Method::GET, "view") => return self.view(access),
+            (&Method::GET, "openapi.json") => {
+                return json(StatusCode::OK, OPENAPI.trim_end().as_bytes());
+            }
             (&Method::GET, op) if READS.contains(&op) => from_query(op, head),
             (&Method::POST, "") => read(body).await,
             _ => {
-                let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, leader or members";
+                let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, elected, leader or members; /api/openapi.json describes them";
                 Err(refusal(StatusCode::NOT_FOUND, "not_found", message))
             }
         };
@@ -86,9 +83,6 @@ impl Requests {
         let Ok(_working) = self.working.try_acquire() else {
             return busy();
         };
-        if let Some(reply) = self.operator.answer(&request, access).await {
-            return reply;
-        }
         let everywhere = WriteAccess::everywhere();
         let writes = match access.is_operator {
             true => &everywhere,
@@ -118,20 +112,6 @@ fn busy() -> Reply {
     refusal(StatusCode::SERVICE_UNAVAILABLE, "busy", message)
 }
 
-/// What HTTP calls an error of docs/mqtt-api.md.
-pub(crate) fn status(error: &str) -> StatusCode {
-    match error {
-        "bad_request" => StatusCode::BAD_REQUEST,
-        "read_only" | "forbidden" => StatusCode::FORBIDDEN,
-        "compacted" => StatusCode::GONE,
-        "too_large" => StatusCode::PAYLOAD_TOO_LARGE,
-        "refused" => StatusCode::CONFLICT,
-        "full" => StatusCode::INSUFFICIENT_STORAGE,
-        "unknown" => StatusCode::GATEWAY_TIMEOUT,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    }
-}
-
 async fn read(mut body: Incoming) -> Result<Bytes, Reply> {
     let mut request = Vec::new();
     let mut size = 0;
@@ -142,19 +122,19 @@ async fn read(mut body: Incoming) -> Result<Bytes, Reply> {
             if size > MAX_THROWN_AWAY {
                 break;
             }
-            if size <= MAX_BODY {
+            if size <= MAX_JSON_REQUEST {
                 request.extend_from_slice(&data);
             }
         }
         Some(())
     };
     if let Ok(Some(())) = tokio::time::timeout(BODY_TIMEOUT, reading).await {
-        return match size <= MAX_BODY {
+        return match size <= MAX_JSON_REQUEST {
             true => Ok(request.into()),
             false => Err(refusal(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "too_large",
-                &format!("a request has at most {MAX_BODY} bytes"),
+                &format!("a request has at most {MAX_JSON_REQUEST} bytes"),
             )),
         };
     }

@@ -12,14 +12,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use raft_over_mqtt::WriteAccess;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::guard::{Guard, Token};
+use crate::guard::Guard;
 use crate::metrics::Sampler;
 use crate::page;
 use crate::reply::{Reply, refusal};
 use crate::requests::Requests;
+use crate::settings::Settings;
 use crate::source::Source;
 
 /// How many connections there may be at once; more wait until one ends.
@@ -30,19 +30,6 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest head of a request, in bytes.
 const MAX_HEAD: usize = 16 << 10;
-
-/// What a server is started with.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Where it listens.
-    pub address: SocketAddr,
-    /// The secret of operators. Without it nothing but what `access` says can be changed.
-    pub token: Option<Token>,
-    /// What requests without the token may write.
-    pub access: WriteAccess,
-    /// The cluster's name, for the dashboard.
-    pub cluster: String,
-}
 
 /// A running server. It ends when this is dropped.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use raft_over_mqtt::{Client, JsonApi, KeyRing, Kv, RaftNode, Result};
+use raft_over_mqtt::{Client, Cluster, KeyRing, RaftNode, Result};
 
 /// Connects as a client.
 pub type Connect =
@@ -43,17 +43,18 @@ impl fmt::Debug for Source {
 }
 
 impl Source {
-    pub(crate) fn kv(&self) -> Kv {
+    pub(crate) fn cluster(&self) -> Cluster {
         match self {
-            Source::Node { node, .. } => node.kv(),
-            Source::Client(client) => client.kv(),
+            Source::Node { node, .. } => node.clone().into(),
+            Source::Client(client) => client.clone().into(),
         }
     }
 
-    pub(crate) fn json_api(&self) -> JsonApi {
+    /// The name of this process's node.
+    pub(crate) fn name(&self) -> Option<String> {
         match self {
-            Source::Node { node, .. } => JsonApi::of_node(node),
-            Source::Client(client) => JsonApi::of_client(client),
+            Source::Node { name, .. } => Some(name.clone()),
+            Source::Client(_) => None,
         }
     }
 
@@ -81,13 +82,6 @@ impl Source {
         match self {
             Source::Node { keys, .. } => keys(),
             Source::Client(_) => None,
-        }
-    }
-
-    pub(crate) async fn transfer(&self, to: Option<&str>) -> Result<String> {
-        match self {
-            Source::Node { node, .. } => node.transfer(to).await,
-            Source::Client(client) => client.transfer(to).await,
         }
     }
 }

@@ -10,6 +10,7 @@ mod dashboard;
 mod docs;
 mod doctor;
 mod every_broker;
+mod faces;
 mod full_disk;
 mod full_pipe;
 mod full_state;

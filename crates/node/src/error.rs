@@ -221,7 +221,117 @@ fn why(operation: &str, source: &std::io::Error) -> String {
     }
 }
 
+/// The class of an [`Error`]. Exit codes, the `error` of JSON answers and the codes of the packages follow from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// A setting or an argument cannot be used as it was given.
+    Invalid,
+    /// A file that holds settings, a password, a certificate or a key has unusable content.
+    Configuration,
+    /// A file cannot be read or written, or a snapshot is damaged.
+    File,
+    /// The broker cannot be reached, or refuses the connection.
+    Broker,
+    /// The data directory cannot be used.
+    DataDir,
+    /// No answer came in time; nothing was changed.
+    TimedOut,
+    /// No answer came in time; the write may have been applied or may yet be.
+    Unknown,
+    /// The cluster's first start still waits for voters.
+    NotFormed,
+    /// A key, value or transaction is too large; nothing was sent.
+    TooLarge,
+    /// Too many requests are under way; nothing was changed.
+    Busy,
+    /// The lease has ended, or never existed.
+    LeaseEnded,
+    /// The state is full; nothing was changed.
+    Full,
+    /// Changes that a watch has not seen are no longer kept.
+    Compacted,
+    /// The leader refuses the request; nothing was changed.
+    Refused,
+    /// The leader could not do it in time; nothing was changed.
+    NotYet,
+    /// The node was shut down, or the client closed.
+    Closed,
+    /// The node had to stop.
+    Stopped,
+    /// A defect, here or in another version.
+    Unexpected,
+}
+
 impl Error {
+    /// The class of this error.
+    pub fn kind(&self) -> ErrorKind {
+        use mqtt::OptionsError::{PasswordFile, Tls};
+        match self {
+            Error::Mqtt(Tls(_) | PasswordFile(_)) | Error::Input(_) | Error::KeyFile { .. } => {
+                ErrorKind::Configuration
+            }
+            Error::Name { .. }
+            | Error::Prefix(_)
+            | Error::TopicLength(_)
+            | Error::OtherPrefix { .. }
+            | Error::Metric(_)
+            | Error::Tags(_)
+            | Error::Timing(_)
+            | Error::Voters(_)
+            | Error::FrameVersion(_)
+            | Error::Missing(_)
+            | Error::Insecure { .. }
+            | Error::Untrusted { .. }
+            | Error::TooManyBrokers(_)
+            | Error::Mqtt(_) => ErrorKind::Invalid,
+            Error::File { .. } | Error::Snapshot { .. } | Error::Copy(_) => ErrorKind::File,
+            Error::Connect(_) => ErrorKind::Broker,
+            Error::Open(_)
+            | Error::Disk(_)
+            | Error::Formation(_)
+            | Error::Unfinished(_)
+            | Error::NotWritten { .. }
+            | Error::NotRecovered { .. }
+            | Error::Found(_)
+            | Error::NotEmpty(_) => ErrorKind::DataDir,
+            Error::TimedOut(_) => ErrorKind::TimedOut,
+            Error::Unknown(_) => ErrorKind::Unknown,
+            Error::NotFormed { .. } => ErrorKind::NotFormed,
+            Error::TooLarge(_) => ErrorKind::TooLarge,
+            Error::Busy => ErrorKind::Busy,
+            Error::NoSuchLease => ErrorKind::LeaseEnded,
+            Error::Full(_) => ErrorKind::Full,
+            Error::Compacted { .. } => ErrorKind::Compacted,
+            Error::Refused(_) => ErrorKind::Refused,
+            Error::NotYet(..) => ErrorKind::NotYet,
+            Error::Closed => ErrorKind::Closed,
+            Error::Stopped(_) | Error::Ended(_) | Error::Random(_) => ErrorKind::Stopped,
+            Error::Unexpected => ErrorKind::Unexpected,
+        }
+    }
+
+    /// Whether the same call may succeed later, under a new lease if it had one. After [`Error::Unknown`], repeat only
+    /// a write that does no harm when it is applied twice.
+    pub fn is_transient(&self) -> bool {
+        use ErrorKind::{Busy, LeaseEnded, NotFormed, NotYet, TimedOut, Unknown};
+        match self {
+            Error::Connect(reason) => !reason.is_permanent(),
+            _ => matches!(
+                self.kind(),
+                TimedOut | Unknown | Busy | NotYet | NotFormed | LeaseEnded
+            ),
+        }
+    }
+
+    /// For [`Error::Ended`] the error that stopped the node; otherwise this error.
+    pub fn root_cause(&self) -> &Error {
+        match self {
+            Error::Ended(cause) => cause.root_cause(),
+            error => error,
+        }
+    }
+
     pub(crate) fn of_request(error: RequestError, timeout: Duration) -> Error {
         match error {
             RequestError::Unknown => Error::Unknown(timeout),

@@ -37,13 +37,15 @@
 //! |---|---|
 //! | [`RaftNode`] | a node: it votes, holds the state and may lead |
 //! | [`Client`] | a connection of a process that is no node: the same state, members, snapshots |
+//! | [`Cluster`] | either of the two, for code that works with both |
 //! | [`Observer`] | a process that is seen among the nodes and does nothing else |
 //! | [`Kv`] | the replicated state of either: keys, transactions, leases, watches |
 //! | [`Session`] | locks, semaphores, elections, barriers and shared work |
+//! | [`Contender`] | a wait for a lock or an election that outlasts outages |
 //! | [`Leadership`] | the claim to be the only leader, with its fencing token |
 //! | [`PresenceManager`], [`AgreedMembers`] | the nodes that are there |
 //! | [`doctor`] | an examination of a broker |
-//! | [`Error`] | what went wrong, by what the caller can do about it |
+//! | [`Error`] | every failure, with its [`ErrorKind`] |
 //!
 //! # How it works
 //!
@@ -56,6 +58,7 @@ mod boxed;
 mod brokers;
 mod client;
 mod clock;
+mod cluster;
 pub mod doctor;
 mod error;
 mod files;
@@ -77,8 +80,9 @@ pub use bytes::Bytes;
 pub use client::Client;
 pub use client::remote::Remote;
 pub use clock::{nap, now, sleep_until};
+pub use cluster::{Cluster, Leader};
 pub use doctor::probe::{Probe, Probed};
-pub use error::{Error, KeyFileError, Result};
+pub use error::{Error, ErrorKind, KeyFileError, Result};
 pub use files::archive::{
     NewCluster, Recovery, is_unused_data_dir, read_snapshot, recover, replace_file,
     restore_snapshot, write_snapshot,
@@ -101,7 +105,8 @@ pub use mqtt::{
     input,
 };
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
-pub use recipes::lock::{Held, LockToken, MAX_LOCK_NAME};
+pub use recipes::contender::{Claim, Contender, Progress};
+pub use recipes::lock::{Held, LockToken};
 pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::{
@@ -112,6 +117,9 @@ pub use replica::{
     PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading, RequestError, SavedError,
     SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target, TopicLengthError,
     Transacted, Transaction, Value, Write, WriteAccess, Written,
+};
+pub use replica::{
+    Data, MAX_LOCK_NAME, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument,
 };
 pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
 pub use state::kv::{Granted, Kv, Watch};

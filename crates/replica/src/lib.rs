@@ -49,14 +49,16 @@ pub use clock::{SteadyClock, SystemClocks};
 pub use formation::Plan;
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
 pub use outside::api_server::{
-    ApiEffect, ApiInput, ApiMessage, ApiServer, ApiWatch, LIFETIME as REQUEST_LIFETIME, ReplyTo,
+    ApiCall, ApiEffect, ApiInput, ApiMessage, ApiServer, ApiWatch, LIFETIME as REQUEST_LIFETIME,
+    ReplyTo,
 };
 pub use outside::copies::{Arrival, Copies};
 pub use outside::homeassistant::{HomeAssistant, HomeView, Withdrawal};
 pub use outside::json_api::{
-    Answer as ApiAnswer, ApiError, ApiRequest, MAX_ANSWER, MAX_CORRELATION, MAX_REQUEST,
-    MAX_REQUEST_ID, MAX_RESPONSE_TOPIC, Question, WATCH_LASTS, WATCH_SECONDS, WriteAccess,
-    answer_topic, check_response_topic, fit_answer, request_filter, request_sender,
+    Answer as ApiAnswer, ApiError, ApiRequest, Call, Data, MAX_ANSWER, MAX_CORRELATION,
+    MAX_REQUEST, MAX_REQUEST_ID, MAX_RESPONSE_TOPIC, OwnedPlace, Question, TransactionDocument,
+    WATCH_LASTS, WATCH_SECONDS, WriteAccess, answer_topic, check_response_topic, fit_answer,
+    request_filter, request_sender,
 };
 pub use outside::legacy::{
     LEGACY_ROLE, Legacy, LegacyEffect, LegacyEvent, LegacyLeader, MAX_LEGACY_NODES,
@@ -69,14 +71,15 @@ pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
-    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Mark, Part, Replica,
-    Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work,
+    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Mark, Part, RecordLease,
+    Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };
 pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
 pub use state::pair::PAIR_OVERHEAD;
+pub use state::queue::{MAX_LOCK_NAME, Queue};
 pub use state::restore::{FoundError, Founder, Founding, INDEX_RAISE, Survivor, TERM_RAISE};
 pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
 pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};

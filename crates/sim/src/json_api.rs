@@ -311,7 +311,7 @@ impl World {
                     task.token = token_of(link, task.token);
                     tasks.push(Input::Task(task));
                 }
-                ApiEffect::Publish { .. } | ApiEffect::Watch(_) | ApiEffect::Refused(_) => {}
+                _ => {}
             }
         }
         let next = endpoint

@@ -47,7 +47,7 @@ function told({ number, failure, answer }) {
   keepAlive();
   if (asked?.settle) asked.settle(failure, answer);
   // Given up too late: what it brought is given back.
-  else if (answer?.thing) engine.ask({ op: 'release', on: answer.thing });
+  else if (answer?.handle) engine.ask({ op: 'release', on: answer.handle });
 }
 
 /**

@@ -263,6 +263,8 @@ declare class State<Events extends Record<keyof Events, unknown[]>> extends Even
     options?: Omit<LockOptions, 'permits'>,
   ): Promise<T>;
   members(options?: Cancel): Promise<{ leader: string; members: Member[] }>;
+  /** Any JSON request of docs/mqtt-api.md but `watch`, as in `{ op: 'leases' }`. An answer with `error` rejects. */
+  request(request: { op: string; [field: string]: unknown }, options?: Cancel): Promise<Record<string, unknown>>;
   /** Hands the lead to a voter, or to the best one; returns the new leader. */
   transfer(to?: string, options?: Cancel): Promise<string>;
 }

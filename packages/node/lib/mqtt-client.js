@@ -194,9 +194,9 @@ class MQTTClient {
   async #open() {
     if (!this.#isConnected) throw wrong('call connect() first');
     this.#session ??= ask({ op: 'session', options: this.options }).then(
-      ({ thing }) => {
-        this.#listen(thing);
-        return thing;
+      ({ handle }) => {
+        this.#listen(handle);
+        return handle;
       },
       (error) => {
         // The next call tries again: a file may be there by then.

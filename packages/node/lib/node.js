@@ -7,7 +7,7 @@ class RaftNode extends State {
   #options;
   /** A promise of the start, once it was asked for. */
   #starting;
-  #thing;
+  #handle;
   #ended;
   /** Why it has stopped by itself. */
   #failure;
@@ -50,22 +50,22 @@ class RaftNode extends State {
   async #start() {
     const { stallTimeout = true, ...options } = this._settings();
     const log = this.listenerCount('log') > 0 || undefined;
-    const { thing } = await ask({ op: 'start', options: { log, ...options, stallTimeout } });
-    this.#thing = thing;
+    const { handle } = await ask({ op: 'start', options: { log, ...options, stallTimeout } });
+    this.#handle = handle;
     this.#failure = undefined;
     this.stallTimeout = typeof stallTimeout === 'number' ? stallTimeout : undefined;
     begin(this);
-    this.#ended = this.#tell(thing);
-    return thing;
+    this.#ended = this.#tell(handle);
+    return handle;
   }
 
   /** Makes events of what the node tells. */
-  async #tell(thing) {
+  async #tell(handle) {
     for (;;) {
-      const { event, ...told } = await ask({ op: 'event', on: thing }, { background: true });
+      const { event, ...told } = await ask({ op: 'event', on: handle }, { background: true });
       if (event === 'ended') {
         end(this);
-        this.#thing = undefined;
+        this.#handle = undefined;
         this.#starting = undefined;
         if (told.code) {
           this.#failure = told;
@@ -85,7 +85,7 @@ class RaftNode extends State {
   }
 
   _running() {
-    if (this.#thing !== undefined) return this.#thing;
+    if (this.#handle !== undefined) return this.#handle;
     const message = this.#failure ? `the node has stopped: ${this.#failure.message}` : 'the node does not run';
     throw new RaftError({ code: 'CLOSED', message });
   }
@@ -105,8 +105,8 @@ class RaftNode extends State {
 
   async #stop() {
     await this.#starting?.catch(() => {});
-    if (this.#thing === undefined) return;
-    await ask({ op: 'stop', on: this.#thing });
+    if (this.#handle === undefined) return;
+    await ask({ op: 'stop', on: this.#handle });
     await this.#ended;
   }
 
@@ -129,7 +129,7 @@ class RaftNode extends State {
 
   /** Whether this node is the only leader, for certain, at this moment. */
   isLeader() {
-    return this.#thing !== undefined && native().isLeader(this.#thing);
+    return this.#handle !== undefined && native().isLeader(this.#handle);
   }
 
   /** How the node is; null unless it runs. */
@@ -144,7 +144,7 @@ class RaftNode extends State {
   }
 
   _look() {
-    return this.#thing === undefined ? null : native().look(this.#thing);
+    return this.#handle === undefined ? null : native().look(this.#handle);
   }
 
   async waitForLeader(options) {
@@ -175,24 +175,24 @@ class RaftNode extends State {
 
 /** A process that uses the cluster and is no node of it. */
 class RaftClient extends State {
-  #thing;
+  #handle;
   #closed = new AbortController();
   /** Aborted when it is closed: what goes on under its claims ends then. */
   _closed = this.#closed.signal;
 
-  constructor(thing) {
+  constructor(handle) {
     super();
-    this.#thing = thing;
+    this.#handle = handle;
   }
 
   static async connect({ signal, ...options }) {
-    const { thing } = await ask({ op: 'connect', options }, { signal });
-    return new RaftClient(thing);
+    const { handle } = await ask({ op: 'connect', options }, { signal });
+    return new RaftClient(handle);
   }
 
   _running() {
-    if (this.#thing === undefined) throw new RaftError({ code: 'CLOSED', message: 'the client was closed before' });
-    return this.#thing;
+    if (this.#handle === undefined) throw new RaftError({ code: 'CLOSED', message: 'the client was closed before' });
+    return this.#handle;
   }
 
   async _on() {
@@ -200,10 +200,10 @@ class RaftClient extends State {
   }
 
   async close() {
-    const thing = this.#thing;
-    this.#thing = undefined;
+    const handle = this.#handle;
+    this.#handle = undefined;
     this.#closed.abort();
-    if (thing !== undefined) await ask({ op: 'stop', on: thing });
+    if (handle !== undefined) await ask({ op: 'stop', on: handle });
   }
 
   async [asyncDispose]() {

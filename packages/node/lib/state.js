@@ -5,14 +5,8 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { ask, claims, native } = require('./engine.js');
 const { RaftError } = require('./errors.js');
 
-/** How long to wait before a claim that could not be made is tried again, in milliseconds. */
-const AGAIN = 500;
-
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
 const APART = 2500;
-
-/** Failures after which the same call may succeed later. */
-const PASSING = new Set(['TIMED_OUT', 'UNKNOWN', 'BUSY', 'NOT_YET', 'NOT_FORMED', 'LEASE_ENDED']);
 
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose');
 
@@ -33,15 +27,15 @@ function known(options, names) {
 
 /** Something that is held and can be lost: the lead, a lock, an election that was won. */
 class Claim {
-  #thing;
+  #handle;
   #lost = new AbortController();
 
   /** Without `background` the process lives as long as it is held, or until `closed` is aborted. */
-  constructor({ thing, token }, { background = true, closed } = {}) {
-    this.#thing = thing;
+  constructor({ handle, token }, { background = true, closed } = {}) {
+    this.#handle = handle;
     this.token = token;
     claims.add(this);
-    ask({ op: 'lost', on: thing }, { background, signal: closed }).then(
+    ask({ op: 'lost', on: handle }, { background, signal: closed }).then(
       () => this._end('it is no longer held'),
       () => this._end('its node was stopped'),
     );
@@ -60,12 +54,12 @@ class Claim {
 
   /** Whether it is held at this moment. What takes long afterwards needs the token. */
   get isHeld() {
-    return !this.#lost.signal.aborted && native().isHeld(this.#thing);
+    return !this.#lost.signal.aborted && native().isHeld(this.#handle);
   }
 
   /** Leaves it to the next. */
   async release() {
-    await ask({ op: 'release', on: this.#thing });
+    await ask({ op: 'release', on: this.#handle });
   }
 
   async [asyncDispose]() {
@@ -92,9 +86,9 @@ class Watch {
   }
 
   async #begin(on, request) {
-    const { thing, revision, entries } = await ask({ ...request, on: await on() }, { signal: this.#signal });
+    const { handle, revision, entries } = await ask({ ...request, on: await on() }, { signal: this.#signal });
     this.#changes = entries.map(({ key, value, modified }) => ({ kind: 'put', key, value, revision: modified }));
-    return { thing, revision };
+    return { handle, revision };
   }
 
   [Symbol.asyncIterator]() {
@@ -110,7 +104,7 @@ class Watch {
 
   async #next() {
     try {
-      const { thing: on } = await this.#begun;
+      const { handle: on } = await this.#begun;
       // Also with changes at hand.
       this.#signal.throwIfAborted();
       if (this.#changes.length === 0) this.#changes = await ask({ op: 'changes', on }, { signal: this.#signal });
@@ -125,7 +119,7 @@ class Watch {
   async return(value) {
     this.#ended.abort();
     await this.#begun.then(
-      ({ thing }) => native().close(thing),
+      ({ handle }) => native().close(handle),
       () => {},
     );
     return { done: true, value };
@@ -202,8 +196,7 @@ class State extends EventEmitter {
   }
 
   async lock(name, options) {
-    const given = known(options, ['permits', 'ttl']);
-    return claim(() => this._ask({ op: 'lock', name, wait: true }, given, ['permits', 'ttl']), given);
+    return new Claim(await this._ask({ op: 'lock', name, wait: true }, options, ['permits', 'ttl']));
   }
 
   async tryLock(name, options) {
@@ -212,8 +205,7 @@ class State extends EventEmitter {
   }
 
   async campaign(name, value, options) {
-    const given = known(options, ['ttl']);
-    return claim(() => this._ask({ op: 'campaign', name, value }, given, ['ttl']), given);
+    return new Claim(await this._ask({ op: 'campaign', name, value }, options, ['ttl']));
   }
 
   async elected(name, options) {
@@ -222,38 +214,24 @@ class State extends EventEmitter {
 
   async whileElected(name, value, work, options) {
     const given = known(options, ['ttl']);
-    const campaign = () => this._ask({ op: 'campaign', name, value }, given, ['ttl']);
+    const campaign = () => this._ask({ op: 'campaign', name, value, patient: true }, given, ['ttl']);
     // A node keeps the process alive, or is told not to. For a client its work does, and a lock that is just taken not.
     const background = this.keepsAlive !== undefined;
-    const way = { isPatient: true, background, closed: this._closed };
-    return whileHeld(() => claim(campaign, given, way), work, given.signal);
+    const claiming = async () => new Claim(await campaign(), { background, closed: this._closed });
+    return whileHeld(claiming, work, given.signal);
   }
 
   async members(options) {
     return this._ask({ op: 'members' }, options);
   }
 
+  /** Any request of docs/mqtt-api.md but `watch`. */
+  async request(request, options) {
+    return JSON.parse(await this._ask({ op: 'json', request: JSON.stringify(request) }, options));
+  }
+
   async transfer(to, options) {
     return this._ask({ op: 'transfer', to }, options);
-  }
-}
-
-/**
- * Asks for a claim until it has it. While the broker is away a place in the queue is lost, and taken again later. What
- * fails before there was one is told, unless the caller `isPatient`.
- */
-async function claim(asking, { signal }, { isPatient = false, ...way } = {}) {
-  let goesOn = isPatient;
-  for (;;) {
-    try {
-      return new Claim(await asking(), way);
-    } catch (error) {
-      if (signal?.aborted) throw error;
-      goesOn ||= error.code === 'LEASE_ENDED';
-      if (!goesOn || !PASSING.has(error.code)) throw error;
-    }
-    await sleep(AGAIN, undefined, { signal }).catch(() => {});
-    signal?.throwIfAborted();
   }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bindings::{Request, Told};
+use bindings::{Reply, Request};
 use napi::bindgen_prelude::{Function, Object, Unknown};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Error};
@@ -54,7 +54,7 @@ impl Engine {
         told: Function<'_, Unknown<'static>, Unknown<'static>>,
     ) -> napi::Result<Engine> {
         let told = told
-            .build_threadsafe_function::<Told>()
+            .build_threadsafe_function::<Reply>()
             .weak::<true>()
             .build_callback(|context| context.env.to_js_value(&context.value))?;
         let engine = bindings::Engine::new(WORDS, move |outcome| {
@@ -107,8 +107,8 @@ impl Engine {
 
     /// Forgets a watch or a claim that is no longer used.
     #[napi]
-    pub fn close(&self, thing: f64) {
-        self.engine.close(thing as u64);
+    pub fn close(&self, handle: f64) {
+        self.engine.close(handle as u64);
     }
 
     /// A sign of life of the program.

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bindings::{Request, Told};
+use bindings::{Reply, Request};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pythonize::{depythonize, pythonize};
@@ -49,7 +49,7 @@ const WORDS: &[(&str, &str)] = &[
 ];
 
 /// Answers that Python has not taken.
-type Answers = Arc<Mutex<VecDeque<Told>>>;
+type Answers = Arc<Mutex<VecDeque<Reply>>>;
 
 /// An engine of one event loop.
 #[pyclass(frozen)]
@@ -139,9 +139,9 @@ impl Engine {
     }
 
     /// Forgets a watch or a claim that is no longer used.
-    fn close(&self, thing: u64) -> PyResult<()> {
+    fn close(&self, handle: u64) -> PyResult<()> {
         self.check()?;
-        self.engine.close(thing);
+        self.engine.close(handle);
         Ok(())
     }
 

@@ -76,17 +76,11 @@ impl Gatherer {
     pub(super) fn new(source: Source, cluster: String) -> Gatherer {
         Gatherer {
             nodes: Nodes {
-                own: match &source {
-                    Source::Node { name, .. } => Some(name.clone()),
-                    Source::Client(_) => None,
-                },
+                own: source.name(),
                 is_connected: true,
                 ..Nodes::default()
             },
-            timeline: Timeline::of(match &source {
-                Source::Node { name, .. } => Some(name.clone()),
-                Source::Client(_) => None,
-            }),
+            timeline: Timeline::of(source.name()),
             source,
             cluster,
             line: 0,
@@ -127,7 +121,7 @@ impl Gatherer {
 
     fn feeds(&self, news: &mpsc::Sender<News>) -> JoinSet<()> {
         let mut feeds = JoinSet::new();
-        let kv = self.source.kv();
+        let kv = self.source.cluster().kv();
         for prefix in PREFIXES {
             let (kv, news) = (kv.clone(), news.clone());
             feeds.spawn(again(move || queue_feed(kv.clone(), prefix, news.clone())));
@@ -323,16 +317,12 @@ async fn agreed_feed(kv: Kv, news: mpsc::Sender<News>) -> Result<()> {
 }
 
 async fn members_feed(kv: Kv, news: mpsc::Sender<News>) {
-    while say(&news, News::Members(kv_members(&kv).await))
+    while say(&news, News::Members(kv.members().await.ok()))
         .await
         .is_ok()
     {
         tokio::time::sleep(ASK).await;
     }
-}
-
-async fn kv_members(kv: &Kv) -> Option<Members> {
-    kv.members().await.ok()
 }
 
 async fn node_feed(node: RaftNode, news: mpsc::Sender<News>) {

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 
+use crate::reply::KEEP_ALIVE;
 use crate::reply::{Reply, events};
-use crate::requests::KEEP_ALIVE;
 use crate::source::Source;
 use gather::Gatherer;
 

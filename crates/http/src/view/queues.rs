@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_over_mqtt::{KeyEvent, KeyValue};
+use raft_over_mqtt::{KeyEvent, KeyValue, Queue};
 use serde_json::{Value, json};
 
 /// How many queues of a kind are told of, and how many places of each.
@@ -11,7 +11,12 @@ const MAX_QUEUES: usize = 100;
 const MAX_PLACES: usize = 20;
 
 /// Where their keys stand. Presence has its own: `nodes.rs`.
-pub(super) const PREFIXES: [&str; 4] = ["_/lock/", "_/election/", "_/group/", "_/barrier/"];
+pub(super) const PREFIXES: [&str; 4] = [
+    Queue::Lock.root(),
+    Queue::Election.root(),
+    "_/group/",
+    "_/barrier/",
+];
 
 const NAMES: [&str; 4] = ["locks", "elections", "groups", "barriers"];
 

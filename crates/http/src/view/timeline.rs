@@ -24,6 +24,7 @@ struct Entry {
     term: Option<u64>,
     leader: Option<String>,
     peer: Option<String>,
+    reason: Option<String>,
     /// Why another leads.
     cause: Option<String>,
 }
@@ -63,6 +64,7 @@ impl Timeline {
             term: line.term,
             leader: line.leader,
             peer: line.peer,
+            reason: line.reason,
             cause: None,
         });
     }
@@ -117,6 +119,7 @@ impl Timeline {
             term: None,
             leader: None,
             peer: None,
+            reason: None,
             cause: None,
         };
         more(&mut entry);
@@ -129,7 +132,7 @@ impl Timeline {
             self.term = entry.term;
             self.former = std::mem::replace(&mut self.leader, entry.leader.clone());
             // Of the first leader that is seen it is known only if this node has just become it.
-            let is_news = self.former.is_some() || entry.text.starts_with("became leader");
+            let is_news = self.former.is_some() || entry.leader == self.own;
             self.led_since = is_news.then_some(entry.at);
             entry.cause = self.cause(entry.at);
         }
@@ -145,14 +148,16 @@ impl Timeline {
         });
         let told = |entry: &Entry| match (entry.kind.as_str(), entry.peer.as_deref()) {
             ("transfer", Some(_)) if entry.level == "info" => {
-                let (_, why) = entry.text.split_once(": ")?;
+                let why = entry.reason.as_ref()?;
                 Some(format!("{former} transferred leadership: {why}"))
             }
-            ("voter", Some(peer)) if peer == former => match entry.text.contains("was stopped") {
-                true => Some(format!("{former} was stopped")),
-                false if entry.level == "warn" => Some(format!("{former} went offline")),
-                false => None,
-            },
+            ("voter", Some(peer)) if peer == former => {
+                match entry.reason.as_deref() == Some("stopped") {
+                    true => Some(format!("{former} was stopped")),
+                    false if entry.level == "warn" => Some(format!("{former} went offline")),
+                    false => None,
+                }
+            }
             ("stalled", _) if self.own.as_deref() == Some(former) => {
                 Some(format!("{former} stood still"))
             }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use replica::{ApiAnswer, Cursor, KeyRange};
 use tokio::time::{Instant, timeout_at};
 
-use super::in_words;
+use super::calls::api_error;
 use crate::state::kv::{Kv, Watch};
 
 /// Answers a watch until its time is over.
@@ -64,7 +64,7 @@ impl JsonChanges {
             }
             Ok(Err(error)) => {
                 self.has_ended = true;
-                vec![in_words(error).into_answer(None)]
+                vec![api_error(error).into_answer(None)]
             }
             Err(_) => {
                 self.has_ended = true;

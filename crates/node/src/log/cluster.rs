@@ -389,6 +389,7 @@ impl ClusterLog {
                 voters,
             } => {
                 let is_quorum = |online: usize| 2 * online > *voters;
+                let reason = matches!(state, VoterState::Stopped).then_some("stopped");
                 let (mut level, state, is_gone) = match state {
                     VoterState::Online => (Level::INFO, "is online", false),
                     VoterState::Stopped => (Level::INFO, "was stopped", true),
@@ -413,6 +414,7 @@ impl ClusterLog {
                     format!("voter {name} {state}: {online} of {voters} voters online{outlook}");
                 let fields = Fields {
                     peer: Some(name),
+                    reason,
                     ..Fields::default()
                 };
                 self.say(&format!("voter {name}"), now, level, &message, fields);
@@ -421,7 +423,9 @@ impl ClusterLog {
                 self.successor = Some(to.clone());
                 self.is_stopping = *reason == TransferReason::ShutDown;
                 let message = format!("transferring leadership to {to}: {reason}");
+                let reason = reason.to_string();
                 let fields = Fields {
+                    reason: Some(&reason),
                     peer: Some(to),
                     ..Fields::default()
                 };

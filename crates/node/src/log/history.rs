@@ -29,6 +29,8 @@ pub struct LogLine {
     pub leader: Option<String>,
     /// The other node that it is about.
     pub peer: Option<String>,
+    /// For a `transfer`, why it began. For a `voter` that has left in order, `stopped`.
+    pub reason: Option<String>,
 }
 
 /// The newest lines.

@@ -37,6 +37,8 @@ pub(crate) struct Fields<'a> {
     pub(crate) leader: Option<&'a str>,
     /// The other node that the line is about.
     pub(crate) peer: Option<&'a str>,
+    /// [`LogLine::reason`]; not a field of the log.
+    pub(crate) reason: Option<&'a str>,
     pub(crate) voters: Option<&'a str>,
     pub(crate) token: Option<u64>,
 }
@@ -62,6 +64,7 @@ impl Log {
             term,
             leader,
             peer,
+            reason,
             voters,
             token,
         } = fields;
@@ -103,6 +106,7 @@ impl Log {
             term,
             leader: leader.map(str::to_owned),
             peer: peer.map(str::to_owned),
+            reason: reason.map(str::to_owned),
         });
         if let Some(hook) = &self.hook {
             hook(message);

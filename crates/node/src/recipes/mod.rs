@@ -1,7 +1,7 @@
 //! Coordination built on keys and leases: sessions, locks, elections, barriers and shared work.
 
 pub(crate) mod barrier;
-pub(crate) mod elected;
+pub(crate) mod contender;
 pub(crate) mod lock;
 pub(crate) mod session;
 pub(crate) mod work;

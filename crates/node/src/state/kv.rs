@@ -227,6 +227,14 @@ impl Kv {
         }
     }
 
+    /// The same with `factor` times the timeout.
+    pub(crate) fn with_timeout_times(&self, factor: u32) -> Kv {
+        Kv {
+            timeout: self.timeout.saturating_mul(factor),
+            ..self.clone()
+        }
+    }
+
     /// How long a message to another node and its answer take, as lately measured; on a node, with a write to its disk.
     /// A request takes about twice as long. Zero until something was measured.
     pub fn commit_time(&self) -> Duration {

@@ -709,7 +709,7 @@ pub(crate) fn fits(operation: &Operation) -> bool {
 }
 
 /// Whether a transaction's parts are within bounds, and the whole fits a frame.
-fn transaction_fits(transaction: &Transaction) -> bool {
+pub(crate) fn transaction_fits(transaction: &Transaction) -> bool {
     let Transaction {
         conditions,
         then,

@@ -17,12 +17,12 @@ use crate::hash::digest;
 use crate::name::Name;
 use crate::outside::age::Age;
 use crate::outside::json_api::{
-    Answer, ApiError, ApiRequest, MAX_CORRELATION, Question, WATCH_LASTS, WriteAccess,
+    Answer, ApiError, ApiRequest, Call, MAX_CORRELATION, Question, WATCH_LASTS, WriteAccess,
     answer_topic, check_response_topic, request_sender,
 };
 use crate::outside::rate_limit::{Admission, Senders};
 use crate::replica::{LeaderTask, Mark, TaskEnd, Work};
-use crate::state::{Cursor, KeyRange};
+use crate::state::{Cursor, KeyRange, LeaseId};
 
 /// How long after it has reached the broker a request may be begun, on a fast link.
 pub const LIFETIME: Duration = Duration::from_secs(5);
@@ -117,6 +117,10 @@ pub enum ApiEffect {
     Task(LeaderTask),
     /// Tell of changes: this node led when it was asked to.
     Watch(ApiWatch),
+    /// Call the library and publish its answer: this node led when it was asked to.
+    Call(ApiCall),
+    /// Revoke this lease, which holds no key any more.
+    Revoke(LeaseId),
     /// A request was refused or ignored, for this reason.
     Refused(&'static str),
 }
@@ -128,6 +132,17 @@ pub struct ReplyTo {
     pub topic: Arc<str>,
     /// What the request had as correlation data.
     pub correlation: Option<Bytes>,
+}
+
+/// A request that the library answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiCall {
+    /// The request's `id`.
+    pub id: Option<String>,
+    /// Where the answer goes.
+    pub reply: ReplyTo,
+    /// The operation.
+    pub call: Call,
 }
 
 /// A watch that has been asked for.
@@ -328,18 +343,18 @@ impl ApiServer {
             self.refused("a request that cannot be made, or not now");
         }
         let mark = self.mark(&asked, message);
-        let work = match (&asked.question, &asked.refusal, mark) {
+        let written = asked.question.as_ref().and_then(Question::written_key);
+        let work = match (&asked.question, &asked.refusal, written.zip(mark)) {
             // A copy may have been taken a moment ago: then that is the answer.
-            (Some(Question::Write { key, .. }), Some(_), Some(mark)) => {
+            (_, Some(_), Some((key, mark))) => {
                 self.put_off.push_back((now + PUT_OFF, mark));
-                let key = key.clone();
                 Work::Recall { key, mark }
             }
             (None, ..) | (_, Some(_), _) => Work::Confirm,
-            (Some(Question::Write { .. }), None, Some(mark)) if self.is_put_off(mark, now) => {
+            (_, None, Some((_, mark))) if self.is_put_off(mark, now) => {
                 return self.refused("a request: the copy of one that was refused");
             }
-            (Some(question), None, mark) => question.work(mark),
+            (Some(question), None, _) => question.work(mark),
         };
         self.last_token += 1;
         let token = Token(self.last_token);
@@ -420,7 +435,14 @@ impl ApiServer {
             (_, Some(refusal)) => return self.publish(reply, refusal),
             (None, None) => return,
         };
+        let unused = question.unused_lease(&end);
+        self.effects.extend(unused.map(ApiEffect::Revoke));
         let answer = match (question, end) {
+            (Question::Call(call), TaskEnd::Confirmed) => {
+                return self
+                    .effects
+                    .push(ApiEffect::Call(ApiCall { id, reply, call }));
+            }
             (
                 Question::Watch {
                     range,
@@ -441,8 +463,7 @@ impl ApiServer {
             }
             (question, end) => question.answer(end),
         };
-        let answer = answer.unwrap_or_else(|error| error.into_answer(None));
-        self.publish(reply, answer.to(id.as_deref()));
+        self.publish(reply, Answer::of(answer).to(id.as_deref()));
     }
 
     fn publish(&mut self, reply: ReplyTo, answer: Answer) {
@@ -748,6 +769,7 @@ mod tests {
                 pairs: Vec::<KeyValue>::new(),
                 ..RangeReading::default()
             },
+            results: Vec::new(),
             repeated,
         };
         let answer = answered(&mut server, &task, written(true));

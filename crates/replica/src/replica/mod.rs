@@ -95,7 +95,7 @@ pub use interface::{Config, Effect, Event, Input, StartError, StopReason};
 pub use pace::{Limit, TooShort};
 pub use sizes::Sizes;
 
-pub use tasks::{LeaderTask, Mark, TaskEnd, Work};
+pub use tasks::{LeaderTask, Mark, RecordLease, TaskEnd, Work};
 pub use transfer::TransferReason;
 pub use voters::{Part, VoterState};
 

@@ -2,9 +2,13 @@
 
 use super::*;
 use crate::state::KeyRange;
+use crate::state::queue::Queue;
 
 /// What the keys of locks, semaphores and elections begin with.
-const QUEUES: [&[u8]; 2] = [b"_/lock/", b"_/election/"];
+const QUEUES: [&[u8]; 2] = [
+    Queue::Lock.root().as_bytes(),
+    Queue::Election.root().as_bytes(),
+];
 
 /// Sizes of a node's copy of the state, and how many watch it here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

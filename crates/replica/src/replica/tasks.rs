@@ -22,19 +22,11 @@ use super::room::Fits;
 use super::*;
 use crate::hash::digest;
 use crate::state::pair::PAIR_OVERHEAD;
-use crate::state::{Action, KeyRange, RangeReading, Transaction};
+use crate::state::{Action, ActionResult, KeyRange, RangeReading, Transaction};
 use crate::wire::{Members, Write};
 
 /// What the keys of records begin with.
 const RECORDS: &[u8] = b"_/request/";
-
-/// How long records are kept by one lease, and how long the lease lives: between the difference and the
-/// whole, that is half a minute at least.
-const RECORD_LEASE_USED: Duration = Duration::from_secs(30);
-const RECORD_LEASE_MS: u64 = 60_000;
-
-/// How many records one lease takes; it holds 10,000 keys.
-const MAX_RECORDS: usize = 8_000;
 
 /// What a record takes of the state.
 const RECORD_BYTES: usize = RECORDS.len() + 16 + 17 + PAIR_OVERHEAD;
@@ -67,12 +59,14 @@ pub enum Work {
     Members,
     /// Reads keys.
     Range(RangeRequest),
-    /// Changes one key.
+    /// Changes keys.
     Write {
-        /// Which.
+        /// The key to read if the conditions do not hold.
         key: Bytes,
         /// The change.
         transaction: Transaction,
+        /// Nothing is done if a key in one of these ranges has a lease.
+        unleased: Vec<KeyRange>,
         /// What tells it from other writes; `None`: nothing does.
         mark: Option<Mark>,
     },
@@ -129,9 +123,13 @@ pub enum TaskEnd {
         revision: u64,
         /// Where it is not applied, the key as it stands, without its value.
         found: RangeReading,
+        /// The results of its actions; none for a copy.
+        results: Vec<ActionResult>,
         /// It had been done before.
         repeated: bool,
     },
+    /// A key that the write would change has a lease: nothing was done.
+    Leased,
     /// This node does not lead, or cannot tell: nothing was done, and nothing is to be said.
     NotLeader,
     /// The leader had no room for the write, or was replaced before it had: nothing was done.
@@ -156,7 +154,7 @@ pub(super) struct Tasks {
     propose_at: Option<Time>,
     /// The commands that are proposed, and of which it is not known yet what became of them.
     proposed: BTreeMap<RequestNumber, Proposed>,
-    records: Option<Records>,
+    records: Option<RecordLease>,
     session: Session,
 }
 
@@ -179,11 +177,36 @@ enum Command {
     Grant,
 }
 
-/// The lease under which records are put.
-struct Records {
+/// The lease under which the records of writes are put.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordLease {
     lease: LeaseId,
     since: Time,
     count: usize,
+}
+
+impl RecordLease {
+    /// How long such a lease lives. It takes records for the first half, so each is kept for 30 s at least.
+    pub const TTL: Duration = Duration::from_secs(60);
+
+    /// How many records one lease takes; it holds 10,000 keys.
+    const MAX_RECORDS: usize = 8_000;
+
+    /// For a lease that was granted at `since`.
+    pub fn new(lease: LeaseId, since: Time) -> RecordLease {
+        RecordLease {
+            lease,
+            since,
+            count: 1,
+        }
+    }
+
+    /// The lease for so many more records, unless it is too old or full.
+    pub fn take(&mut self, records: usize, now: Time) -> Option<LeaseId> {
+        let has_room = now < self.since + Self::TTL / 2 && self.count < Self::MAX_RECORDS;
+        self.count += records;
+        has_room.then_some(self.lease)
+    }
 }
 
 /// The session under which commands are logged. Each is proposed once, so that nothing of it is ever
@@ -277,7 +300,11 @@ impl Replica {
             return;
         }
         // The answer that nothing was done has to stay true: copies of the write are not done either.
-        if let (Some(mark), TaskEnd::Busy | TaskEnd::Full(_) | TaskEnd::Refused(_)) = (mark, &end) {
+        if let (
+            Some(mark),
+            TaskEnd::Busy | TaskEnd::Leased | TaskEnd::Full(_) | TaskEnd::Refused(_),
+        ) = (mark, &end)
+        {
             let tokens = self.tasks.tasks.keys().copied();
             let copies = tokens.filter(|other| self.tasks.mark_of(*other) == Some(mark));
             for copy in copies.collect::<Vec<_>>() {
@@ -372,6 +399,7 @@ impl Replica {
                 key,
                 transaction,
                 mark,
+                ..
             } => (key.clone(), Some(transaction.clone()), *mark),
             Work::Recall { key, mark } => (key.clone(), None, Some(*mark)),
             _ => return,
@@ -390,7 +418,14 @@ impl Replica {
         let Some(transaction) = transaction else {
             return self.end_task(token, TaskEnd::Busy);
         };
+        if matches!(&task.work, Work::Write { unleased, .. } if self.store.has_leased_key(unleased))
+        {
+            return self.end_task(token, TaskEnd::Leased);
+        }
         let mut write = Write::Transaction(transaction);
+        if write.may_begin_claim() && self.are_claims_frozen() {
+            return self.end_task(token, TaskEnd::Busy);
+        }
         let records = mark.map_or(0, |mark| mark.record_keys().count());
         let is_known_again = records == 0 || self.fits_record(records * RECORD_BYTES);
         let bytes = match self.fits(None, &write) {
@@ -426,6 +461,7 @@ impl Replica {
                 false => self.store.revision(),
             },
             found: self.without_value(key),
+            results: Vec::new(),
             repeated: true,
         })
     }
@@ -440,19 +476,15 @@ impl Replica {
     /// The lease for so many more records; `None`: it is being granted.
     fn lease_for_records(&mut self, more: usize) -> Option<LeaseId> {
         let (now, since) = (self.now, self.tasks.leads_since);
-        let lasts = |records: &&mut Records| {
-            let is_young = now < records.since + RECORD_LEASE_USED;
-            is_young && records.since >= since && records.count < MAX_RECORDS
-        };
-        if let Some(records) = self.tasks.records.as_mut().filter(lasts) {
-            records.count += more;
-            return Some(records.lease);
+        let records = self.tasks.records.as_mut().filter(|it| it.since >= since);
+        if let Some(lease) = records.and_then(|records| records.take(more, now)) {
+            return Some(lease);
         }
         let term = self.term();
         let mut proposed = self.tasks.proposed.values();
         let is_grant = |p: &Proposed| p.term == term && matches!(p.what, Command::Grant);
         if !proposed.any(is_grant) {
-            let ttl_ms = RECORD_LEASE_MS;
+            let ttl_ms = RecordLease::TTL.as_millis() as u64;
             self.propose_for_tasks(Command::Grant, Write::Grant { ttl_ms }, 0);
         }
         None
@@ -504,11 +536,7 @@ impl Replica {
         let token = match (what, &answer) {
             (Command::Write(token, _), _) => token,
             (Command::Grant, Answer::Granted(grant)) => {
-                self.tasks.records = Some(Records {
-                    lease: grant.lease,
-                    since: self.now,
-                    count: 0,
-                });
+                self.tasks.records = Some(RecordLease::new(grant.lease, self.now));
                 return;
             }
             (Command::Grant, _) => return self.refuse_marked(),
@@ -523,6 +551,7 @@ impl Replica {
                     applied: done.succeeded,
                     revision: done.revision,
                     found: self.without_value(key),
+                    results: done.results,
                     repeated: false,
                 }
             }

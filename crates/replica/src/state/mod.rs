@@ -5,6 +5,7 @@ pub(crate) mod history;
 pub(crate) mod large_buffer;
 pub(crate) mod leases;
 pub(crate) mod pair;
+pub(crate) mod queue;
 pub(crate) mod restore;
 pub(crate) mod sessions;
 pub(crate) mod snapshot_file;

@@ -212,6 +212,7 @@ fn a_leaders_tasks_are_told_that_the_state_is_full() {
         let task = LeaderTask {
             token: Token(token),
             work: Work::Write {
+                unleased: Vec::new(),
                 key,
                 transaction,
                 mark,

@@ -34,6 +34,7 @@ fn put(value: &'static str, mark: Option<Mark>, modified: Option<u64>) -> Work {
         comparison: Comparison::Equal,
     };
     Work::Write {
+        unleased: Vec::new(),
         key: "k".into(),
         transaction: Transaction {
             conditions: modified.map(condition).into_iter().collect(),
@@ -177,6 +178,7 @@ fn a_copy_of_what_was_refused_is_refused() {
     let swap = |value| put(value, mark(1, 1), Some(0));
     assert!(!written(&end(&mut world, leader, swap("2"))).0);
     let delete = Work::Write {
+        unleased: Vec::new(),
         key: "k".into(),
         transaction: Transaction {
             then: vec![Action::Delete(KeyRange::Key("k".into()))],

@@ -89,14 +89,14 @@ class Bridge:
             else:
                 future.set_result(told["answer"])
 
-    def release(self, thing: int) -> None:
+    def release(self, handle: int) -> None:
         """Releases something and does not wait for that."""
-        self.engine.ask({"op": "release", "on": thing})
+        self.engine.ask({"op": "release", "on": handle})
 
     def _give_back(self, answer: Any) -> None:
         """Releases the lock or node of an answer whose caller was cancelled: the program would hold it to its end."""
-        if isinstance(answer, dict) and answer.get("thing"):
-            self.release(answer["thing"])
+        if isinstance(answer, dict) and answer.get("handle"):
+            self.release(answer["handle"])
 
     def begin(self, op: str, **request: Any) -> Asked:
         """Asks; the answer is to be awaited, or given up."""

@@ -99,15 +99,15 @@ class RaftClient(State):
     async def connect(self) -> None:
         """Connect to the broker."""
         way = bridge()
-        self._thing = (await way.ask("connect", options=self._given))["thing"]
+        self._handle = (await way.ask("connect", options=self._given))["handle"]
         self._way = way
 
     async def close(self) -> None:
         """End the connection."""
-        way, thing = self._way, self._thing
-        self._thing = None
-        if way is not None and thing is not None:
-            await way.ask("stop", on=thing)
+        way, handle = self._way, self._handle
+        self._handle = None
+        if way is not None and handle is not None:
+            await way.ask("stop", on=handle)
 
     async def __aenter__(self) -> RaftClient:
         """Connect."""
@@ -216,8 +216,8 @@ class RaftNode(State):
         way = bridge()
         if self._stall_timeout and self._stall_timeout > 0:
             way.beat_for(self._stall_timeout)
-        thing = (await way.ask("start", options=self._given))["thing"]
-        self._way, self._thing, self._failure = way, thing, None
+        handle = (await way.ask("start", options=self._given))["handle"]
+        self._way, self._handle, self._failure = way, handle, None
         self._found_store()
         hand_over_at_end()
         self._telling = asyncio.create_task(self._tell())
@@ -233,7 +233,7 @@ class RaftNode(State):
             told = await self._ask("event")
             event = told["event"]
             if event == "ended":
-                self._thing = None
+                self._handle = None
                 directories.discard(self._store)
                 if told["code"]:
                     self._failure = {"code": told["code"], "message": told["message"], "oldest": None, "missing": []}
@@ -262,9 +262,9 @@ class RaftNode(State):
 
     async def stop(self) -> None:
         """Hand the lead over if it has it, and stop."""
-        if self._thing is None or self._way is None:
+        if self._handle is None or self._way is None:
             return
-        await self._way.ask("stop", on=self._thing)
+        await self._way.ask("stop", on=self._handle)
         if self._telling is not None and not self._way.has_ended:
             # Not awaited itself: cancelled with this, it would not tell the end.
             await asyncio.wait([self._telling])
@@ -283,12 +283,12 @@ class RaftNode(State):
 
     def is_leader(self) -> bool:
         """Whether this node is the only leader, for certain, at this moment. From any thread."""
-        way, thing = self._way, self._thing
-        return way is not None and thing is not None and way.engine.is_leader(thing)
+        way, handle = self._way, self._handle
+        return way is not None and handle is not None and way.engine.is_leader(handle)
 
     def _look(self) -> dict[str, Any] | None:
-        way, thing = self._way, self._thing
-        return None if way is None or thing is None else way.engine.look(thing)
+        way, handle = self._way, self._handle
+        return None if way is None or handle is None else way.engine.look(handle)
 
     def status(self) -> Status | None:
         """How the node is; `None` unless it runs."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import sys
 import weakref
 from collections import deque
@@ -13,21 +14,15 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._bridge import Asked, Bridge, hiding_nothing
-from .errors import Busy, Closed, LeaseEnded, NotFormed, NotYet, RaftError, TimedOut, UnknownOutcome, error_of
+from .errors import Closed, LeaseEnded, RaftError, error_of
 
 if TYPE_CHECKING:
     from ._native import Failure
 
 T = TypeVar("T")
 
-# How long to wait before a claim that could not be made is tried again, in seconds.
-AGAIN = 0.5
-
 # How far apart claims may be lost that one outage ends, in seconds.
 _APART = 2.5
-
-# What the same claim may not fail with later.
-MAY_PASS = (TimedOut, UnknownOutcome, Busy, NotYet, NotFormed, LeaseEnded)
 
 #: A key or a value: text is stored as UTF-8.
 Data = str | bytes
@@ -118,7 +113,7 @@ class Claim:
     def __init__(self, way: Bridge, claim: dict[str, int]) -> None:
         """For an answer of the native part."""
         self._way = way
-        self._thing = claim["thing"]
+        self._handle = claim["handle"]
         self._is_released = False
         #: The fencing token: it only ever grows from holder to holder.
         self.token = claim["token"]
@@ -126,23 +121,23 @@ class Claim:
     @property
     def is_held(self) -> bool:
         """Whether it is held at this moment. What takes long afterwards needs the token."""
-        return self._way.engine.is_held(self._thing)
+        return self._way.engine.is_held(self._handle)
 
     async def lost(self) -> None:
         """Waits until it is lost or released."""
-        await self._way.ask("lost", on=self._thing)
+        await self._way.ask("lost", on=self._handle)
 
     async def release(self) -> None:
         """Leaves it to the next."""
         self._is_released = True
-        await self._way.ask("release", on=self._thing)
+        await self._way.ask("release", on=self._handle)
 
     def _was_lost(self) -> bool:
         return not self._is_released and not self.is_held
 
     def _leave(self) -> None:
         """Releases it and does not wait for that."""
-        self._way.release(self._thing)
+        self._way.release(self._handle)
 
 
 if sys.version_info >= (3, 11):
@@ -238,7 +233,7 @@ class Watch(AsyncIterator[Change]):
         self._way = way
         self._changes: deque[Change] = deque()
         self._begun = way.begin("watch", on=on, range=_range(keys), current=current, **{"from": since})
-        self._thing: int | None = None
+        self._handle: int | None = None
         # Asked for and not taken yet: a wait that is cancelled leaves it to the next one, or changes would be missed.
         self._next: Asked | None = None
 
@@ -246,8 +241,8 @@ class Watch(AsyncIterator[Change]):
         """Waits until it has begun, and tells the revision after which it misses nothing."""
         await asyncio.wait([self._begun.answer])
         begun: dict[str, Any] = self._begun.answer.result()
-        if self._thing is None:
-            self._thing = begun["thing"]
+        if self._handle is None:
+            self._handle = begun["handle"]
             entries = [Entry(**entry) for entry in begun["entries"]]
             self._changes.extend(Change("put", entry.key, entry.value, entry.modified) for entry in entries)
         revision: int = begun["revision"]
@@ -255,11 +250,11 @@ class Watch(AsyncIterator[Change]):
 
     async def __anext__(self) -> Change:
         """The next change, as soon as there is one."""
-        if self._thing is None:
+        if self._handle is None:
             await self.begun()
         while not self._changes:
             if self._next is None:
-                self._next = self._way.begin("changes", on=self._thing)
+                self._next = self._way.begin("changes", on=self._handle)
             asked = self._next
             await asyncio.wait([asked.answer])
             if self._next is asked:
@@ -269,25 +264,25 @@ class Watch(AsyncIterator[Change]):
 
     def __del__(self) -> None:
         """Ends the watch."""
-        asked = self._begun if self._thing is None else self._next
+        asked = self._begun if self._handle is None else self._next
         # A process that was forked off has no watch to end.
         with contextlib.suppress(RuntimeError):
             if asked is not None:
                 self._way.drop(asked)
-            if self._thing is not None:
-                self._way.engine.close(self._thing)
+            if self._handle is not None:
+                self._way.engine.close(self._handle)
 
 
 class State:
     """The replicated state."""
 
     _way: Bridge | None = None
-    _thing: int | None = None
+    _handle: int | None = None
     #: Why it has stopped by itself.
     _failure: Failure | None = None
 
     def _running(self) -> tuple[Bridge, int]:
-        if self._way is None or self._thing is None:
+        if self._way is None or self._handle is None:
             if self._failure is not None:
                 raise Closed(f"the node has stopped: {self._failure['message']}") from error_of(self._failure)
             raise Closed(f"the {type(self).__name__} does not run")
@@ -295,11 +290,11 @@ class State:
             raise RuntimeError(
                 "this node or client belongs to the process that this one was forked from: start another one here"
             )
-        return self._way, self._thing
+        return self._way, self._handle
 
     async def _ask(self, op: str, **request: Any) -> Any:
-        way, thing = self._running()
-        return await way.ask(op, on=thing, **request)
+        way, handle = self._running()
+        return await way.ask(op, on=handle, **request)
 
     async def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
         """Set a key. It is on the disks of a majority when this returns."""
@@ -362,10 +357,10 @@ class State:
         `await watch.begun()` waits for that: what is written before it may be missed. With `current` the watch tells
         first what is there, as changes of kind `put`.
         """
-        way, thing = self._running()
+        way, handle = self._running()
         # Outside of one it fails here, before there is a watch to close.
         asyncio.get_running_loop()
-        return Watch(way, thing, keys, since, current)
+        return Watch(way, handle, keys, since, current)
 
     async def grant(self, ttl: float) -> int:
         """Begin a lease of so many seconds, with which keys go when it ends."""
@@ -383,15 +378,7 @@ class State:
     async def _claim(self, op: str, **request: Any) -> Claim:
         """Wait for a claim. A place in the queue that an outage of the broker ends is taken again after it."""
         way, _ = self._running()
-        has_waited = False
-        while True:
-            try:
-                return Claim(way, await self._ask(op, **request))
-            except RaftError as error:
-                has_waited = has_waited or isinstance(error, LeaseEnded)
-                if not has_waited or not isinstance(error, MAY_PASS):
-                    raise
-            await asyncio.sleep(AGAIN)
+        return Claim(way, await self._ask(op, **request))
 
     def lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claiming:
         """Wait for a lock, first come, first served: `async with node.lock("press-7")`.
@@ -410,7 +397,10 @@ class State:
 
     def campaign(self, name: str, value: Data, *, ttl: float | None = None) -> Claiming:
         """Stand in a named election until it is won; `value` is what others see of the winner."""
-        request = {"name": name, "value": value, "ttl": milliseconds(ttl)}
+        return self._campaign(name, value, ttl, patient=False)
+
+    def _campaign(self, name: str, value: Data, ttl: float | None, *, patient: bool) -> Claiming:
+        request = {"name": name, "value": value, "ttl": milliseconds(ttl), "patient": patient}
         return Claiming(lambda: self._claim("campaign", **request))
 
     async def while_elected(
@@ -420,7 +410,7 @@ class State:
 
         While no leader answers, it goes on trying.
         """
-        return await while_held(lambda: self.campaign(name, value, ttl=ttl), work)
+        return await while_held(lambda: self._campaign(name, value, ttl, patient=True), work)
 
     async def elected(self, name: str) -> tuple[bytes, int] | None:
         """Tell the value and the token of a named election's winner."""
@@ -434,6 +424,11 @@ class State:
             {("caught_up" if k == "caughtUp" else k): v for k, v in member.items()} for member in told["members"]
         ]
         return told["leader"], [Member(**member) for member in renamed]
+
+    async def request(self, request: Mapping[str, Any]) -> dict[str, Any]:
+        """Make any JSON request of docs/mqtt-api.md but `watch`. An answer with `error` is raised."""
+        answer: dict[str, Any] = json.loads(await self._ask("json", request=json.dumps(dict(request))))
+        return answer
 
     async def transfer(self, to: str | None = None) -> str:
         """Hand the lead to a voter, or to the best one; return the new leader."""
@@ -456,15 +451,13 @@ async def while_held(claiming: Callable[[], Claiming], work: Callable[[Claim], A
                 done = True
         except Exception as error:
             if block._claim is None:
-                if not isinstance(error, MAY_PASS):
-                    raise
-                await asyncio.sleep(AGAIN)
-            elif not block._is_lost:
+                raise
+            if not block._is_lost:
                 if not done:
                     raise
                 # What cannot be released now ends with its lease.
                 return result
-            elif not isinstance(error, RaftError):
+            if not isinstance(error, RaftError):
                 raise
         else:
             return result

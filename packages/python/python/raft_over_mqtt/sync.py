@@ -139,11 +139,7 @@ class Claim:
 def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T]) -> T:
     """Does work when a claim is held, and begins anew if it was lost meanwhile."""
     while True:
-        try:
-            claim = claiming()
-        except _state.MAY_PASS:
-            time.sleep(_state.AGAIN)
-            continue
+        claim = claiming()
         try:
             done = work(claim)
             if claim.is_held:
@@ -268,7 +264,7 @@ class _State(Generic[Of]):
 
         While no leader answers, it goes on trying.
         """
-        return _while_held(lambda: self.campaign(name, value, ttl=ttl), work)
+        return _while_held(lambda: _claim(self._inner._campaign(name, value, ttl, patient=True))[0], work)
 
     def elected(self, name: str) -> tuple[bytes, int] | None:
         """Tell the value and the token of a named election's winner."""
@@ -277,6 +273,10 @@ class _State(Generic[Of]):
     def members(self) -> tuple[str, Members]:
         """Name the leader and all members."""
         return _wait(self._inner.members())
+
+    def request(self, request: Mapping[str, Any]) -> dict[str, Any]:
+        """Make any JSON request of docs/mqtt-api.md but `watch`. An answer with `error` is raised."""
+        return _wait(self._inner.request(request))
 
     def transfer(self, to: str | None = None) -> str:
         """Hand the lead to a voter, or to the best one; return the new leader."""

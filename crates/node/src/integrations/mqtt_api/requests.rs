@@ -10,8 +10,8 @@ use bytes::Bytes;
 use mqtt::{Properties, PublishError};
 use raft::Time;
 use replica::{
-    ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival, Copies, Link, Name,
-    ReplyTo, TaskEnd, Token, WriteAccess, fit_answer, request_sender,
+    ApiAnswer, ApiCall, ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival,
+    Copies, Link, Name, ReplyTo, TaskEnd, Token, WriteAccess, fit_answer, request_sender,
 };
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -21,13 +21,16 @@ use super::own_session::lock;
 use super::speaker::Speaker;
 use crate::clock;
 use crate::handle::shared::Shared;
-use crate::json_api::JsonChanges;
+use crate::json_api::{JsonChanges, api_error, call};
 use crate::state::command::TaskEnds;
 use crate::state::kv::Kv;
 
 /// How many watches there may be, and of one sender.
 const MAX_WATCHES: usize = 256;
 const MAX_WATCHES_OF_ONE: usize = 16;
+
+/// How many requests for locks, elections and leases are worked on at once.
+const MAX_CALLS: usize = 64;
 
 /// How often, and how long apart, an answer of a watch is tried on a full queue.
 const TRIES: u32 = 50;
@@ -60,6 +63,7 @@ pub(super) struct Requests {
     started: SessionStart,
     task_ends: TaskEnds,
     ended: mpsc::UnboundedReceiver<(Token, TaskEnd)>,
+    calls: JoinSet<()>,
     watching: JoinSet<()>,
     watches: BTreeMap<Watcher, Watching>,
 }
@@ -100,6 +104,7 @@ impl Requests {
             started,
             task_ends,
             ended,
+            calls: JoinSet::new(),
             watching: JoinSet::new(),
             watches: BTreeMap::new(),
         })
@@ -162,7 +167,7 @@ impl Requests {
 
     /// Whether nothing is under way that will still be answered.
     pub(super) fn is_idle(&self) -> bool {
-        self.server.is_idle()
+        self.server.is_idle() && self.calls.is_empty()
     }
 
     /// Waits until something is to be seen to. Safe to cancel.
@@ -171,6 +176,7 @@ impl Requests {
         let timer = clock::wait_until(wake_at);
         tokio::select! {
             Some((token, end)) = self.ended.recv() => ApiInput::Done { token, end },
+            Some(_) = self.calls.join_next() => ApiInput::Tick,
             () = timer => ApiInput::Tick,
         }
     }
@@ -189,9 +195,27 @@ impl Requests {
                     }
                 }
                 ApiEffect::Watch(watch) => self.watch(watch),
+                ApiEffect::Call(asked) => self.call(asked),
+                ApiEffect::Revoke(lease) => {
+                    let kv = self.kv.clone();
+                    tokio::spawn(async move { kv.revoke(lease).await });
+                }
                 ApiEffect::Refused(why) => self.shared.count_rejection(why.to_owned()),
             }
         }
+    }
+
+    fn call(&mut self, asked: ApiCall) {
+        let (speaker, kv) = (self.speaker.clone(), self.kv.clone());
+        let has_room = self.calls.len() < MAX_CALLS;
+        self.calls.spawn(async move {
+            let answer = match has_room {
+                true => call(&kv, &asked.call).await.map_err(api_error),
+                false => Err(ApiError::too_many()),
+            };
+            let answer = ApiAnswer::of(answer).to(asked.id.as_deref());
+            publish(&speaker, &asked.reply, answer.into_payload());
+        });
     }
 
     fn watch(&mut self, watch: ApiWatch) {

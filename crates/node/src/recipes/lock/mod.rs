@@ -6,6 +6,7 @@
 //! log; a contender that ends, is dropped or loses its lease leaves the queue; and the revision of the key is a
 //! token that only ever grows from holder to holder.
 
+mod owned;
 mod queue;
 
 use std::fmt;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{KeyEvent, KeyRange};
+use replica::{KeyEvent, KeyRange, Queue};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -22,9 +23,6 @@ use self::queue::{Entry, LATE, Place, Waits};
 use crate::error::{Error, Result};
 use crate::recipes::session::Session;
 use crate::state::kv::Kv;
-
-/// The longest name of a lock, a semaphore or an election, in bytes.
-pub const MAX_LOCK_NAME: usize = 256;
 
 /// A lock that cannot be watched is looked at once in its TTL, and at least so often: a client may hold thousands,
 /// and watches few.
@@ -77,6 +75,15 @@ impl Held {
         }
     }
 
+    /// Holds the place if it is among the first `permits`, and else leaves the queue.
+    async fn if_among_first(mut place: Place, permits: u32) -> Result<Option<Held>> {
+        if place.is_among_first(permits) {
+            return Ok(Some(Held::new(place)));
+        }
+        place.entry.leave().await?;
+        Ok(None)
+    }
+
     /// The fencing token.
     pub fn token(&self) -> LockToken {
         self.token
@@ -96,7 +103,7 @@ impl Held {
             .filter(|_| !*self.removed.borrow())
     }
 
-    /// Whether it is certainly held at this moment. What takes long afterwards needs the token.
+    /// Whether it is certainly held at this moment. Work that outlasts the call needs the token.
     pub fn is_held(&self) -> bool {
         self.until().is_some()
     }
@@ -152,7 +159,7 @@ impl Session {
     /// As [`Session::lock`].
     pub async fn semaphore(&self, name: &str, permits: u32) -> Result<Held> {
         let value = permits.to_string();
-        let prefix = queue("_/lock/", name)?;
+        let prefix = queue(Queue::Lock, name)?;
         let mut place = Place::take(self, prefix, value.into(), permits, Waits::Yes).await?;
         place.agree(permits)?;
         place.wait(permits).await?;
@@ -165,14 +172,16 @@ impl Session {
     /// As [`Session::lock`].
     pub async fn try_semaphore(&self, name: &str, permits: u32) -> Result<Option<Held>> {
         let value = permits.to_string();
-        let prefix = queue("_/lock/", name)?;
-        let mut place = Place::take(self, prefix, value.into(), permits, Waits::No).await?;
+        let prefix = queue(Queue::Lock, name)?;
+        let place = Place::take(self, prefix, value.into(), permits, Waits::No).await?;
         place.agree(permits)?;
-        if place.is_among_first(permits) {
-            return Ok(Some(Held::new(place)));
-        }
-        place.entry.leave().await?;
-        Ok(None)
+        Held::if_among_first(place, permits).await
+    }
+
+    /// Wins a named election if it has no other candidate.
+    pub(crate) async fn try_campaign(&self, name: &str, value: Bytes) -> Result<Option<Held>> {
+        let prefix = queue(Queue::Election, name)?;
+        Held::if_among_first(Place::take(self, prefix, value, 1, Waits::No).await?, 1).await
     }
 
     /// Stands in a named election and waits until it is won; `value` is what others see of the winner.
@@ -181,7 +190,7 @@ impl Session {
     /// # Errors
     /// As [`Session::lock`].
     pub async fn campaign(&self, name: &str, value: impl Into<Bytes>) -> Result<Held> {
-        let prefix = queue("_/election/", name)?;
+        let prefix = queue(Queue::Election, name)?;
         let mut place = Place::take(self, prefix, value.into(), 1, Waits::Yes).await?;
         place.wait(1).await?;
         Ok(Held::new(place))
@@ -194,7 +203,7 @@ impl Kv {
     /// # Errors
     /// As [`Kv::get`].
     pub async fn elected(&self, name: &str) -> Result<Option<(Bytes, LockToken)>> {
-        self.first_of(queue("_/election/", name)?).await
+        self.first_of(queue(Queue::Election, name)?).await
     }
 
     /// The token of the client that holds a lock; of a semaphore, of the first that holds a place.
@@ -202,7 +211,7 @@ impl Kv {
     /// # Errors
     /// As [`Kv::get`].
     pub async fn lock_holder(&self, name: &str) -> Result<Option<LockToken>> {
-        let first = self.first_of(queue("_/lock/", name)?).await?;
+        let first = self.first_of(queue(Queue::Lock, name)?).await?;
         Ok(first.map(|(_, token)| token))
     }
 
@@ -211,7 +220,7 @@ impl Kv {
     /// # Errors
     /// As [`Kv::get`].
     pub async fn watch_election(&self, name: &str) -> Result<crate::Watch> {
-        let range = KeyRange::Prefix(queue("_/election/", name)?);
+        let range = KeyRange::Prefix(queue(Queue::Election, name)?);
         Ok(self.list_and_watch(range).await?.1)
     }
 
@@ -222,20 +231,14 @@ impl Kv {
     }
 }
 
-/// Under which the keys of a queue stand.
-fn queue(kind: &str, name: &str) -> Result<Bytes> {
-    check_name(name)?;
-    Ok(format!("{kind}{name}/").into())
+/// The prefix of a queue's keys.
+fn queue(kind: Queue, name: &str) -> Result<Bytes> {
+    kind.prefix(name).map_err(Error::Refused)
 }
 
 /// Whether a name can stand in a key.
 pub(crate) fn check_name(name: &str) -> Result<()> {
-    if name.is_empty() || name.len() > MAX_LOCK_NAME || name.contains('/') {
-        return Err(Error::Refused(format!(
-            "{name:?} is no name for a lock, an election or a group: it has 1 to {MAX_LOCK_NAME} bytes and no slash"
-        )));
-    }
-    Ok(())
+    Queue::check_name(name).map_err(Error::Refused)
 }
 
 impl Drop for Held {

@@ -231,19 +231,9 @@ impl Place {
         self.before.len() < permits as usize
     }
 
-    /// All that are before it say the same number of places.
+    /// Checks that all contenders before it gave the same number of permits.
     pub(super) fn agree(&self, permits: u32) -> Result<()> {
-        if permits == 0 {
-            return Err(Error::Refused("a semaphore has at least one place".into()));
-        }
-        let said = permits.to_string();
-        match self.values.iter().find(|value| **value != said) {
-            None => Ok(()),
-            Some(other) => Err(Error::Refused(format!(
-                "another client uses it for {} holders at once, not {permits}: all have to say the same number",
-                String::from_utf8_lossy(other)
-            ))),
-        }
+        check_permits(permits, &self.values)
     }
 
     /// Waits until it is among the first `permits`.
@@ -315,6 +305,24 @@ impl Place {
             }
         }
         Ok(())
+    }
+}
+
+/// Checks a number of permits against the values of the keys ahead in the queue.
+pub(super) fn check_permits<'a>(
+    permits: u32,
+    ahead: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<()> {
+    if permits == 0 {
+        return Err(Error::Refused("a semaphore has at least one permit".into()));
+    }
+    let own = permits.to_string();
+    match ahead.into_iter().find(|value| **value != own) {
+        None => Ok(()),
+        Some(other) => Err(Error::Refused(format!(
+            "another client uses it for {} holders at once, not {permits}: all must give the same number of permits",
+            String::from_utf8_lossy(other)
+        ))),
     }
 }
 

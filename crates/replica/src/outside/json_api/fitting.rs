@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::Value as Json;
 
-use super::ApiError;
+use super::answer::ApiError;
 
 /// An answer of at most `most` bytes in the place of a larger one: a list with fewer pairs, which says
 /// that there are more, or the error `too_large`. With that a watch still says where it goes on.

@@ -1,6 +1,17 @@
 //! What may be asked, how it is answered, and what is refused.
 
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use serde_json::{Map, Value as Json, json};
+
+use super::answer::{escaped_length, insert_bytes};
 use super::*;
+use crate::name::Name;
+use crate::state::*;
+use crate::wire::{MAX_KEY, MAX_VALUE, Value};
 
 fn read(payload: &str) -> Result<ApiRequest, Answer> {
     ApiRequest::read(payload.as_bytes(), &WriteAccess::below(["door/", "_"]))
@@ -179,6 +190,72 @@ fn what_may_not_be_asked_is_refused_by_name() {
 }
 
 #[test]
+fn a_transaction_has_the_rights_of_single_requests() {
+    question(
+        r#"{"op":"txn","if":[{"key":"lamp","absent":true}],"then":[{"delete":"door/","prefix":true}],"else":[{"get":"","prefix":true}]}"#,
+    );
+    for steps in [
+        r#""if":[{"key":"_/lock/a/b","absent":true}]"#,
+        r#""then":[{"get":"_/","prefix":true}]"#,
+        r#""else":[{"put":"lamp","value":"on"}]"#,
+        r#""then":[{"add":"_/token-floor"}]"#,
+        r#""then":[{"delete":"door","prefix":true}]"#,
+        r#""then":[{"delete":"_/","prefix":true}]"#,
+        r#""then":[{"put":"door/1","value":"x","lease":3}]"#,
+    ] {
+        assert_eq!(
+            refusal(&format!(r#"{{"op":"txn",{steps}}}"#)),
+            "forbidden",
+            "{steps}"
+        );
+    }
+    let reads = vec![r#"{"get":"a"}"#; MAX_ACTIONS - 1].join(",");
+    assert_eq!(
+        refusal(&format!(r#"{{"op":"txn","then":[{reads}]}}"#)),
+        "too_large"
+    );
+}
+
+#[test]
+fn listed_prefixes_give_the_rights_to_locks_and_elections() {
+    let lock = |name: &str| format!(r#"{{"op":"lock","name":"{name}","owner":"plc","seconds":5}}"#);
+    let resign = r#"{"op":"resign","name":"press","owner":"plc"}"#.to_owned();
+    let of_a_session = r#"{"op":"unlock","name":"door","owner":"000000000000000a-0"}"#.to_owned();
+    let (transfer, revoke) = (r#"{"op":"transfer"}"#, r#"{"op":"revoke","lease":3}"#);
+    for (prefix, request, is_allowed) in [
+        ("door/", lock("door"), true),
+        ("door/", lock("doors"), false),
+        ("press-", lock("press-7"), true),
+        ("_/lock/press/", lock("press"), true),
+        ("_/lock/press/", lock("press-7"), false),
+        ("_/lock/", lock("any"), true),
+        ("_/lock/", resign.clone(), false),
+        ("_/election/", resign, true),
+        ("_", lock("any"), false),
+        ("", lock("any"), false),
+        ("door/", of_a_session.clone(), false),
+        ("_/", of_a_session, true),
+        ("_/lock/", transfer.to_owned(), false),
+        ("_/leader/", transfer.to_owned(), true),
+        ("_/leader/", revoke.to_owned(), false),
+        ("_/lease/", revoke.to_owned(), true),
+        (
+            "_/",
+            r#"{"op":"put","key":"_/lock/a/b","value":"1"}"#.to_owned(),
+            false,
+        ),
+    ] {
+        let read = ApiRequest::read(request.as_bytes(), &WriteAccess::below([prefix]));
+        let error = read.err().map(|answer| answer.error());
+        assert_eq!(
+            error,
+            (!is_allowed).then_some(Some("forbidden")),
+            "{prefix} {request}"
+        );
+    }
+}
+
+#[test]
 fn the_largest_value_fits_a_request_whatever_its_bytes() {
     let value = BASE64.encode(vec![0xFF; MAX_VALUE]);
     let key = BASE64.encode(["door/".as_bytes(), &[0xFF; MAX_KEY - 5]].concat());
@@ -190,7 +267,7 @@ fn the_largest_value_fits_a_request_whatever_its_bytes() {
 #[test]
 fn an_answer_carries_the_id_of_its_request() {
     let answer = read(r#"{"op":"drop","id":"7"}"#).unwrap_err();
-    let expected = r#"{"error":"bad_request","id":"7","message":"\"op\" is get, list, put, delete, cas, watch, leader or members"}"#;
+    let expected = r#"{"error":"bad_request","id":"7","message":"\"op\" must be one of: get, list, put, delete, cas, txn, watch, lock, unlock, campaign, resign, elected, leader, members, transfer, leases, revoke"}"#;
     assert_eq!(text(answer), expected);
     let answer = Answer::leader("gw-1", 3, Some(0.0)).to(Some("8"));
     assert_eq!(

@@ -1,29 +1,60 @@
-//! From what is asked to what has to be done, and from what came of it to the answer: the same for a leader
-//! with a request over MQTT and for a caller's connection with one over HTTP.
+//! From a question to the leader's work, and from the result of that work to the answer.
 
 use bytes::Bytes;
 
-use super::{Answer, ApiError, Question};
+use super::answer::{Answer, ApiError};
+use super::request::Question;
 use crate::replica::{Mark, TaskEnd, Work};
-use crate::state::{KeyRange, RangeRequest};
+use crate::state::{
+    Action, ActionResult, Comparison, Condition, KeyRange, LeaseId, RangeRequest, Target,
+    Transaction,
+};
 
 impl Question {
-    /// What has to be done to answer; `mark`: what tells a write from others.
+    /// For a write, the key that it changes; empty for a transaction.
+    pub(crate) fn written_key(&self) -> Option<Bytes> {
+        match self {
+            Question::Write { key, .. } | Question::Release(key) => Some(key.clone()),
+            Question::Transact(_) => Some(Bytes::new()),
+            _ => None,
+        }
+    }
+
+    /// The work that answers the question. `mark` tells a write from others.
     pub fn work(&self, mark: Option<Mark>) -> Work {
+        let write = |transaction, unleased| Work::Write {
+            key: self.written_key().unwrap_or_default(),
+            transaction,
+            unleased,
+            mark,
+        };
         match self {
             Question::Get(key) => Work::Range(RangeRequest::all(KeyRange::Key(key.clone()))),
             Question::List(request) => Work::Range(request.clone()),
-            Question::Write { key, transaction } => Work::Write {
-                key: key.clone(),
-                transaction: transaction.clone(),
-                mark,
-            },
-            // It begins behind what is there by now.
+            Question::Write { transaction, .. } => write(transaction.clone(), Vec::new()),
+            Question::Transact(transaction) => {
+                let changed = transaction.actions().filter_map(changed_range);
+                write(transaction.clone(), changed.collect())
+            }
+            Question::Release(key) => write(release(key), Vec::new()),
+            Question::Call(_) => Work::Confirm,
+            // A watch begins after the present revision.
             Question::Watch { .. } => Work::Range(RangeRequest {
                 count_only: true,
                 ..RangeRequest::all(KeyRange::Key(Bytes::new()))
             }),
             Question::Leader | Question::Members => Work::Members,
+        }
+    }
+
+    /// The lease of a place that the work has released. The caller revokes it.
+    pub fn unused_lease(&self, end: &TaskEnd) -> Option<LeaseId> {
+        let (Question::Release(_), TaskEnd::Written { results, .. }) = (self, end) else {
+            return None;
+        };
+        match results.first()? {
+            ActionResult::Got(pairs) => Some(pairs.first()?.lease),
+            _ => None,
         }
     }
 
@@ -42,6 +73,7 @@ impl Question {
                     revision,
                     found,
                     repeated,
+                    ..
                 },
             ) => {
                 let answer = match applied {
@@ -50,6 +82,38 @@ impl Question {
                 };
                 Ok(answer.repeated(repeated))
             }
+            (
+                Question::Transact(transaction),
+                TaskEnd::Written {
+                    applied,
+                    revision,
+                    mut results,
+                    repeated,
+                    ..
+                },
+            ) => {
+                // The results of the records come last.
+                results.truncate(match applied {
+                    true => transaction.then.len(),
+                    false => transaction.otherwise.len(),
+                });
+                let answer = Answer::default()
+                    .with("succeeded", applied)
+                    .with("revision", revision);
+                Ok(match repeated {
+                    true => answer.repeated(true),
+                    false => answer.with_results(&results),
+                })
+            }
+            (
+                Question::Release(_),
+                TaskEnd::Written {
+                    applied, repeated, ..
+                },
+            ) => Ok(Answer::default()
+                .with("released", applied)
+                .repeated(repeated)),
+            (_, TaskEnd::Leased) => Err(ApiError::leased()),
             (
                 Question::Leader,
                 TaskEnd::Members {
@@ -66,7 +130,7 @@ impl Question {
                 "full",
                 format!("the cluster's state is full (at most {limit}): delete something first"),
             )),
-            (_, TaskEnd::Refused(why)) => Err(ApiError::new("refused", why)),
+            (_, TaskEnd::Refused(why)) => Err(ApiError::refused(why)),
             (_, TaskEnd::Unknown) => Err(ApiError::new(
                 "unknown",
                 "no answer in time: it may have been done or may yet be; read before you write again",
@@ -76,5 +140,33 @@ impl Question {
                 "the leader has no room for it, or is about to be another; nothing was changed: ask again in a second",
             )),
         }
+    }
+}
+
+fn changed_range(action: &Action) -> Option<KeyRange> {
+    match action {
+        Action::Put { key, .. } | Action::Add { key, .. } => Some(KeyRange::Key(key.clone())),
+        Action::Delete(range) => Some(range.clone()),
+        Action::Get { .. } => None,
+    }
+}
+
+/// Reads a key, for its lease, and removes it. Succeeds if the key was there.
+fn release(key: &Bytes) -> Transaction {
+    let range = KeyRange::Key(key.clone());
+    Transaction {
+        conditions: vec![Condition {
+            key: key.clone(),
+            target: Target::Version(0),
+            comparison: Comparison::Greater,
+        }],
+        then: vec![
+            Action::Get {
+                range: range.clone(),
+                oldest: 0,
+            },
+            Action::Delete(range),
+        ],
+        otherwise: Vec::new(),
     }
 }

@@ -8,12 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::state::pair::Pair;
+use crate::state::queue::Queue;
 use crate::state::store::Store;
 use crate::state::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
 use crate::wire::Write;
 
 /// What the keys of claims begin with.
-const PREFIXES: [&[u8]; 3] = [b"_/election/", b"_/group/", b"_/lock/"];
+const PREFIXES: [&[u8]; 3] = [
+    Queue::Election.root().as_bytes(),
+    b"_/group/",
+    Queue::Lock.root().as_bytes(),
+];
 
 /// The highest token that another cluster is known to have given out, as a decimal number.
 pub(crate) const TOKEN_FLOOR: &[u8] = b"_/token-floor";

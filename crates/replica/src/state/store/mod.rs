@@ -140,6 +140,14 @@ impl Store {
         reading
     }
 
+    /// Whether a key in one of the ranges has a lease. Of each range it looks at as many keys as one write can delete.
+    pub(crate) fn has_leased_key(&self, ranges: &[KeyRange]) -> bool {
+        ranges.iter().any(|range| {
+            let mut pairs = self.between(range, range.bounds()).take(super::MAX_DELETED);
+            pairs.any(|(_, pair)| pair.lease != LeaseId::NONE)
+        })
+    }
+
     /// The changes of a range from a cursor on, as far as they are here.
     pub fn changes(&self, range: &KeyRange, from: Cursor) -> Watched {
         self.history.since(range, from, self.revision)

@@ -1,0 +1,83 @@
+//! The nodes, clients, watches, claims and sessions of one engine, by the numbers that requests name them with.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use raft_over_mqtt::{Cluster, Error, JsonApi, Watch};
+
+use crate::claim::Claim;
+use crate::failure::Failure;
+use crate::lock;
+use crate::node::Node;
+use crate::session::Session;
+
+#[derive(Clone)]
+pub(crate) enum Handle {
+    /// A client, or a node with its events.
+    Cluster(Arc<JsonApi>, Option<Arc<Node>>),
+    /// A watch, and the number of its node or client.
+    Watch(Arc<tokio::sync::Mutex<Watch>>, u64),
+    /// Taken out when it is released.
+    Claim(Arc<Mutex<Option<Claim>>>),
+    Session(Arc<Session>),
+}
+
+impl Handle {
+    pub(crate) fn cluster(cluster: impl Into<Cluster>, node: Option<Node>) -> Handle {
+        Handle::Cluster(Arc::new(JsonApi::new(cluster)), node.map(Arc::new))
+    }
+
+    pub(crate) async fn end(self) -> Result<(), Failure> {
+        match self {
+            Handle::Cluster(api, _) => match api.cluster().clone().close().await {
+                Ok(()) | Err(Error::Ended(_)) => {}
+                Err(error) => return Err(error.into()),
+            },
+            Handle::Session(session) => session.end().await,
+            Handle::Claim(claim) => {
+                let claim = lock(&claim).take();
+                if let Some(claim) = claim {
+                    claim.release().await?;
+                }
+            }
+            Handle::Watch(..) => {}
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Handles(pub(crate) Mutex<HashMap<u64, Handle>>);
+
+impl Handles {
+    pub(crate) fn get(&self, number: u64) -> Option<Handle> {
+        lock(&self.0).get(&number).cloned()
+    }
+
+    pub(crate) fn remove(&self, number: u64) -> Option<Handle> {
+        lock(&self.0).remove(&number)
+    }
+
+    pub(crate) fn api(&self, number: u64) -> Result<Arc<JsonApi>, Failure> {
+        match self.get(number) {
+            Some(Handle::Cluster(api, _)) => Ok(api),
+            _ => Err(Failure::closed("the node or client")),
+        }
+    }
+
+    /// The node of this number, or of the watch of this number.
+    pub(crate) fn node(&self, number: u64) -> Result<Arc<Node>, Failure> {
+        match self.get(number) {
+            Some(Handle::Cluster(_, Some(node))) => Ok(node),
+            Some(Handle::Watch(_, owner)) => self.node(owner),
+            _ => Err(Failure::closed("the node")),
+        }
+    }
+
+    pub(crate) fn session(&self, number: u64) -> Result<Arc<Session>, Failure> {
+        match self.get(number) {
+            Some(Handle::Session(session)) => Ok(session),
+            _ => Err(Failure::closed("the session")),
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Each operation of another language as a call of the library.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt::Qos;
+use raft_over_mqtt::{
+    Client, Contender, Data, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, WriteAccess,
+    Written,
+};
+
+use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
+use crate::claim::Claim;
+use crate::data::{Millis, Sum};
+use crate::failure::Failure;
+use crate::handles::{Handle, Handles};
+use crate::lock;
+use crate::node::{Heart, Node};
+use crate::request::{Operation, Request};
+use crate::session::Session;
+
+/// How long a lock outlives a program that vanishes, by default.
+const LOCK_TTL: Duration = Duration::from_secs(5);
+
+/// How many commit times a node takes from its start to knowing a leader, at most.
+const FIRST_START_COMMITS: u32 = 15;
+
+/// An answer, and the handle that the answer calls `number`, if the operation made one.
+type Done = (Answer, Option<Handle>);
+
+pub(crate) async fn carry_out(
+    Request {
+        on,
+        timeout,
+        operation,
+    }: Request,
+    number: u64,
+    handles: &Handles,
+    heart: &Arc<Heart>,
+) -> Result<Done, Failure> {
+    let kv = || {
+        let kv = handles.api(on)?.cluster().kv();
+        Ok::<Kv, Failure>(match timeout {
+            Some(timeout) => kv.with_timeout(timeout.0),
+            None => kv,
+        })
+    };
+    let made = |handle| Ok((Answer::Handle { handle: number }, Some(handle)));
+    let answer = match operation {
+        Operation::Start { options } => {
+            let node = Node::start(&options, Arc::clone(heart)).await?;
+            return made(Handle::cluster(node.raft.clone(), Some(node)));
+        }
+        Operation::Connect { options } => {
+            let (mqtt, prefix, cluster, keys) = options.client()?;
+            let client = Client::connect(mqtt, &prefix, &cluster, keys, options.request_timeout());
+            return made(Handle::cluster(client.await?, None));
+        }
+        Operation::Stop | Operation::Release => {
+            let handle = match handles.get(on) {
+                // A node stays until its last event has been taken.
+                node @ Some(Handle::Cluster(_, Some(_))) => node,
+                _ => handles.remove(on),
+            };
+            if let Some(handle) = handle {
+                handle.end().await?;
+            }
+            Answer::Nothing
+        }
+        Operation::Event => {
+            let event = handles.node(on)?.events.lock().await.recv().await;
+            let event = event.unwrap_or(Event::Ended {
+                code: None,
+                message: None,
+            });
+            if matches!(event, Event::Ended { .. }) {
+                handles.remove(on);
+            }
+            Answer::Event(event)
+        }
+        Operation::WaitForLeader => {
+            let node = &handles.node(on)?.raft;
+            Answer::Text(match timeout {
+                Some(timeout) => node.wait_for_leader(timeout.0).await?,
+                None => wait_for_leader(node).await?,
+            })
+        }
+        Operation::SetMetric { metric } => {
+            handles.node(on)?.set_metric(metric).await?;
+            Answer::Nothing
+        }
+        Operation::Transfer { to } => {
+            Answer::Text(handles.api(on)?.cluster().transfer(to.as_deref()).await?)
+        }
+        Operation::Members => {
+            let members = kv()?.members().await?;
+            Answer::Members {
+                leader: members.leader,
+                members: members.members.into_iter().map(MemberInfo::from).collect(),
+            }
+        }
+        Operation::Json { request } => json(&*handles.api(on)?, &request).await?,
+        Operation::Put { key, value, lease } => {
+            written(kv()?.put_with(key.0, value.0, lease.map(LeaseId)).await?)
+        }
+        Operation::Delete { key } => written(kv()?.delete(key.0).await?),
+        Operation::Swap {
+            key,
+            expected,
+            value,
+        } => {
+            let (expected, value) = (expected.map(|data| data.0), value.map(|data| data.0));
+            written(kv()?.compare_and_swap(key.0, expected, value).await?)
+        }
+        Operation::Add { key, delta } => Answer::Sum(Sum(kv()?.add(key.0, delta).await?)),
+        Operation::Get { key } => {
+            let found = kv()?.get(key.0).await?;
+            found.map_or(Answer::Nothing, |pair| Answer::Entry(pair.into()))
+        }
+        Operation::GetStale { key } => {
+            let found = handles.node(on)?.raft.get_stale(key.0).await?.value;
+            found.map_or(Answer::Nothing, |value| Answer::Data(Data(value.0)))
+        }
+        Operation::List { range } => {
+            let list = kv()?.list(range.into()).await?;
+            Answer::Listed {
+                revision: list.revision,
+                entries: list.pairs.into_iter().map(Entry::from).collect(),
+            }
+        }
+        Operation::Transact { transaction } => {
+            let transaction = transaction.read().map_err(|why| Failure::option(&why))?;
+            kv()?.transact(transaction).await?.into()
+        }
+        Operation::Watch {
+            range,
+            from,
+            current,
+        } => {
+            let (kv, range) = (kv()?, KeyRange::from(range));
+            let (entries, revision) = watch_start(&kv, &range, from, current).await?;
+            let watch = Arc::new(kv.watch(range, revision + 1).into());
+            let watching = Answer::Watching {
+                handle: number,
+                revision,
+                entries,
+            };
+            return Ok((watching, Some(Handle::Watch(watch, on))));
+        }
+        Operation::Changes => {
+            let Some(Handle::Watch(watch, _)) = handles.get(on) else {
+                return Err(Failure::closed("the watch"));
+            };
+            let changes = watch.lock().await.next_batch().await?;
+            Answer::Changes(changes.into_iter().map(Change::from).collect())
+        }
+        Operation::Grant { ttl } => granted(kv()?.grant(ttl.0).await?),
+        Operation::KeepAlive { lease } => granted(kv()?.keep_alive(LeaseId(lease)).await?),
+        Operation::Revoke { lease } => written(kv()?.revoke(LeaseId(lease)).await?),
+        Operation::Lead => {
+            let leadership = handles.node(on)?.raft.leadership().await?;
+            return Ok(claimed(Claim::on_lead(leadership), number));
+        }
+        Operation::Lock {
+            name,
+            permits,
+            ttl,
+            wait,
+        } => {
+            let permits = permits.unwrap_or(1);
+            let mut contender = contend(&kv()?, raft_over_mqtt::Claim::Lock { name, permits }, ttl)
+                .failing_at_first();
+            let held = loop {
+                match wait {
+                    true => break contender.next().await?,
+                    false => match contender.try_step().await? {
+                        Progress::Begun(_) => {}
+                        Progress::Held(held) => break held,
+                        Progress::Occupied => return Ok((Answer::Nothing, None)),
+                    },
+                }
+            };
+            return Ok(claimed(Claim::on_place(held), number));
+        }
+        Operation::Campaign {
+            name,
+            value: Data(value),
+            ttl,
+            patient,
+        } => {
+            let mut contender =
+                contend(&kv()?, raft_over_mqtt::Claim::Election { name, value }, ttl);
+            if !patient {
+                contender = contender.failing_at_first();
+            }
+            return Ok(claimed(Claim::on_place(contender.next().await?), number));
+        }
+        Operation::Lost => {
+            if let Some(Handle::Claim(claim)) = handles.get(on) {
+                let lost = lock(&claim).as_ref().map(Claim::lost);
+                if let Some(mut lost) = lost {
+                    let _ = lost.wait_for(|lost| *lost).await;
+                }
+            }
+            Answer::Nothing
+        }
+        Operation::Elected { name } => {
+            let winner = kv()?.elected(&name).await?;
+            winner.map_or(Answer::Nothing, |(value, token)| Answer::Winner {
+                value: Data(value),
+                token: token.value(),
+            })
+        }
+        Operation::Session { options } => {
+            let (options, client_id) = options.session()?;
+            return made(Handle::Session(Arc::new(Session::start(
+                options, client_id,
+            )?)));
+        }
+        Operation::Subscribe { topic, qos: level } => {
+            handles.session(on)?.subscribe(topic, qos(level)).await?;
+            Answer::Nothing
+        }
+        Operation::Unsubscribe { topic } => {
+            handles.session(on)?.unsubscribe(&topic);
+            Answer::Nothing
+        }
+        Operation::Publish {
+            topic,
+            message,
+            qos: level,
+            retain,
+        } => {
+            let session = handles.session(on)?;
+            session
+                .publish(&topic, message.0, qos(level), retain)
+                .await?;
+            Answer::Nothing
+        }
+        Operation::Message => {
+            let message = handles.session(on)?.messages.lock().await.recv().await;
+            let (topic, message) = message.ok_or_else(|| Failure::closed("the session"))?;
+            let message = Data(message);
+            Answer::Message { topic, message }
+        }
+    };
+    Ok((answer, None))
+}
+
+async fn json(api: &JsonApi, request: &str) -> Result<Answer, Failure> {
+    match api
+        .request(request.as_bytes(), &WriteAccess::everywhere())
+        .await
+    {
+        JsonReply::Answer {
+            json,
+            error: Some(error),
+        } => Err(Failure::of_json(error, &json)),
+        JsonReply::Answer { json, .. } => {
+            Ok(Answer::Text(String::from_utf8_lossy(&json).into_owned()))
+        }
+        JsonReply::Changes(_) => Err(Failure::option("a watch has many answers: call `watch`")),
+    }
+}
+
+fn contend(kv: &Kv, claim: raft_over_mqtt::Claim, ttl: Option<Millis>) -> Contender {
+    match ttl {
+        Some(ttl) => kv.contend(claim, ttl.0),
+        None => kv.contend(claim, LOCK_TTL).or_longer(),
+    }
+}
+
+fn claimed(claim: Claim, handle: u64) -> Done {
+    let token = claim.token();
+    let claim = Handle::Claim(Arc::new(Mutex::new(Some(claim))));
+    (Answer::Claim { handle, token }, Some(claim))
+}
+
+/// The revision after which a watch begins, and with `current` the entries at that revision.
+async fn watch_start(
+    kv: &Kv,
+    range: &KeyRange,
+    from: Option<u64>,
+    current: bool,
+) -> Result<(Vec<Entry>, u64), Failure> {
+    let read = match (from, current) {
+        (Some(from), _) => return Ok((Vec::new(), from.saturating_sub(1))),
+        (None, true) => range.clone(),
+        // Any key tells the revision, also an absent one.
+        (None, false) => KeyRange::Key(Bytes::new()),
+    };
+    let list = kv.list(read).await?;
+    Ok((
+        list.pairs.into_iter().map(Entry::from).collect(),
+        list.revision,
+    ))
+}
+
+/// Waits longer if the link has turned out slow meanwhile: a first start listens, founds and elects.
+async fn wait_for_leader(node: &raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<String> {
+    let least = raft_over_mqtt::REQUEST_TIMEOUT;
+    let leader = node.wait_for_leader(least).await;
+    let more = (FIRST_START_COMMITS * node.kv().commit_time()).saturating_sub(least);
+    match leader {
+        Err(_) if !more.is_zero() => node.wait_for_leader(more).await,
+        leader => leader,
+    }
+}
+
+fn written(written: Written) -> Answer {
+    Answer::Written {
+        applied: written.applied,
+        revision: written.revision,
+    }
+}
+
+fn granted(granted: raft_over_mqtt::Granted) -> Answer {
+    Answer::Lease {
+        lease: granted.lease().0,
+        ttl: granted.grant.ttl_ms,
+    }
+}
+
+/// QoS 2 is not spoken; 1 comes next to it.
+fn qos(level: u8) -> Qos {
+    match level {
+        0 => Qos::AtMostOnce,
+        _ => Qos::AtLeastOnce,
+    }
+}

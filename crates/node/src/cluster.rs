@@ -1,0 +1,159 @@
+//! One handle to a cluster, for code that works alike through a node and through a client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica::{Change, Members};
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::handle::node::RaftNode;
+use crate::recipes::contender::{Claim, Contender};
+use crate::state::kv::Kv;
+
+/// How long a node may take to say that it leads, on a fast link.
+const LEADER_WAIT: Duration = Duration::from_secs(1);
+
+/// A cluster, reached through a node of this process or through a client. Clones are handles to the same node or client.
+///
+/// ```no_run
+/// use raft_over_mqtt::Cluster;
+///
+/// async fn open_door(cluster: impl Into<Cluster>) -> raft_over_mqtt::Result<()> {
+///     cluster.into().kv().put("door", "open").await?;
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Debug)]
+pub enum Cluster {
+    /// Through a node of this process.
+    Node(RaftNode),
+    /// Through a client's connection.
+    Client(Client),
+}
+
+/// The leader of a cluster.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Leader {
+    /// The leader's name.
+    pub name: String,
+    /// The term in which it leads.
+    pub term: u64,
+    /// The leader's metric; 0 if none was set.
+    pub metric: f64,
+}
+
+impl From<RaftNode> for Cluster {
+    fn from(node: RaftNode) -> Cluster {
+        Cluster::Node(node)
+    }
+}
+
+impl From<Client> for Cluster {
+    fn from(client: Client) -> Cluster {
+        Cluster::Client(client)
+    }
+}
+
+impl Cluster {
+    /// The replicated state.
+    pub fn kv(&self) -> Kv {
+        match self {
+            Cluster::Node(node) => node.kv(),
+            Cluster::Client(client) => client.kv(),
+        }
+    }
+
+    /// Contends for a lock or an election: [`Kv::contend`].
+    pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
+        self.kv().contend(claim, ttl)
+    }
+
+    /// The members of the cluster and its settings, linearizably.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`] if no leader answered in time.
+    pub async fn members(&self) -> Result<Members> {
+        self.kv().members().await
+    }
+
+    /// Changes members and settings.
+    ///
+    /// # Errors
+    /// As [`RaftNode::change`].
+    pub async fn change(&self, change: Change) -> Result<Members> {
+        self.kv().change(change).await
+    }
+
+    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader.
+    ///
+    /// # Errors
+    /// As [`RaftNode::transfer`].
+    pub async fn transfer(&self, to: Option<&str>) -> Result<String> {
+        match self {
+            Cluster::Node(node) => node.transfer(to).await,
+            Cluster::Client(client) => client.transfer(to).await,
+        }
+    }
+
+    /// The leader that the node knows, or the first node that tells the client that it leads. No quorum confirms this.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] once the client has ended.
+    pub async fn leader(&self) -> Result<Option<Leader>> {
+        Ok(match self {
+            Cluster::Node(node) => {
+                let status = node.status();
+                status.leader.map(|name| Leader {
+                    name,
+                    term: status.term,
+                    metric: status.leader_metric.unwrap_or_default(),
+                })
+            }
+            Cluster::Client(client) => {
+                let status = client.leading(client.status_wait(LEADER_WAIT)).await?;
+                status.map(|status| Leader {
+                    metric: status.metric_if_set().unwrap_or_default(),
+                    name: status.node,
+                    term: status.term,
+                })
+            }
+        })
+    }
+
+    /// Why there is no session with a broker; `None` while there is one.
+    pub fn broker_fault(&self) -> Option<String> {
+        match self {
+            Cluster::Node(node) => {
+                (!node.status().connected).then(|| "this node has no session".to_owned())
+            }
+            Cluster::Client(client) => client.broker_fault(),
+        }
+    }
+
+    /// Waits until the node has stopped. A client does not stop by itself, so for a client this never returns.
+    ///
+    /// # Errors
+    /// Why the node had to stop.
+    pub async fn stopped(&self) -> std::result::Result<(), Arc<Error>> {
+        match self {
+            Cluster::Node(node) => node.stopped().await,
+            Cluster::Client(_) => std::future::pending().await,
+        }
+    }
+
+    /// Shuts the node down, or closes the client, for all handles.
+    ///
+    /// # Errors
+    /// As [`RaftNode::shutdown`].
+    pub async fn close(self) -> Result<()> {
+        match self {
+            Cluster::Node(node) => node.shutdown().await,
+            Cluster::Client(client) => {
+                client.close().await;
+                Ok(())
+            }
+        }
+    }
+}

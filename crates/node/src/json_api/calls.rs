@@ -1,0 +1,81 @@
+//! JSON operations that are calls of the library. MQTT and HTTP both answer them here.
+
+use std::time::Duration;
+
+use replica::{ApiAnswer, ApiError, Call, LeaseId};
+use serde_json::json;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::state::kv::Kv;
+
+/// How many leases an answer lists.
+const MAX_LEASES: usize = 200;
+
+pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
+    let answer = ApiAnswer::default();
+    Ok(match call {
+        Call::Keep(place) => {
+            let position = kv.keep_place(place).await?;
+            answer
+                .with("held", position.ahead < place.permits.unwrap_or(1) as usize)
+                .with("ahead", position.ahead)
+                .with("token", position.token)
+        }
+        Call::Elected(name) => match kv.elected(name).await? {
+            Some((value, token)) => answer
+                .with_bytes("value", &value)
+                .with("token", token.value()),
+            None => answer.with("value", ()).with("token", ()),
+        },
+        Call::Transfer(to) => {
+            // Asked for twice, leadership must not go on to a third node.
+            let from = match to {
+                None => Some(kv.members().await?.leader),
+                Some(_) => None,
+            };
+            answer.with("leader", kv.transfer(to.as_deref(), from).await?)
+        }
+        Call::Leases => {
+            let leases = kv.leases().await?;
+            let listed = describe(kv, leases.iter().take(MAX_LEASES)).await?;
+            answer.with("leases", listed).with("count", leases.len())
+        }
+        Call::Revoke(lease) => answer.with("revision", kv.revoke(*lease).await?.revision),
+    })
+}
+
+async fn describe(
+    kv: &Kv,
+    leases: impl Iterator<Item = &LeaseId>,
+) -> Result<Vec<serde_json::Value>> {
+    let mut listed = Vec::new();
+    for lease in leases {
+        let status = match kv.lease(*lease).await {
+            Err(Error::NoSuchLease) => continue,
+            status => status?,
+        };
+        listed.push(json!({
+            "lease": lease.0,
+            "seconds": Duration::from_millis(status.ttl_ms).as_secs_f64(),
+            "remaining": Duration::from_millis(status.remaining_ms).as_secs_f64(),
+            "keys": status.keys,
+        }));
+    }
+    Ok(listed)
+}
+
+/// An error of the library as a JSON answer.
+pub(crate) fn api_error(error: Error) -> ApiError {
+    let code = match error.kind() {
+        ErrorKind::Unknown => "unknown",
+        ErrorKind::Busy | ErrorKind::NotYet => "busy",
+        ErrorKind::Full => "full",
+        ErrorKind::Refused | ErrorKind::LeaseEnded => "refused",
+        ErrorKind::TooLarge => "too_large",
+        _ => "unavailable",
+    };
+    match error {
+        Error::Compacted { oldest } => ApiError::compacted(oldest),
+        _ => ApiError::new(code, error.to_string()),
+    }
+}

@@ -1,0 +1,160 @@
+//! Writes of JSON requests that are sent to the leader. A write with an `id` leaves the same record as over MQTT, so a
+//! copy of it is not applied again.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use replica::{
+    Action, ActionResult, Comparison, Condition, KeyRange, KeyValue, LeaseId, Mark, RangeReading,
+    RangeRequest, RecordLease, Target, TaskEnd, Transacted, Transaction,
+};
+
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::state::kv::Kv;
+
+#[derive(Debug)]
+pub(super) struct Writes {
+    kv: Kv,
+    records: Mutex<Option<RecordLease>>,
+}
+
+impl Writes {
+    pub(super) fn new(kv: Kv) -> Writes {
+        let records = Mutex::new(None);
+        Writes { kv, records }
+    }
+
+    /// Does [`Work::Write`](replica::Work::Write).
+    pub(super) async fn write(
+        &self,
+        key: Bytes,
+        transaction: Transaction,
+        unleased: Vec<KeyRange>,
+        mark: Option<Mark>,
+    ) -> Result<TaskEnd> {
+        for range in unleased {
+            let pairs = self.kv.all_pages(keys_of(range)).await?.pairs;
+            if pairs.iter().any(|pair| pair.lease != LeaseId::NONE) {
+                return Ok(TaskEnd::Leased);
+            }
+        }
+        let (done, record) = match mark {
+            None => (self.kv.transact(transaction).await?, None),
+            Some(mark) => match self.write_once(transaction, mark).await {
+                Err(Error::NoSuchLease) => {
+                    *self.records() = None;
+                    return Err(Error::NoSuchLease);
+                }
+                written => written?,
+            },
+        };
+        let (applied, revision, results) = match (&record, mark) {
+            (Some(record), _) if record.value.is_empty() => return Ok(TaskEnd::Unknown),
+            (Some(record), Some(mark)) => match mark.recorded(&record.value) {
+                Some(applied) => (applied, record.modified, Vec::new()),
+                None => {
+                    let why =
+                        "another request had this \"id\" within the last minute: use a new one";
+                    return Ok(TaskEnd::Refused(why.to_owned()));
+                }
+            },
+            _ => (done.succeeded, done.revision, done.results),
+        };
+        // Not within the transaction, which reads little: the value may be large.
+        let found = match applied || key.is_empty() {
+            true => RangeReading {
+                revision: done.revision,
+                ..RangeReading::default()
+            },
+            false => self.kv.range(keys_of(KeyRange::Key(key))).await?,
+        };
+        Ok(TaskEnd::Written {
+            applied,
+            revision,
+            found,
+            results,
+            repeated: record.is_some(),
+        })
+    }
+
+    /// Applies the transaction unless there is a record under its name. Returns that record, if any.
+    async fn write_once(
+        &self,
+        mut transaction: Transaction,
+        mark: Mark,
+    ) -> Result<(Transacted, Option<KeyValue>)> {
+        let (record, lease) = (mark.record_key(), self.lease_for_records().await?);
+        transaction.then.extend(mark.records(true, lease));
+        let is_read = |action: &Action| matches!(action, Action::Get { .. });
+        if transaction.otherwise.iter().all(is_read) {
+            return self.unless_recorded(transaction, record).await;
+        }
+        // A condition on the record would send a copy into the `else` branch. So an empty record is written first.
+        let reserve = Transaction {
+            then: vec![Action::Put {
+                key: record.clone(),
+                value: Bytes::new(),
+                lease: Some(lease),
+            }],
+            ..Transaction::default()
+        };
+        let (reserved, earlier) = self.unless_recorded(reserve, record.clone()).await?;
+        if earlier.is_some() {
+            return Ok((reserved, earlier));
+        }
+        transaction.otherwise.extend(mark.records(false, lease));
+        let done = self.kv.transact(transaction).await;
+        if !matches!(done, Ok(_) | Err(Error::Unknown(_))) {
+            let _ = self
+                .kv
+                .act([], [Action::Delete(KeyRange::Key(record))])
+                .await;
+        }
+        Ok((done?, None))
+    }
+
+    async fn unless_recorded(
+        &self,
+        mut transaction: Transaction,
+        record: Bytes,
+    ) -> Result<(Transacted, Option<KeyValue>)> {
+        transaction.otherwise.push(Action::Get {
+            range: KeyRange::Key(record.clone()),
+            oldest: 0,
+        });
+        transaction.conditions.push(Condition {
+            key: record,
+            target: Target::Version(0),
+            comparison: Comparison::Equal,
+        });
+        let mut done = self.kv.transact(transaction).await?;
+        let record = match done.results.pop_if(|_| !done.succeeded) {
+            Some(ActionResult::Got(mut pairs)) => pairs.pop(),
+            _ => None,
+        };
+        Ok((done, record))
+    }
+
+    async fn lease_for_records(&self) -> Result<LeaseId> {
+        let now = clock::now();
+        let known = self.records().as_mut().and_then(|it| it.take(1, now));
+        if let Some(lease) = known {
+            return Ok(lease);
+        }
+        let lease = self.kv.grant(RecordLease::TTL).await?.lease();
+        *self.records() = Some(RecordLease::new(lease, now));
+        Ok(lease)
+    }
+
+    fn records(&self) -> MutexGuard<'_, Option<RecordLease>> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn keys_of(range: KeyRange) -> RangeRequest {
+    RangeRequest {
+        keys_only: true,
+        ..RangeRequest::all(range)
+    }
+}

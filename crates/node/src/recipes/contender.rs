@@ -1,0 +1,253 @@
+//! Contending for a lock or an election across outages: queue, lose the lease, queue again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::error::{Error, Result};
+use crate::recipes::lock::Held;
+use crate::recipes::session::Session;
+use crate::state::kv::Kv;
+
+/// The pause after an attempt that failed.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// A grant that got no answer has twice the time at the next attempt, up to so many timeouts: a client cannot measure
+/// the disks of the nodes.
+const MAX_GRANT_TIMEOUTS: u32 = 4;
+
+/// A lock or an election to contend for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// A place in a lock or a semaphore: [`Session::semaphore`].
+    Lock {
+        /// The lock's name.
+        name: String,
+        /// How many may hold it at once.
+        permits: u32,
+    },
+    /// The win of a named election: [`Session::campaign`].
+    Election {
+        /// The election's name.
+        name: String,
+        /// The value that others see of the winner.
+        value: Bytes,
+    },
+}
+
+/// Contends for a [`Claim`], each time under a new [`Session`] that ends when the [`Held`] is dropped.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use raft_over_mqtt::{Claim, Cluster};
+///
+/// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
+/// let claim = Claim::Lock { name: "press-7".into(), permits: 1 };
+/// let mut contender = cluster.contend(claim, Duration::from_secs(5));
+/// loop {
+///     let held = contender.next().await?; // outlasts outages
+///     println!("held with token {}", held.token());
+///     held.lost().await;
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Contender {
+    kv: Kv,
+    claim: Claim,
+    ttl: Duration,
+    ttl_follows_link: bool,
+    /// Whether `next` retries after transient errors.
+    retries: bool,
+    /// The session of the present attempt, before it has joined the queue.
+    session: Option<Session>,
+    has_failed: bool,
+    grant_timeouts: u32,
+}
+
+/// The result of one [`Contender::step`].
+#[derive(Debug)]
+pub enum Progress {
+    /// An attempt has begun under this session. The next step joins the queue.
+    Begun(Session),
+    /// The claim is held.
+    Held(Held),
+    /// Others hold the claim. Only [`Contender::try_step`] gives this.
+    Occupied,
+}
+
+impl Contender {
+    /// Makes the time to live a minimum that grows on a slow link: [`Kv::ttl_or_longer`].
+    #[must_use]
+    pub fn or_longer(self) -> Contender {
+        Contender {
+            ttl_follows_link: true,
+            ..self
+        }
+    }
+
+    /// Makes [`Contender::next`] return transient errors too, until a place in the queue has been lost once. So a
+    /// cluster that was never reached is reported, and an outage during the wait is outlasted.
+    #[must_use]
+    pub fn failing_at_first(self) -> Contender {
+        Contender {
+            retries: false,
+            ..self
+        }
+    }
+
+    /// Sets the time to live of the following sessions.
+    pub fn set_ttl(&mut self, ttl: Duration) {
+        self.ttl = ttl;
+    }
+
+    /// Waits until the claim is held. After an outage it joins the queue again. Safe to cancel: a call that is dropped
+    /// leaves the queue.
+    ///
+    /// # Errors
+    /// Those that are not [transient](Error::is_transient): [`Error::Refused`] for a wrong name or number of permits,
+    /// [`Error::Full`], and [`Error::Closed`] once the node or client has ended.
+    pub async fn next(&mut self) -> Result<Held> {
+        loop {
+            match self.step().await {
+                Ok(Progress::Held(held)) => return Ok(held),
+                Ok(_) => {}
+                Err(Error::NoSuchLease) => self.retries = true,
+                Err(error) if self.retries && error.is_transient() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// One step of [`Contender::next`], for callers that report sessions and errors: begins a session, or waits in the
+    /// queue under it.
+    ///
+    /// # Errors
+    /// Why this attempt failed. The next step begins another one, after a pause.
+    pub async fn step(&mut self) -> Result<Progress> {
+        self.advance(true).await
+    }
+
+    /// As [`Contender::step`], but does not wait for other holders.
+    ///
+    /// # Errors
+    /// As [`Contender::step`].
+    pub async fn try_step(&mut self) -> Result<Progress> {
+        self.advance(false).await
+    }
+
+    async fn advance(&mut self, waits: bool) -> Result<Progress> {
+        if self.has_failed {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let progress = match self.session.take() {
+            None => self.begin().await.map(Progress::Begun),
+            Some(session) => {
+                let held = session.claim(&self.claim, waits).await;
+                held.map(|held| held.map_or(Progress::Occupied, Progress::Held))
+            }
+        };
+        self.has_failed = progress.is_err();
+        progress
+    }
+
+    async fn begin(&mut self) -> Result<Session> {
+        let ttl = match self.ttl_follows_link {
+            true => self.kv.ttl_or_longer(self.ttl),
+            false => self.ttl,
+        };
+        let kv = self.kv.with_timeout_times(self.grant_timeouts);
+        let begun = Session::begin(&kv, ttl).await;
+        self.grant_timeouts = match begun {
+            // The request was sent, so there is a leader.
+            Err(Error::Unknown(_)) => MAX_GRANT_TIMEOUTS.min(2 * self.grant_timeouts),
+            _ => 1,
+        };
+        Ok(self.session.insert(begun?).clone())
+    }
+}
+
+impl Session {
+    async fn claim(&self, claim: &Claim, waits: bool) -> Result<Option<Held>> {
+        match (claim, waits) {
+            (Claim::Lock { name, permits }, true) => self.semaphore(name, *permits).await.map(Some),
+            (Claim::Lock { name, permits }, false) => self.try_semaphore(name, *permits).await,
+            (Claim::Election { name, value }, true) => {
+                self.campaign(name, value.clone()).await.map(Some)
+            }
+            (Claim::Election { name, value }, false) => {
+                self.try_campaign(name, value.clone()).await
+            }
+        }
+    }
+}
+
+impl Kv {
+    /// Contends for a lock or an election. If this process vanishes, the others wait for `ttl` at most.
+    pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
+        Contender {
+            kv: self.clone(),
+            claim,
+            ttl,
+            ttl_follows_link: false,
+            retries: true,
+            session: None,
+            has_failed: false,
+            grant_timeouts: 1,
+        }
+    }
+
+    /// Runs `work` while this process is the winner of a named election: begins when it has won, drops the
+    /// future that `work` gave when that is no longer certain, and stands again, until one such future comes
+    /// to its end. Then the next one wins at once.
+    ///
+    /// A cluster has any number of elections, and the winner of one need not lead the cluster: for what the
+    /// leader is to do there is [`RaftNode::while_leader`](crate::RaftNode::while_leader). `value` is what
+    /// others see of the winner in [`Kv::elected`]. If this process vanishes, they wait for `ttl` at most.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    ///
+    /// # async fn collect(token: raft_over_mqtt::LockToken) {}
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// let ttl = Duration::from_secs(5);
+    /// node.kv()
+    ///     .while_elected("collector", "gw-1", ttl, |held| async move {
+    ///         collect(held.token()).await // on one node at a time
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Contender::next`]. While no leader answers it goes on trying.
+    pub async fn while_elected<F, W, T>(
+        &self,
+        name: &str,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+        mut work: F,
+    ) -> Result<T>
+    where
+        F: FnMut(Arc<Held>) -> W,
+        W: Future<Output = T>,
+    {
+        let (name, value) = (name.to_owned(), value.into());
+        let mut contender = self.contend(Claim::Election { name, value }, ttl);
+        loop {
+            let held = Arc::new(contender.next().await?);
+            let working = work(Arc::clone(&held));
+            let done = tokio::select! {
+                biased;
+                () = held.lost() => None,
+                done = working => Some(done),
+            };
+            // A lease that cannot be revoked now expires.
+            let _ = held.session().end().await;
+            if let Some(done) = done {
+                return Ok(done);
+            }
+        }
+    }
+}

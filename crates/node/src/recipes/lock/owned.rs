@@ -1,0 +1,89 @@
+//! A place in a queue that belongs to a named owner instead of a session: the locks and elections of JSON requests.
+//!
+//! The place has a lease of its own, which each request renews. So its client needs no lasting connection, and may go on
+//! at another node.
+
+use std::time::Duration;
+
+use replica::{Action, Comparison, Condition, KeyRange, KeyValue, LeaseId, OwnedPlace, Target};
+
+use super::queue::check_permits;
+use crate::error::{Error, Result};
+use crate::state::kv::Kv;
+
+/// An owner's position in a queue.
+pub(crate) struct Position {
+    /// The number of contenders before the owner.
+    pub(crate) ahead: usize,
+    pub(crate) token: u64,
+}
+
+impl Kv {
+    /// Takes the owner's place, or renews it.
+    pub(crate) async fn keep_place(&self, place: &OwnedPlace) -> Result<Position> {
+        let queue = KeyRange::Prefix(place.queue.clone());
+        let mut entries = self.list(queue.clone()).await?.pairs;
+        let known = entries.iter().find(|entry| entry.key == place.key);
+        // A holder that changed its number of permits could let others in beside it.
+        if let Some(permits) = place.permits {
+            check_permits(permits, known.map(|known| &known.value))?;
+        }
+        let ttl = match known {
+            Some(known) => self.renew(known.lease).await?,
+            None => None,
+        };
+        let known = known.filter(|_| ttl.is_some());
+        if ttl != Some(place.ttl) || known.is_some_and(|known| known.value != place.value) {
+            // If the same owner asks twice at once, the other request may write the key.
+            self.write_place(place, known).await?;
+            entries = self.list(queue).await?.pairs;
+        }
+        let own = entries.iter().find(|entry| entry.key == place.key);
+        let own = own.ok_or(Error::Busy)?;
+        let ahead = || entries.iter().filter(|entry| entry.created < own.created);
+        if let Some(permits) = place.permits
+            && let Err(error) = check_permits(permits, ahead().map(|entry| &entry.value))
+        {
+            let _ = self.revoke(own.lease).await;
+            return Err(error);
+        }
+        Ok(Position {
+            ahead: ahead().count(),
+            token: own.created,
+        })
+    }
+
+    /// Renews a lease. Returns its time to live, or `None` if it has ended.
+    async fn renew(&self, lease: LeaseId) -> Result<Option<Duration>> {
+        match self.keep_alive(lease).await {
+            Ok(granted) => Ok(Some(Duration::from_millis(granted.grant.ttl_ms))),
+            Err(Error::NoSuchLease) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes the key under a new lease. A `known` key moves to that lease and keeps its position.
+    async fn write_place(&self, place: &OwnedPlace, known: Option<&KeyValue>) -> Result<()> {
+        let lease = self.grant(place.ttl).await?.lease();
+        let unchanged = Condition {
+            key: place.key.clone(),
+            target: Target::Created(known.map_or(0, |known| known.created)),
+            comparison: Comparison::Equal,
+        };
+        let put = Action::Put {
+            key: place.key.clone(),
+            value: place.value.clone(),
+            lease: Some(lease),
+        };
+        let written = self.act([unchanged], [put]).await;
+        let unused = match &written {
+            Ok(done) if done.succeeded => known.map(|known| known.lease),
+            Err(Error::Unknown(_)) => None,
+            _ => Some(lease),
+        };
+        if let Some(unused) = unused {
+            let _ = self.revoke(unused).await;
+        }
+        written.map(drop)
+    }
+}
