@@ -9,7 +9,7 @@ use tokio::task::AbortHandle;
 
 use crate::answer::{Answer, Reply};
 use crate::claim::Claim;
-use crate::failure::Failure;
+use crate::failure::{Failure, Spelling};
 use crate::handles::{Handle, Handles};
 use crate::node::{Heart, NodeState};
 use crate::operations::carry_out;
@@ -25,8 +25,7 @@ pub struct Engine {
 struct Inner {
     /// Takes the replies. Called on a thread of the runtime.
     answers: Box<dyn Fn(Reply) + Send + Sync>,
-    /// The names of options and functions in the caller's language, by ours.
-    words: &'static [(&'static str, &'static str)],
+    spelling: Spelling,
     /// The requests whose answers are awaited, and how to abort each. `Stop` and `Release` are never aborted.
     asked: Mutex<HashMap<u64, Option<AbortHandle>>>,
     handles: Handles,
@@ -37,18 +36,18 @@ struct Inner {
 }
 
 impl Engine {
-    /// An engine that gives the result of each request to `answers`, with failures in the caller's `words`.
+    /// An engine that gives the result of each request to `answers`, with failures in the caller's `spelling`.
     ///
     /// # Errors
     /// When the system gives no threads.
     pub fn new(
-        words: &'static [(&'static str, &'static str)],
+        spelling: Spelling,
         answers: impl Fn(Reply) + Send + Sync + 'static,
     ) -> std::io::Result<Engine> {
         Ok(Engine {
             inner: Arc::new(Inner {
                 answers: Box::new(answers),
-                words,
+                spelling,
                 asked: Mutex::default(),
                 handles: Handles::default(),
                 last: AtomicU64::new(0),
@@ -173,7 +172,7 @@ impl Inner {
                 lock(&self.handles.0).extend(handle.map(|handle| (number, handle)));
                 (answer, None)
             }
-            Err(failure) => (Answer::Nothing, Some(failure.in_words(self.words))),
+            Err(failure) => (Answer::Nothing, Some(failure.spelled(self.spelling))),
         };
         (self.answers)(Reply {
             number,

@@ -14,7 +14,13 @@ pub struct Failure {
     pub oldest: Option<u64>,
     /// Of `NOT_FORMED`: the voters that are missing.
     pub missing: Vec<String>,
+    /// The end of the message. Names of options and functions stand in braces, as JavaScript spells them.
+    #[serde(skip)]
+    names: &'static str,
 }
+
+/// Spells an option or a function of JavaScript in the caller's language: `clusterKey`, or `insecure: true`.
+pub type Spelling = fn(&str) -> String;
 
 impl Failure {
     pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Failure {
@@ -23,6 +29,7 @@ impl Failure {
             message: message.into(),
             oldest: None,
             missing: Vec::new(),
+            names: "",
         }
     }
 
@@ -66,11 +73,19 @@ impl Failure {
         Failure::new(code, error.to_string())
     }
 
-    /// The same in the words of a language.
-    #[must_use]
-    pub fn in_words(mut self, words: &[(&str, &str)]) -> Failure {
-        for (ours, theirs) in words {
-            self.message = self.message.replace(ours, theirs);
+    /// Continues the message with a text that has names of options in braces.
+    pub(crate) fn naming(self, names: &'static str) -> Failure {
+        Failure { names, ..self }
+    }
+
+    /// Completes the message in the caller's language.
+    pub(crate) fn spelled(mut self, spell: Spelling) -> Failure {
+        let parts = std::mem::take(&mut self.names).split(['{', '}']);
+        for (place, part) in parts.enumerate() {
+            match place % 2 {
+                0 => self.message += part,
+                _ => self.message += &spell(part),
+            }
         }
         self
     }
@@ -101,6 +116,17 @@ impl From<Error> for Failure {
         match error {
             Error::Compacted { oldest } => failure.oldest = Some(oldest),
             Error::NotFormed { missing, .. } => failure.missing = missing,
+            // The library's remedies for these are commands of `mqraft`.
+            Error::TimedOut(waited) => {
+                failure.message = format!(
+                    "no answer in {waited:?}: is there a leader, and are cluster, prefix and cluster key the right ones?"
+                );
+            }
+            Error::Insecure { broker } => {
+                failure.message =
+                    format!("insecure mode is for a broker on this machine, and {broker} is not: ");
+                failure.names = "make a key with {generateKey}() and give it to every node";
+            }
             _ => {}
         }
         failure

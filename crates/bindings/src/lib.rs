@@ -30,7 +30,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use answer::{Answer, Change, Entry, Event, MemberInfo, NodeInfo, Outcome, Reply, StatusInfo};
 pub use data::{Millis, Range, Sum};
 pub use engine::Engine;
-pub use failure::Failure;
+pub use failure::{Failure, Spelling};
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
 pub use request::Request;

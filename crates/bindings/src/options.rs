@@ -159,9 +159,9 @@ impl Options {
             mqtt = mqtt.keep_alive(time.0);
         }
         if let Some(version) = &self.mqtt_version {
-            let version = version
-                .parse()
-                .map_err(|error| Failure::option(&format!("mqttVersion {version:?}: {error}")))?;
+            let version = version.parse().map_err(|error| {
+                Failure::option(&format!("{version:?}: {error}")).naming(" (`{mqttVersion}`)")
+            })?;
             mqtt = mqtt.version(version);
         }
         if let Some(name) = &self.alpn {
@@ -174,8 +174,8 @@ impl Options {
         Ok(mqtt)
     }
 
-    /// The cluster keys; `None` if no option names them.
-    fn keys(&self) -> Result<Option<KeyRing>, Failure> {
+    /// The cluster keys.
+    fn keys(&self) -> Result<KeyRing, Failure> {
         let without = [self.insecure, self.trust_broker].contains(&Some(true));
         match (&self.cluster_key, &self.cluster_key_file, without) {
             (Some(text), None, false) => {
@@ -183,14 +183,14 @@ impl Options {
                 let file = file.map_err(|error| {
                     Failure::option(&format!("the cluster key cannot be used: {error}"))
                 })?;
-                Ok(Some(file.ring()))
+                Ok(file.ring())
             }
-            (None, Some(file), false) => Ok(Some(KeyFile::read(file)?.ring())),
-            (None, None, true) => Ok(Some(KeyRing::insecure())),
-            (None, None, false) => Ok(None),
-            _ => Err(Failure::option(
-                "give one of `clusterKey`, `clusterKeyFile`, `insecure` and `trustBroker`, not several",
+            (None, Some(file), false) => Ok(KeyFile::read(file)?.ring()),
+            (None, None, true) => Ok(KeyRing::insecure()),
+            (None, None, false) => Err(Failure::option("the cluster key is missing: give ").naming(
+                "`{clusterKey}` or `{clusterKeyFile}` ({generateKey}() makes a key), or `{insecure: true}` for a broker on this machine",
             )),
+            _ => Err(Failure::option("give only one of ").naming("`{clusterKey}`, `{clusterKeyFile}`, `insecure` and `{trustBroker}`")),
         }
     }
 
@@ -216,17 +216,17 @@ impl Options {
         if self.witness == Some(true) {
             node = node.witness();
         }
-        if let Some(keys) = self.keys()? {
-            node = node.keys(keys);
+        let node = node.keys(self.keys()?);
+        match self.data_dir {
+            Some(_) => Ok(node),
+            None => Err(Failure::option("a node needs a ")
+                .naming("`{dataDir}`: its votes and its log must outlive the process")),
         }
-        Ok(node)
     }
 
     /// A client's brokers, prefix, cluster name and cluster keys.
     pub(crate) fn client(&self) -> Result<(Mqtt, String, String, KeyRing), Failure> {
-        let keys = self.keys()?.ok_or(Error::Missing(
-            "a client needs the cluster key, or --insecure for a broker on this machine",
-        ))?;
+        let keys = self.keys()?;
         let prefix = self.prefix.clone();
         let cluster = self.cluster.clone();
         Ok((

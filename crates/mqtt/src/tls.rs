@@ -113,7 +113,7 @@ pub enum TlsFault {
     },
     /// The broker's certificate names no host as today's certificates do.
     #[error(
-        "the broker's certificate has no subjectAltName; give the authority that signed it (--ca), or issue it \
+        "the broker's certificate has no subjectAltName; give the authority that signed it (--ca, or the option `ca`), or issue it \
          anew: openssl x509 -req -in server.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 \
          -out server.crt -extfile <(echo subjectAltName=DNS:{host})"
     )]
@@ -123,13 +123,13 @@ pub enum TlsFault {
     },
     /// The broker shows an authority's certificate, or one that signed itself.
     #[error(
-        "the broker's certificate is one that signed itself; give that very certificate as the authority (--ca)"
+        "the broker's certificate is one that signed itself; give that very certificate as the authority (--ca, or the option `ca`)"
     )]
     OwnAuthority,
     /// The broker's certificate is signed by an unknown authority.
     #[error(
         "the broker's certificate is signed by an unknown authority; \
-         give the certificate of that authority (--ca)"
+         give the certificate of that authority (--ca, or the option `ca`)"
     )]
     UnknownIssuer,
     /// The broker's certificate is expired.

@@ -161,7 +161,7 @@ pub enum Error {
     /// No answer in time, and nothing was changed: a read, or a write that found no leader to be
     /// sent to.
     #[error(
-        "no answer in {0:?}: is there a leader (see `mqraft status`), and are cluster, prefix and key file the right ones?"
+        "no answer in {0:?}: is there a leader (see `mqraft status`), and are cluster, prefix and cluster key the right ones?"
     )]
     TimedOut(Duration),
     /// The cluster is not formed: its first start needs all voters.

@@ -16,26 +16,6 @@ use napi_derive::napi;
 /// How long the end of a thread may wait for its nodes to hand over the lead.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Options and functions by their names in JavaScript.
-const WORDS: &[(&str, &str)] = &[
-    (
-        "the cluster key (`mqraft keygen` makes one), or --insecure for",
-        "`clusterKey` or `clusterKeyFile` (generateKey() makes a key), or `insecure: true` for",
-    ),
-    (
-        "the cluster key, or --insecure for",
-        "`clusterKey` or `clusterKeyFile`, or `insecure: true` for",
-    ),
-    (
-        "make a cluster key with `mqraft keygen`",
-        "make a key with generateKey()",
-    ),
-    ("a node needs a data directory", "a node needs a `dataDir`"),
-    (" (see `mqraft status`)", ""),
-    ("key file the right ones", "cluster key the right ones"),
-    ("(--ca)", "(`ca`)"),
-];
-
 /// An engine of one thread of JavaScript.
 #[napi]
 pub struct Engine {
@@ -57,7 +37,7 @@ impl Engine {
             .build_threadsafe_function::<Reply>()
             .weak::<true>()
             .build_callback(|context| context.env.to_js_value(&context.value))?;
-        let engine = bindings::Engine::new(WORDS, move |outcome| {
+        let engine = bindings::Engine::new(str::to_owned, move |outcome| {
             // Without a JavaScript thread there is no receiver.
             let _ = told.call(outcome, ThreadsafeFunctionCallMode::NonBlocking);
         });

@@ -19,34 +19,14 @@ use pythonize::{depythonize, pythonize};
 /// How long the end of a program may wait for its nodes to hand over the lead.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Options and functions by their names in Python.
-const WORDS: &[(&str, &str)] = &[
-    (
-        "the cluster key (`mqraft keygen` makes one), or --insecure for",
-        "`cluster_key` or `cluster_key_file` (generate_key() makes a key), or `insecure=True` for",
-    ),
-    (
-        "the cluster key, or --insecure for",
-        "`cluster_key` or `cluster_key_file`, or `insecure=True` for",
-    ),
-    (
-        "make a cluster key with `mqraft keygen`",
-        "make a key with generate_key()",
-    ),
-    ("a node needs a data directory", "a node needs a `data_dir`"),
-    (
-        "`clusterKey`, `clusterKeyFile`",
-        "`cluster_key`, `cluster_key_file`",
-    ),
-    (
-        "`insecure` and `trustBroker`",
-        "`insecure` and `trust_broker`",
-    ),
-    ("mqttVersion", "mqtt_version"),
-    (" (see `mqraft status`)", ""),
-    ("key file the right ones", "cluster key the right ones"),
-    ("(--ca)", "(`ca`)"),
-];
+/// An option or a function as Python spells it.
+fn spelling(name: &str) -> String {
+    let letters = name.chars().flat_map(|letter| {
+        let gap = letter.is_ascii_uppercase().then_some('_');
+        gap.into_iter().chain([letter.to_ascii_lowercase()])
+    });
+    letters.collect::<String>().replace(": true", "=True")
+}
 
 /// Answers that Python has not taken.
 type Answers = Arc<Mutex<VecDeque<Reply>>>;
@@ -78,7 +58,7 @@ impl Engine {
         wake.set_nonblocking(true)?;
         let answers = Answers::default();
         let told = Arc::clone(&answers);
-        let engine = bindings::Engine::new(WORDS, move |outcome| {
+        let engine = bindings::Engine::new(spelling, move |outcome| {
             lock(&told).push_back(outcome);
             // If it is full, Python is awake already.
             let _ = (&wake).write(&[1]);

@@ -4,9 +4,9 @@ use raft::Raft;
 
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
-use super::world::{HOP, name};
+use super::world::name;
+use crate::Input;
 use crate::wire::{Operation, Write};
-use crate::{Input, Replica};
 
 /// The founder's image from when it was alone, and the machines `others` that joined after it.
 fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
@@ -205,20 +205,17 @@ fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
     plant.run(3 * SECOND);
     let last = kept.last().expect("entries");
     assert_eq!(plant.world.node("a").replica.term(), last.term);
+    plant.world.loses_lobby = true;
     plant.boot("b");
-    let a = plant.world.node("a");
-    let (key, incarnation) = (a.config.key, a.replica.incarnation());
-    let is_ready = |b: &Replica| b.raft().is_some() && b.peers().is_admitted(key, incarnation);
-    while !is_ready(&plant.world.node("b").replica) {
-        plant.world.run(HOP);
-    }
-    plant.world.loses_every = 1;
+    plant.run(SECOND);
     while plant.world.node("a").replica.status().last_index <= last.index.0 + 1 {
         let put = Operation::Write(Write::put("position", "v"));
         plant.world.ask("a", put, SECOND).expect("it leads alone");
     }
-    assert_eq!(plant.trouble("a"), "", "it has not been asked");
-    plant.world.loses_every = 0;
+    plant.run(SECOND);
+    assert_eq!(plant.trouble("b"), "", "it has no answer");
+    assert_eq!(plant.disk("b").durable.entries, kept);
+    plant.world.loses_lobby = false;
     plant.run(3 * SECOND);
     assert_eq!(plant.disk("b").durable.entries, kept);
     assert!(plant.trouble("b").contains("put back from an old copy"));

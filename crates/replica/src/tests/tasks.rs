@@ -5,12 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Settings, Time};
 
+use super::plant::Plant;
 use super::world::{World, name};
-use crate::client::requests::Token;
+use crate::client::requests::{Done, Token};
+use crate::outside::json_api::{ApiRequest, WriteAccess};
 use crate::replica::{Config, Input, LeaderTask, Mark, TaskEnd, Work};
 use crate::state::{
     Action, Comparison, Condition, KeyRange, RangeReading, RangeRequest, Target, Transaction,
 };
+use crate::wire::{Operation, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -333,4 +336,49 @@ fn what_came_too_early_or_too_late_is_not_done() {
         assert_eq!(world.node(leader).ended[&token], TaskEnd::NotLeader);
     }
     assert_eq!(value(&mut world, leader), None);
+}
+
+fn json(request: &str) -> Work {
+    let request = ApiRequest::read(request.as_bytes(), &WriteAccess::everywhere());
+    request.expect("a request").question.work(None)
+}
+
+#[test]
+fn a_transaction_changes_no_key_with_a_lease() {
+    let mut world = World::formed(&VOTERS);
+    let leader = leader(&mut world);
+    let mut write = |write| world.ask(leader, Operation::Write(write), SECOND);
+    let Ok(Done::Granted(grant)) = write(Write::Grant { ttl_ms: 60_000 }) else {
+        panic!("no lease");
+    };
+    let (key, value, lease) = ("door/1".into(), "open".into(), Some(grant.lease));
+    write(Write::Put { key, value, lease }).expect("written");
+    for steps in [
+        r#""then":[{"put":"door/1","value":"shut"}]"#,
+        r#""else":[{"delete":"door/","prefix":true}]"#,
+    ] {
+        let work = json(&format!(r#"{{"op":"txn",{steps}}}"#));
+        assert_eq!(end(&mut world, leader, work), TaskEnd::Leased, "{steps}");
+    }
+    let beside = json(r#"{"op":"txn","then":[{"get":"door/1"},{"put":"door/2","value":"shut"}]}"#);
+    assert!(written(&end(&mut world, leader, beside)).0);
+}
+
+/// A release lets the next in the queue hold the lock.
+#[test]
+fn no_lock_is_released_while_another_cluster_goes_on() {
+    let mut plant = Plant::of(&VOTERS);
+    plant.put("a", "door");
+    plant.cut_power();
+    plant.boot_empty("new");
+    plant.run(3 * SECOND);
+    plant.put("new", "position");
+    VOTERS.into_iter().for_each(|who| plant.boot(who));
+    plant.run(5 * SECOND);
+    let leads = |who: &&str| plant.world.node(who).replica.status().role == "leader";
+    let leader = VOTERS.into_iter().find(leads).expect("a leader");
+    let unlock = || json(r#"{"op":"unlock","name":"press","owner":"plc"}"#);
+    assert_eq!(end(&mut plant.world, leader, unlock()), TaskEnd::Busy);
+    plant.run(25 * SECOND);
+    written(&end(&mut plant.world, leader, unlock()));
 }

@@ -46,6 +46,8 @@ pub(super) struct World {
     pub(super) exact_only: bool,
     /// Frames to all nodes are lost.
     pub(super) loses_broadcasts: bool,
+    /// Hellos and other frames of the lobby are lost.
+    pub(super) loses_lobby: bool,
     /// Of messages to one node each so-manieth is lost; 0: none.
     pub(super) loses_every: u32,
     /// How many there were.
@@ -126,6 +128,7 @@ impl World {
             retained: BTreeMap::new(),
             exact_only: false,
             loses_broadcasts: false,
+            loses_lobby: false,
             loses_every: 0,
             unicasts: 0,
             queue: VecDeque::new(),
@@ -303,6 +306,14 @@ impl World {
             return true;
         }
         let is_unicast = publish.topic.contains("/rpc/") && !publish.topic.contains("/rpc/all/");
+        let root = publish.topic.split("/rpc/").next().unwrap_or_default();
+        let is_lobby = |header: Header| header.cluster == ClusterId::new(root, None);
+        if self.loses_lobby
+            && is_unicast
+            && Header::parse(&publish.payload, VERSION).is_ok_and(is_lobby)
+        {
+            return true;
+        }
         self.unicasts += u32::from(is_unicast);
         is_unicast && self.loses_every > 0 && self.unicasts.is_multiple_of(self.loses_every)
     }
