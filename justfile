@@ -92,6 +92,10 @@ bench-volume:
 bench-traffic seconds="60":
     cargo bench -p mqraft --bench spine -- traffic --rounds {{seconds}}
 
+# So many observers on one Mosquitto: their arrival, a quiet minute, kills, a restart of the broker.
+bench-presence observers="10000":
+    cargo bench -p mqraft --bench spine -- presence --rounds {{observers}}
+
 # Memory, restart, catch-up, snapshots, watches, leases, observers: at the usual size and at ten times it (`--only watches`: one of them).
 bench-size *args="":
     cargo bench -p mqraft --bench spine -- size {{args}}

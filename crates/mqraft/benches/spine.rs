@@ -14,18 +14,21 @@
 //! | `brokers` | one of two brokers is killed: how long nothing is committed |
 //! | `volume` | bytes that the leader sends for each byte committed |
 //! | `traffic` | packets a second of thirty idle nodes |
-//! | `idle` | what a node costs that does nothing |
+//! | `presence` | `--rounds` observers arrive, idle, die, and outlast a restart of the broker |
+//! | `idle` | the cost of an idle node |
 //! | `size` | memory, restarts, snapshots, watches, leases, observers: at the usual size and at ten times it |
-//! | `soak` | an even load for `--rounds` minutes: what grows, comes late or is lost; exit code 1 if anything does |
+//! | `soak` | an even load for `--rounds` minutes: exit code 1 if anything grows, comes late or is lost |
 //!
-//! `--rounds N` makes fewer or more of whatever a figure is made of. `size --only watches` takes one line, and
+//! `--rounds N` sets the number of samples. `size --only watches` takes one line, and
 //! `commits --only sealed,etcd` the rows with either word;
 //! `soak --kill-every 5m` kills a node now and then. `BENCH_PROGRAM=/path/to/mqraft` starts nodes of
-//! another build. Machines are noisy: what is to be compared takes turns within one run, and what is printed
-//! are medians over the rounds.
+//! another build. Machines are noisy: the contenders take turns within one run, and the figures are medians
+//! over the rounds.
 
 mod brokers;
+mod command;
 mod commits;
+mod counters;
 #[allow(unused_imports, reason = "its own tests are none here")]
 #[path = "../src/settings/duration.rs"]
 mod duration;
@@ -34,16 +37,15 @@ mod failover;
 mod floor;
 mod idle;
 mod jetstream;
-mod nodes;
 mod peer;
+mod presence;
 mod product;
+mod setup;
 mod silence;
-mod site;
 mod size;
 mod soak;
 mod table;
 mod traffic;
-mod usage;
 mod volume;
 
 use std::process::ExitCode;
@@ -68,11 +70,12 @@ fn main() -> ExitCode {
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("create a directory");
     match words[0] {
         "commits" => commits::print(dir.path(), rounds.unwrap_or(5), after(&words, "--only")),
-        "failover" => failover::print(dir.path(), rounds.unwrap_or(200)),
+        "failover" => failover::print(rounds.unwrap_or(200)),
         "silence" => silence::print(dir.path(), rounds.unwrap_or(100)),
         "brokers" => brokers::print(dir.path(), rounds.unwrap_or(20)),
         "volume" => volume::print(),
         "traffic" => traffic::print(dir.path(), rounds.unwrap_or(60)),
+        "presence" => presence::print(dir.path(), rounds.unwrap_or(10_000)),
         "idle" => idle::print(dir.path()),
         "size" => size::print(dir.path(), rounds.unwrap_or(3), after(&words, "--only")),
         "soak" => {

@@ -1,5 +1,5 @@
 //! A cluster of processes on this machine, for `demo` and `bench`: each node is a process of this very
-//! program. What it last said of itself is kept here; it dies by SIGKILL, or when we do.
+//! program. Its last status is kept here; it ends by a signal, or when we do.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Instant;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
@@ -15,22 +16,22 @@ use tokio::sync::mpsc;
 
 use crate::exit::{Exit, Failure};
 
-/// What all nodes of the cluster have in common.
+/// The settings that all nodes of the cluster share.
 pub(crate) struct Cluster {
     /// Where the broker is and how to be let in, as variables of the nodes' environment: a password
     /// does not belong on a command line.
     pub(crate) broker: Vec<(&'static str, OsString)>,
     pub(crate) name: String,
     pub(crate) voters: Vec<String>,
-    /// What follows for every node.
+    /// Further flags of every node.
     pub(crate) flags: Vec<OsString>,
-    /// Whether nodes say how they are: a line at each change, which takes time under load.
+    /// Whether nodes report their status: a line at each change, which takes time under load.
     pub(crate) reports: bool,
 }
 
 /// Something happened in the cluster.
 pub(crate) enum News {
-    /// A node said how it is.
+    /// A node reported its status.
     Status {
         node: usize,
         launch: u32,
@@ -65,9 +66,11 @@ pub(crate) struct Node {
     pub(crate) name: String,
     data_dir: PathBuf,
     process: Option<Child>,
-    /// Which of its processes this is; news of an earlier one is void.
+    /// Counts the starts: news of an earlier process is dropped.
     launch: u32,
     start_at: Option<Instant>,
+    /// Whether the process got SIGTERM, so that an exit code is no failure.
+    is_terminated: bool,
     status: Status,
 }
 
@@ -82,12 +85,15 @@ impl Node {
             process: None,
             launch: 0,
             start_at: None,
+            is_terminated: false,
             status: Status::default(),
         }
     }
 
     pub(crate) fn start(&mut self, reporter: &mpsc::UnboundedSender<News>) -> Result<(), Failure> {
         self.start_at = None;
+        self.is_terminated = false;
+        self.status = Status::default();
         self.launch += 1;
         let cannot = |error: std::io::Error| {
             Failure::new(Exit::Disk, format!("cannot start a node: {error}"))
@@ -156,13 +162,20 @@ impl Node {
         }
     }
 
+    /// SIGTERM: a leader hands over before it ends.
+    pub(crate) fn terminate(&mut self) {
+        if let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            self.is_terminated = kill_process(pid, Signal::TERM).is_ok();
+        }
+    }
+
     pub(crate) async fn ended(&mut self) {
         if let Some(process) = &mut self.process {
             let _ = process.wait().await;
         }
     }
 
-    // What is known of it.
+    // The last known status.
 
     pub(crate) fn pid(&self) -> Option<u32> {
         self.process.as_ref().and_then(Child::id)
@@ -180,7 +193,7 @@ impl Node {
         self.status.is_leader
     }
 
-    /// Whether it is of the cluster and knows a leader, itself or another.
+    /// Whether the node has joined and knows a leader, itself or another.
     pub(crate) fn follows(&self) -> bool {
         self.status.leader.is_some()
     }
@@ -216,7 +229,7 @@ impl Node {
         row
     }
 
-    /// Takes what it says of itself; what of it is worth telling.
+    /// Stores a status, and returns a line about a notable change.
     pub(crate) fn take_status(&mut self, launch: u32, status: Status) -> Option<String> {
         if launch != self.launch {
             return None;
@@ -246,11 +259,11 @@ impl Node {
         }
     }
 
-    /// Takes that its process has ended; how, if that was not known. It is to start again at
-    /// `start_at`.
+    /// Records the end of the process, and returns a line about it unless it was known. The node is
+    /// to start again at `start_at`.
     ///
     /// # Errors
-    /// When it ended by itself rather than by a signal.
+    /// When the process ended by itself rather than by a signal.
     pub(crate) async fn take_end(
         &mut self,
         launch: u32,
@@ -265,11 +278,8 @@ impl Node {
         let pid = process
             .id()
             .map_or(String::new(), |pid| format!(" (pid {pid})"));
-        if process
-            .wait()
-            .await
-            .is_ok_and(|ended| ended.code().is_some())
-        {
+        let has_code = process.wait().await.is_ok_and(|end| end.code().is_some());
+        if has_code && !self.is_terminated {
             let message = format!("{} stopped by itself: {}", self.name, self.last_words());
             return Err(Failure::new(Exit::Stopped, message));
         }
@@ -278,7 +288,7 @@ impl Node {
         Ok(Some(format!("{} was killed{pid}", self.name)))
     }
 
-    /// The last line of its log.
+    /// The last line of the node's log.
     pub(crate) fn last_words(&self) -> String {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         log.lines().last().unwrap_or("it left no word").to_owned()
@@ -298,7 +308,7 @@ pub(crate) fn program() -> std::io::Result<Command> {
     Ok(command)
 }
 
-/// Passes on what the node prints, with the time of its arrival.
+/// Passes on each of the node's statuses, with its time of arrival.
 async fn report(
     stdout: ChildStdout,
     node: usize,

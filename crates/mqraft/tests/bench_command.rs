@@ -26,9 +26,17 @@ const MEASURES: [(&str, &[&str], &[&str]); 5] = [
         &["leader", "client"],
     ),
     (
-        "failover --kills 2 --transfers 2 --election-timeout 500ms",
+        "failover --kills 2 --transfers 2 --stops 2 --election-timeout 500ms",
         &["round_trip", "will"],
-        &["first_commit", "exclusive", "transfer", "transfer_gap"],
+        &[
+            "elected",
+            "first_commit",
+            "exclusive",
+            "transfer",
+            "transfer_gap",
+            "stop",
+            "stop_gap",
+        ],
     ),
     (
         "fanout --watchers 4 --puts 10",

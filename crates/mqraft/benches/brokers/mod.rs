@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use testkit::Mosquitto;
 
-use crate::failover::row;
 use crate::product::{Cluster, Frames};
+use crate::setup::quiet_broker;
 use crate::table::{self, Table, milliseconds};
 
 /// How long the client writes undisturbed before each kill, and after it.
@@ -23,7 +23,7 @@ const BACK: Duration = Duration::from_secs(6);
 
 /// Measures so many kills and prints.
 pub(crate) fn print(dir: &Path, kills: usize) {
-    let broker = || Mosquitto::builder().line("log_type none").start();
+    let broker = || quiet_broker().start();
     let mut brokers = [broker(), broker()];
     let urls = brokers.each_ref().map(Mosquitto::url);
     let cluster = Cluster::start_on(&urls, dir, 3, Frames::Sealed);
@@ -50,11 +50,10 @@ pub(crate) fn print(dir: &Path, kills: usize) {
     }
     let [p99] = table::percentiles(ordinary.clone(), [99]);
     let [worst] = table::percentiles(longest.clone(), [100]);
-    let head = ["p50 ms", "p90", "p99", "longest"].map(str::to_owned);
-    let mut table = Table::new(head.into());
-    row(&mut table, "between commits, both brokers up", ordinary);
-    row(&mut table, "longest in such a second", ordinary_longest);
-    row(&mut table, "longest around a broker's kill", longest);
+    let mut table = Table::of_times();
+    table.times("between commits, both brokers up", ordinary);
+    table.times("longest in such a second", ordinary_longest);
+    table.times("longest around a broker's kill", longest);
     println!("{kills} kills");
     table.print();
     let beyond = worst.saturating_sub(p99);

@@ -4,10 +4,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use testkit::{Mosquitto, TempDir};
+use testkit::TempDir;
 
 use crate::peer::{Connection, Members, SHARED};
 use crate::product::{Cluster, Frames};
+use crate::setup::quiet_broker;
 use crate::table::{self, Table, milliseconds, per_second};
 use crate::{etcd, floor, jetstream};
 
@@ -46,11 +47,7 @@ pub(crate) fn print(dir: &Path, rounds: usize, only: Option<&str>) {
 
 /// The floor stands first; then all take turns, so that the machine's noise hits all alike.
 fn measure(nodelay: bool, dir: &Path, rounds: usize, only: Option<&str>) -> Vec<Contender> {
-    // Ends testkit's `log_type all`: a log line for each packet costs a fast stream a tenth.
-    let mosquitto = Mosquitto::builder()
-        .nodelay(nodelay)
-        .line("log_type none")
-        .start();
+    let mosquitto = quiet_broker().nodelay(nodelay).start();
     let broker = SocketAddr::from((Ipv4Addr::LOCALHOST, mosquitto.port()));
     let url = mosquitto.url();
     let settings = match nodelay {
@@ -74,8 +71,6 @@ fn measure(nodelay: bool, dir: &Path, rounds: usize, only: Option<&str>) -> Vec<
             "mqraft, sealed, 5 voters".to_owned(),
             Box::new(|| Some(of_product(&url, 5, Frames::Sealed))),
         ));
-    }
-    if nodelay {
         for (of_one, shared) in [
             (1, "a connection for each client"),
             (SHARED, "one for 16 clients"),
@@ -169,7 +164,7 @@ fn print_latency(all: &[Contender]) {
         "p99",
         "p50 / floor",
     ];
-    let mut table = Table::new(head.map(str::to_owned).into());
+    let mut table = Table::new(&head);
     let mut floor: &[Round] = &[];
     for contender in all.iter().filter(|c| !c.rounds.is_empty()) {
         if contender.name.starts_with("floor") {
@@ -200,7 +195,7 @@ fn print_throughput(all: &[Contender]) {
         "64 outside",
         "256 outside",
     ];
-    let mut table = Table::new(head.map(str::to_owned).into());
+    let mut table = Table::new(&head);
     for contender in all.iter().filter(|c| !c.rounds.is_empty()) {
         let mut figures = Vec::new();
         for rates in [|r: &Round| r.inside, |r: &Round| r.outside] {

@@ -2,14 +2,16 @@
 //!
 //! The members are those of Debian's package `etcd-server`, with its defaults: each write is synced.
 //! The client speaks gRPC over HTTP/2 on a raw socket, one thread a connection, with no more than
-//! `KV.Put` needs, so that what is measured is etcd and not a client library. Unlike the clients of
+//! `KV.Put` needs, so that etcd is measured and not a client library. Unlike the clients of
 //! ours that share the leader's process, it always stands outside.
 
 mod grpc;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use testkit::Process;
 
 pub(crate) use grpc::Connection;
 
@@ -33,11 +35,8 @@ pub(crate) fn start(dir: &Path) -> Option<Members<Connection>> {
             .args(["--listen-peer-urls", &url(peers[n])])
             .args(["--listen-client-urls", &url(clients[n])])
             .args(["--advertise-client-urls", &url(clients[n])])
-            .args(["--initial-advertise-peer-urls", &url(peers[n])])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        command.spawn().expect("etcd starts")
+            .args(["--initial-advertise-peer-urls", &url(peers[n])]);
+        Process::start(command, &dir)
     });
     let leads = |port: &u16| {
         let member = Connection::open(SocketAddr::from((Ipv4Addr::LOCALHOST, *port)));

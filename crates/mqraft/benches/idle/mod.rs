@@ -1,21 +1,19 @@
-//! What three idle `mqraft node` processes cost: memory, processor time, writes to disk.
+//! The cost of three idle `mqraft node` processes: memory, processor time, writes to disk.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use testkit::Mosquitto;
-
-use crate::nodes::{Nodes, program};
+use crate::command::program;
+use crate::setup::{quiet_broker, voters};
 
 const IDLE: Duration = Duration::from_secs(20);
 
-/// What the election leaves to be done: presence, and the log prepares what is next.
+/// Time for the work after an election: presence, and the next segment of the log.
 const SETTLE: Duration = Duration::from_secs(3);
 
 pub(crate) fn print(dir: &Path) {
-    let mosquitto = Mosquitto::builder().line("log_type none").start();
-    let mut nodes = Nodes::new(dir, 3);
-    nodes.add_flags(&["--broker", &mosquitto.url()]);
+    let mosquitto = quiet_broker().start();
+    let mut nodes = voters(dir, &mosquitto);
     nodes.start_all();
     let leader = nodes.settled();
     std::thread::sleep(SETTLE);

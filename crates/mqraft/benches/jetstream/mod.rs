@@ -10,13 +10,15 @@ mod connection;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use testkit::Process;
 
 pub(crate) use connection::Connection;
 
 use crate::peer::{self, Connection as _, Members};
 
-/// What the stream is asked to be: as a bucket of the key-value store is.
+/// The stream's configuration: that of a bucket of the key-value store.
 const STREAM: &str = r#"{"name":"KV_bench","subjects":["$KV.bench.>"],"num_replicas":3,"storage":"file","retention":"limits","discard":"new","max_msgs_per_subject":1,"max_consumers":-1,"max_msgs":-1,"max_bytes":-1,"deny_delete":true,"allow_rollup_hdrs":true}"#;
 
 /// Starts three servers and waits until one leads the stream; none where NATS is not installed.
@@ -39,9 +41,8 @@ pub(crate) fn start(dir: &Path) -> Option<Members<Connection>> {
         );
         fs::write(&file, configuration).expect("write the configuration");
         let mut command = Command::new(&program);
-        command.arg("-c").arg(file).stdin(Stdio::null());
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        command.spawn().expect("nats-server starts")
+        command.arg("-c").arg(file);
+        Process::start(command, &dir)
     });
     let first = SocketAddr::from((Ipv4Addr::LOCALHOST, clients[0]));
     Some(Members::settled(servers.collect(), &clients, || {

@@ -1,15 +1,15 @@
-//! Clients of the stores that are measured beside us, on bare sockets: what a peer takes, and no client
-//! library of it.
+//! Clients of the stores that are measured beside us, on bare sockets: the time of the peer, without
+//! that of a client library.
 
 use std::io;
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::Child;
 use std::time::{Duration, Instant};
 
+use testkit::{PATIENCE, Process};
+
 const VALUE: usize = 256;
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How many clients share a connection where they may. A connection for each of 64 or 256 clients costs a
 /// peer a good part of its rate.
@@ -28,7 +28,7 @@ pub(crate) trait Connection: Sized {
 
 /// The members of a peer, killed when dropped.
 pub(crate) struct Members<C> {
-    processes: Vec<Child>,
+    _processes: Vec<Process>,
     leader: SocketAddr,
     follower: SocketAddr,
     connection: PhantomData<C>,
@@ -37,13 +37,13 @@ pub(crate) struct Members<C> {
 impl<C: Connection> Members<C> {
     /// Waits until one leads: `find` says which, by its place in `ports`, where clients are served.
     pub(crate) fn settled(
-        processes: Vec<Child>,
+        processes: Vec<Process>,
         ports: &[u16],
         mut find: impl FnMut() -> Option<usize>,
     ) -> Members<C> {
         let at = |n: usize| SocketAddr::from((Ipv4Addr::LOCALHOST, ports[n % ports.len()]));
         let mut members = Members {
-            processes,
+            _processes: processes,
             leader: at(0),
             follower: at(1),
             connection: PhantomData,
@@ -73,15 +73,6 @@ impl<C: Connection> Members<C> {
     /// one connection.
     pub(crate) fn throughput(&self, clients: usize, of_one: usize, duration: Duration) -> f64 {
         throughput::<C>(self.leader, clients, of_one, duration)
-    }
-}
-
-impl<C> Drop for Members<C> {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }
 

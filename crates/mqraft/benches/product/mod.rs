@@ -10,7 +10,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Client, ClusterKey, KeyRing, Kv, Mqtt, NodeBuilder, RaftNode};
-use tokio::runtime::{Builder, Handle, Runtime};
+use testkit::runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::oneshot;
 
 pub(crate) const VALUE: usize = 256;
@@ -261,22 +262,6 @@ async fn stream(kv: Kv, clients: Range<usize>, duration: Duration) -> (u64, f64)
         task.await.expect("a client ends");
     }
     (done.load(Ordering::Relaxed), rate)
-}
-
-pub(crate) fn runtime() -> Runtime {
-    Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime")
-}
-
-/// A runtime that goes on while no caller blocks on it.
-pub(crate) fn background_runtime() -> Runtime {
-    Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .expect("a runtime")
 }
 
 fn builder(

@@ -16,12 +16,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Mqtt, Remote};
-use testkit::{Mosquitto, Namespace, free_port};
+use testkit::{Namespace, Nodes, free_port};
 
-use crate::failover::row;
 use crate::floor::wire::Link;
-use crate::nodes::{CLUSTER, Nodes, PATIENCE};
+use crate::setup::{VOTERS, quiet_broker, voters};
 use crate::table::{self, Table};
 
 /// As by default.
@@ -32,28 +30,23 @@ const SPREAD_MS: u64 = 300;
 
 /// Measures so many cuts and prints.
 pub(crate) fn print(dir: &Path, cuts: usize) {
-    let namespaces: Vec<Namespace> = match (0..3).map(|_| Namespace::create()).collect() {
+    let namespaces: Vec<Namespace> = match (0..VOTERS).map(|_| Namespace::create()).collect() {
         Ok(namespaces) => namespaces,
         Err(why) => return println!("skipped: {why}"),
     };
     let port = free_port();
-    let mosquitto = Mosquitto::builder()
-        .line("log_type none")
+    let mosquitto = quiet_broker()
         .line(&format!("listener {port} 0.0.0.0"))
         .start();
-    let mut nodes = Nodes::new(dir, namespaces.len());
-    for (n, namespace) in namespaces.iter().enumerate() {
-        let node = nodes.get(n);
+    let mut nodes = voters(dir, &mosquitto);
+    for (node, namespace) in nodes.all.iter_mut().zip(&namespaces) {
         node.within = namespace.prefix().map(str::to_owned).into();
-        let broker = format!("mqtt://{}:{port}", namespace.outside());
-        node.flags.extend(["--broker".to_owned(), broker]);
+        node.urls = vec![format!("mqtt://{}:{port}", namespace.outside())];
     }
     nodes.start_all();
     let heard = listen(SocketAddr::from((Ipv4Addr::LOCALHOST, mosquitto.port())));
-    let runtime = crate::product::runtime();
-    let mqtt = Mqtt::new(&mosquitto.url()).expect("a URL");
-    let client = Remote::connect(mqtt, "raft", CLUSTER, nodes.keys(), PATIENCE);
-    let mut client = runtime.block_on(client).expect("a broker");
+    let runtime = testkit::runtime();
+    let mut client = runtime.block_on(nodes.remote(Nodes::PATIENCE));
 
     let mut put = || {
         runtime
@@ -68,7 +61,7 @@ pub(crate) fn print(dir: &Path, cuts: usize) {
         namespaces[victim].cut();
         put();
         let committed = Instant::now();
-        let topic = format!("raft/{CLUSTER}/rpc/all/{}", nodes.get(victim).id);
+        let topic = format!("raft/{}/rpc/all/{}", Nodes::CLUSTER, nodes.all[victim].id);
         let last = heard.lock().expect("not poisoned")[&topic];
         samples.push(committed - last);
         nodes.kill(victim);
@@ -76,9 +69,8 @@ pub(crate) fn print(dir: &Path, cuts: usize) {
         nodes.start(victim);
     }
     let [p99] = table::percentiles(samples.clone(), [99]);
-    let head = ["p50 ms", "p90", "p99", "longest"].map(str::to_owned);
-    let mut table = Table::new(head.into());
-    row(&mut table, "last heartbeat heard to first commit", samples);
+    let mut table = Table::of_times();
+    table.times("last heartbeat heard to first commit", samples);
     println!("{cuts} cuts");
     table.print();
     let ratio = p99.as_secs_f64() / ELECTION_TIMEOUT.as_secs_f64();
@@ -90,7 +82,7 @@ fn listen(broker: SocketAddr) -> Arc<Mutex<BTreeMap<String, Instant>>> {
     let heard = Arc::new(Mutex::new(BTreeMap::new()));
     let hear = Arc::clone(&heard);
     let mut link = Link::connect(broker, "listener").expect("the broker answers");
-    let all = format!("raft/{CLUSTER}/rpc/all/+");
+    let all = format!("raft/{}/rpc/all/+", Nodes::CLUSTER);
     link.subscribe(&all).expect("the broker answers");
     std::thread::spawn(move || {
         // It ends with the broker.

@@ -1,18 +1,15 @@
-//! What many clients cost: watches of one key, leases that are kept alive, observers.
+//! The cost of many clients: watches of one key, leases that are kept alive, observers.
 
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{KeyEvent, KeyRange, Kv, Session};
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Figure;
-use crate::nodes::program;
-use crate::site::Site;
+use crate::command;
+use crate::setup::Setup;
 use crate::table;
-use crate::usage::Usage;
 
 pub(super) const WATCHES: usize = 500;
 pub(super) const LEASES: usize = 1_000;
@@ -48,23 +45,24 @@ const KILLS: &str = "5";
 // Watches.
 
 /// One key is written, and all watch it.
-pub(super) fn watches(site: &mut Site, size: usize) -> Vec<Figure> {
-    let (count, kv) = (WATCHES * size, site.client().kv());
+pub(super) fn watches(setup: &mut Setup, size: usize) -> Vec<Figure> {
+    let (count, kv) = (WATCHES * size, setup.client().kv());
     let put = || {
-        site.runtime
+        setup
+            .runtime
             .block_on(kv.put("watched", "x"))
             .expect("a commit")
             .revision
     };
     let from = put() + 1;
     let clients: Vec<Kv> = (0..count / WATCHES_OF_ONE)
-        .map(|_| site.client().kv())
+        .map(|_| setup.client().kv())
         .collect();
     let (tell, mut heard) = mpsc::unbounded_channel();
     let mut watches = JoinSet::new();
     for n in 0..count {
         let watch = watch(clients[n / WATCHES_OF_ONE].clone(), from, tell.clone());
-        watches.spawn_on(watch, site.runtime.handle());
+        watches.spawn_on(watch, setup.runtime.handle());
     }
     let mut last_hears = || {
         let begun = Instant::now();
@@ -80,7 +78,7 @@ pub(super) fn watches(site: &mut Site, size: usize) -> Vec<Figure> {
             }
             Duration::ZERO
         };
-        let all = site
+        let all = setup
             .runtime
             .block_on(async { tokio::time::timeout(UNHEARD, all).await });
         all.unwrap_or_else(|_| {
@@ -117,25 +115,25 @@ async fn watch(kv: Kv, from: u64, tell: mpsc::UnboundedSender<(u64, Instant)>) {
 // Leases.
 
 /// Each has a key, and is kept alive by its client.
-pub(super) fn leases(site: &mut Site, size: usize) -> Vec<Figure> {
+pub(super) fn leases(setup: &mut Setup, size: usize) -> Vec<Figure> {
     let count = LEASES * size;
     let clients: Vec<Kv> = (0..count / LEASES_OF_ONE)
-        .map(|_| site.client().kv())
+        .map(|_| setup.client().kv())
         .collect();
     let mut times = Vec::new();
     let mut sessions = Vec::new();
     for _ in 0..BEGINNINGS.max(BEGUN_IN_ALL / count) {
         let end = |session: Session| async move { session.end().await };
-        all(site, sessions.drain(..).map(end));
+        all(setup, sessions.drain(..).map(end));
         let begun = Instant::now();
-        sessions = begin(site, &clients, count);
+        sessions = begin(setup, &clients, count);
         times.push(begun.elapsed().as_secs_f64());
     }
-    let (leader, _) = site.leader();
-    let leader = site.nodes.get(leader).pid();
-    let (since, before) = (Instant::now(), Usage::of(leader));
+    let (leader, _) = setup.leader();
+    let leader = &setup.nodes.all[leader];
+    let (since, before) = (Instant::now(), leader.usage());
     std::thread::sleep(HELD);
-    let processor = Usage::of(leader).processor_since(&before, since.elapsed());
+    let processor = leader.usage().processor_since(&before, since.elapsed());
     let alive = sessions.iter().filter(|session| session.is_alive()).count();
     let mean = times.iter().sum::<f64>() / times.len() as f64;
     times.truncate(BEGINNINGS);
@@ -152,7 +150,7 @@ pub(super) fn leases(site: &mut Site, size: usize) -> Vec<Figure> {
 
 /// Begins so many leases; all clients begin theirs side by side. Those of one client are spawned together: the
 /// clients share a thread, so turn by turn they would come ten times as far apart at ten times the size.
-fn begin(site: &Site, clients: &[Kv], count: usize) -> Vec<Session> {
+fn begin(setup: &Setup, clients: &[Kv], count: usize) -> Vec<Session> {
     let begin = |n: usize| {
         let kv = clients[n / BEGUN_AT_ONCE % clients.len()].clone();
         async move {
@@ -164,19 +162,19 @@ fn begin(site: &Site, clients: &[Kv], count: usize) -> Vec<Session> {
     let mut sessions = Vec::new();
     while sessions.len() < count {
         let next = sessions.len()..sessions.len() + clients.len() * BEGUN_AT_ONCE;
-        let begun = all(site, next.map(begin)).into_iter();
+        let begun = all(setup, next.map(begin)).into_iter();
         sessions.extend(begun.map(|session| session.expect("a lease")));
     }
     sessions
 }
 
-/// What comes of all of these, which go on side by side.
+/// Runs the tasks side by side, and returns their results.
 fn all<T: Send + 'static>(
-    site: &Site,
+    setup: &Setup,
     tasks: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {
-    let tasks: Vec<_> = tasks.map(|task| site.runtime.spawn(task)).collect();
-    let ended = tasks.into_iter().map(|task| site.runtime.block_on(task));
+    let tasks: Vec<_> = tasks.map(|task| setup.runtime.spawn(task)).collect();
+    let ended = tasks.into_iter().map(|task| setup.runtime.block_on(task));
     ended
         .map(|ended| ended.expect("a task that does not panic"))
         .collect()
@@ -185,16 +183,11 @@ fn all<T: Send + 'static>(
 // Observers.
 
 /// `mqraft bench presence` on the same broker.
-pub(super) fn observers(site: &mut Site, size: usize) -> Vec<Figure> {
-    let count = (OBSERVERS * size).to_string();
-    let bench = Command::new(program())
-        .args(["bench", "presence", "--output", "json", "--kills", KILLS])
-        .args(["--observers", &count, "--broker", &site.url()])
-        .stderr(Stdio::null())
-        .output()
-        .expect("mqraft runs");
-    let said: Value = serde_json::from_slice(&bench.stdout).expect("figures");
-    let median = |row: &str| said["ours"][row]["p50_ms"].as_f64().expect("a figure");
+pub(super) fn observers(setup: &mut Setup, size: usize) -> Vec<Figure> {
+    let (count, url) = (OBSERVERS * size, setup.url());
+    let words = format!("presence --kills {KILLS} --observers {count} --broker {url}");
+    let rows = command::bench(&words);
+    let median = |row: &str| rows[row]["p50_ms"].as_f64().expect("a figure");
     vec![
         (
             "observers: until all are agreed on, s",

@@ -1,4 +1,4 @@
-//! What a release costs where many clients wait for one lock.
+//! The cost of a release where many clients wait for one lock.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Figure;
-use crate::site::Site;
+use crate::setup::Setup;
 use crate::table;
 
 pub(super) const WAITERS: usize = 100;
@@ -19,17 +19,17 @@ const RELEASES: usize = 50;
 const TTL: Duration = Duration::from_secs(60);
 
 /// Each waiter is a client of its own.
-pub(super) fn releases(site: &mut Site, size: usize) -> Vec<Figure> {
+pub(super) fn releases(setup: &mut Setup, size: usize) -> Vec<Figure> {
     let session = || {
-        let kv = site.client().kv();
-        let session = site.runtime.block_on(Session::begin(&kv, TTL));
+        let kv = setup.client().kv();
+        let session = setup.runtime.block_on(Session::begin(&kv, TTL));
         session.expect("a lease")
     };
     let first = session();
     let waiters: Vec<Session> = (0..WAITERS * size).map(|_| session()).collect();
-    let times = site.runtime.block_on(time_releases(&first, &waiters));
+    let times = setup.runtime.block_on(time_releases(&first, &waiters));
     for session in waiters.iter().chain([&first]) {
-        site.runtime.block_on(session.end()).expect("a commit");
+        setup.runtime.block_on(session.end()).expect("a commit");
     }
     let [median] = table::percentiles(times, [50]);
     vec![(

@@ -1,4 +1,4 @@
-//! What a site takes at the usual size and at ten times it, so that whatever grows faster than the
+//! Costs at the usual size and at ten times it, so that whatever grows faster than the
 //! work shows: then its ratio is above ten.
 //!
 //! One cluster for each size, which holds the whole state meanwhile; its figures are taken one after the
@@ -12,16 +12,16 @@ use std::path::Path;
 
 use testkit::TempDir;
 
-use crate::site::{KEYS, Site, VALUE};
+use crate::setup::{KEYS, Setup, VALUE, quiet_broker};
 use crate::table::{Table, median, per_second};
 
 /// A figure and its unit, in words, and the figure.
 type Figure = (&'static str, f64);
 
-/// Takes figures on a site of so many times the usual size.
-type Take = fn(&mut Site, usize) -> Vec<Figure>;
+/// Takes figures on a setup of so many times the usual size.
+type Take = fn(&mut Setup, usize) -> Vec<Figure>;
 
-/// What can be taken alone, by name.
+/// The measurements, by the names that `--only` takes.
 const LINES: [(&str, Take); 9] = [
     ("memory", state::memory),
     ("restart", state::restart),
@@ -45,18 +45,18 @@ pub(crate) fn print(dir: &Path, rounds: usize, only: Option<&str>) {
     let mut machine = String::new();
     let mut measure = |size| {
         let dir = TempDir::new_in(dir).expect("create a directory");
-        let mut site = Site::start(dir.path(), |_| {});
+        let mut setup = Setup::on(quiet_broker().start(), dir.path(), true);
         if machine.is_empty() {
-            machine = site.describe();
+            machine = setup.describe();
         }
-        let kv = site.client().kv();
-        site.fill(&kv, 0..KEYS * size);
+        let kv = setup.client().kv();
+        setup.fill(&kv, 0..KEYS * size);
         let lines = LINES
             .iter()
             .filter(|(name, _)| only.is_none_or(|only| only == *name));
         let take = |(name, take): &(&str, Take)| {
             eprintln!("{size} x {name}");
-            take(&mut site, size)
+            take(&mut setup, size)
         };
         lines.flat_map(take).collect::<Vec<Figure>>()
     };
@@ -78,7 +78,7 @@ pub(crate) fn print(dir: &Path, rounds: usize, only: Option<&str>) {
 /// A row for each figure: its medians, their ratio, and the ratio of each round.
 fn print_table(rounds: &[[Vec<Figure>; 2]]) {
     let columns = ["usual size", "ten times", "ratio", "of each round"];
-    let mut table = Table::new(columns.map(str::to_owned).into());
+    let mut table = Table::new(&columns);
     let ratio = |[usual, large]: [f64; 2]| (usual > 0.0).then(|| format!("{:.1}", large / usual));
     let names = rounds.first().into_iter().flat_map(|[usual, _]| usual);
     for (row, (name, _)) in names.enumerate() {

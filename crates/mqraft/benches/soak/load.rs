@@ -1,5 +1,5 @@
 //! The load: a writer, watches that hear of each write, and clients that come, ask one thing and leave.
-//! It notes what was late, what failed and what was left out.
+//! Delays, failures and missed events are noted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -10,8 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::visits::Visits;
-use crate::nodes::PATIENCE;
-use crate::site::Site;
+use crate::setup::Setup;
 
 /// Each is written once a second.
 pub(super) const KEYS: usize = 1_000;
@@ -24,7 +23,7 @@ const WRITERS: usize = 20;
 const WATCHES: usize = 100;
 const WATCHES_OF_ONE: usize = 10;
 
-/// What happened in a while.
+/// The events of one period.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// How long each write took.
@@ -34,7 +33,7 @@ pub(super) struct Tally {
     pub(super) failures: u64,
 }
 
-/// What is known at the end.
+/// The result at the end.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// Of all that failed since a tally was last taken.
@@ -46,7 +45,7 @@ pub(super) struct Outcome {
     pub(super) repeated: u64,
 }
 
-/// The load of a site, until it is stopped.
+/// The load on a cluster, until it is stopped.
 pub(super) struct Load {
     notes: Arc<Notes>,
     writers: Vec<JoinHandle<()>>,
@@ -55,8 +54,8 @@ pub(super) struct Load {
     _watches: Vec<JoinHandle<()>>,
 }
 
-/// What writers, watches and visitors note.
-pub(super) struct Notes {
+/// The notes of writers, watches and visitors.
+struct Notes {
     began: Instant,
     stop: AtomicBool,
     board: Mutex<Board>,
@@ -81,7 +80,7 @@ struct Key {
 }
 
 impl Load {
-    pub(super) fn start(site: &Site) -> Load {
+    pub(super) fn start(setup: &Setup) -> Load {
         let board = Board {
             keys: vec![Key::default(); KEYS],
             tally: Tally::default(),
@@ -91,47 +90,52 @@ impl Load {
             stop: AtomicBool::new(false),
             board: Mutex::new(board),
         });
-        let kv = site.client().kv();
-        let start = site
+        let kv = setup.client().kv();
+        let start = setup
             .runtime
             .block_on(kv.put("soak", "begins"))
             .expect("a commit");
         let clients: Vec<Kv> = (0..WATCHES / WATCHES_OF_ONE)
-            .map(|_| site.client().kv())
+            .map(|_| setup.client().kv())
             .collect();
         let watch = |n: usize| {
             let range = KeyRange::Prefix(format!("soak/{n:02}/").into());
             let watch = clients[n / WATCHES_OF_ONE].watch(range, start.revision + 1);
-            site.runtime.spawn(hear(watch, Arc::clone(&notes)))
+            setup.runtime.spawn(hear(watch, Arc::clone(&notes)))
         };
         let watches = (0..WATCHES).map(watch).collect();
-        let writer = |n| site.runtime.spawn(write(kv.clone(), n, Arc::clone(&notes)));
+        let writer = |n| {
+            setup
+                .runtime
+                .spawn(write(kv.clone(), n, Arc::clone(&notes)))
+        };
+        let noted = Arc::clone(&notes);
         Load {
             writers: (0..WRITERS).map(writer).collect(),
-            visits: Visits::start(site, Arc::clone(&notes)),
+            visits: Visits::start(setup, move |why| noted.failed(why)),
             notes,
             kv,
             _watches: watches,
         }
     }
 
-    /// What happened since this was last asked.
+    /// Takes the tally since the last call.
     pub(super) fn take(&self) -> Tally {
         std::mem::take(&mut self.notes.board().tally)
     }
 
-    /// Ends it, waits until the watches have heard of all, and reads all keys.
-    pub(super) fn stop(self, site: &Site) -> Outcome {
+    /// Ends the load, waits until the watches have heard of all, and reads all keys.
+    pub(super) fn stop(self, setup: &Setup) -> Outcome {
         self.notes.stop.store(true, Ordering::Relaxed);
+        self.visits.stop(setup);
         for writer in self.writers {
-            site.runtime.block_on(writer).expect("a writer that ends");
+            setup.runtime.block_on(writer).expect("a writer that ends");
         }
-        self.visits.stop(site);
         let heard = || self.notes.board().keys.iter().all(Key::has_heard_all);
         // A watch that has not heard of all is counted below.
-        let _ = testkit::wait_for(PATIENCE, heard);
+        let _ = testkit::wait_for(testkit::Nodes::PATIENCE, heard);
         let all = self.kv.list(KeyRange::Prefix("soak/".into()));
-        let held = site.runtime.block_on(all).expect("a read").pairs;
+        let held = setup.runtime.block_on(all).expect("a read").pairs;
         let board = self.notes.board();
         let mut outcome = Outcome {
             failures: board.tally.failures,
@@ -167,12 +171,12 @@ impl Notes {
         self.board.lock().expect("is not poisoned")
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    fn is_over(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Something that must not happen; what it was is told at once.
-    pub(super) fn failed(&self, what: &str) {
+    /// Counts a failure, and prints it at once.
+    fn failed(&self, what: &str) {
         eprintln!("{:6.1} s  {what}", self.began.elapsed().as_secs_f64());
         self.board().tally.failures += 1;
     }

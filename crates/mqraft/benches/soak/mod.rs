@@ -1,4 +1,4 @@
-//! A site under an even load for as long as you like: whether anything grows, comes late or is lost.
+//! A cluster under an even load for as long as you like: whether anything grows, comes late or is lost.
 //!
 //! 1,000 writes a second to 1,000 keys, 100 watches that hear of all of them, 100 short-lived clients a
 //! minute, beside a state of the usual size. Nothing that is kept grows, so neither may memory, files,
@@ -14,32 +14,30 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use load::{Load, Tally};
-use raft_over_mqtt::Remote;
+use testkit::{Nodes, Usage};
 use timer::Timer;
 use verdict::{Latest, Process, Verdict};
 
-use crate::nodes::{CLUSTER, Nodes, PATIENCE};
-use crate::site::{KEYS, Site};
-use crate::table::{per_second, percentiles};
-use crate::usage::{Usage, files};
+use crate::setup::{KEYS, Setup, quiet_broker};
+use crate::table::{per_second, percentiles, rough_milliseconds as milliseconds};
 
 const LINE: Duration = Duration::from_secs(10);
 const SAMPLE: Duration = Duration::from_secs(1);
 
-/// What is lost of a watch or an answer is asked for again within a quarter of this; what is late for
+/// A lost event or answer is asked for again within a quarter of this; a delay that lasts
 /// longer after a node is back belongs to no outage.
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Runs the load for so many minutes and prints; whether all was well. With `kill_every`, a leader and a
 /// follower are killed by turns.
 pub(crate) fn run(dir: &Path, minutes: usize, kill_every: Option<Duration>) -> bool {
-    let site = Site::start(dir, Nodes::silent);
+    let setup = Setup::on(quiet_broker().start(), dir, false);
     let kills = kill_every.map(|every| format!(" --kill-every {}s", every.as_secs()));
     println!("$ just soak {minutes}{}\n", kills.unwrap_or_default());
-    println!("{}\n", site.describe());
-    let kv = site.client().kv();
-    site.fill(&kv, 0..KEYS);
-    let mut soak = Soak::start(site);
+    println!("{}\n", setup.describe());
+    let kv = setup.client().kv();
+    setup.fill(&kv, 0..KEYS);
+    let mut soak = Soak::start(setup);
     let end = Duration::from_secs(60 * minutes as u64);
     let mut kills = 0;
     print_row(&[
@@ -66,7 +64,7 @@ pub(crate) fn run(dir: &Path, minutes: usize, kill_every: Option<Duration>) -> b
 }
 
 struct Soak {
-    site: Site,
+    setup: Setup,
     load: Load,
     timer: Timer,
     began: Instant,
@@ -79,9 +77,9 @@ struct Soak {
 }
 
 impl Soak {
-    fn start(site: Site) -> Soak {
+    fn start(setup: Setup) -> Soak {
         Soak {
-            load: Load::start(&site),
+            load: Load::start(&setup),
             timer: Timer::start(),
             began: Instant::now(),
             processes: (0..4).map(|_| Process::default()).collect(),
@@ -89,11 +87,11 @@ impl Soak {
             failures: 0,
             latest: Latest::default(),
             own: Usage::of(std::process::id()),
-            site,
+            setup,
         }
     }
 
-    /// Ten seconds, and what they were like.
+    /// Samples ten seconds, and prints their row.
     fn line(&mut self) {
         let end = Instant::now() + LINE;
         let mut usages = Vec::new();
@@ -127,7 +125,7 @@ impl Soak {
         print_row(&row);
     }
 
-    /// What was done until now, and how long writes and watches took.
+    /// The count of writes so far, and the times of writes and watches.
     fn row(&mut self, tally: &Tally) -> Vec<String> {
         self.writes += tally.writes.len();
         let seconds = self.began.elapsed().as_secs();
@@ -143,11 +141,11 @@ impl Soak {
         row
     }
 
-    /// What each process has now, and how many files its directory.
+    /// The resources of each process, and the number of files in its directory.
     fn sample(&mut self) -> Vec<(Usage, u64)> {
         let second = self.began.elapsed().as_secs_f64();
-        let nodes = self.site.nodes.iter();
-        let nodes = nodes.map(|node| (Usage::of(node.pid()), files(&node.dir)));
+        let nodes = self.setup.nodes.all.iter();
+        let nodes = nodes.map(|node| (node.usage(), files(&node.dir)));
         let own = (Usage::of(std::process::id()), 0);
         let usages: Vec<_> = nodes.chain([own]).collect();
         for (process, (usage, files)) in self.processes.iter_mut().zip(&usages) {
@@ -156,13 +154,13 @@ impl Soak {
         usages
     }
 
-    /// Kills a node and starts it again at once. What is late until it has come back is told apart.
+    /// Kills a node and starts it again at once. Delays until it is back get a row of their own.
     fn outage(&mut self, leads: bool) {
-        let (leader, status) = self.site.leader();
+        let (leader, status) = self.setup.leader();
         let victim = if leads { leader } else { (leader + 1) % 3 };
-        self.site.nodes.kill(victim);
-        self.site.nodes.start(victim);
-        let id = self.site.nodes.get(victim).id.clone();
+        self.setup.nodes.kill(victim);
+        self.setup.nodes.start(victim);
+        let id = self.setup.nodes.all[victim].id.clone();
         self.await_return(&id, status.commit_index);
         std::thread::sleep(SETTLE);
         let tally = self.load.take();
@@ -179,11 +177,9 @@ impl Soak {
 
     /// Waits until a node follows or leads and has applied as much.
     fn await_return(&self, id: &str, committed: u64) {
-        let site = &self.site;
+        let setup = &self.setup;
         let back = async {
-            let keys = site.nodes.keys();
-            let remote = Remote::connect(site.mqtt(), "raft", CLUSTER, keys, PATIENCE).await;
-            let mut remote = remote.expect("a broker");
+            let mut remote = setup.nodes.remote(Nodes::PATIENCE).await;
             loop {
                 let status = remote.status_of(id, SAMPLE).await.expect("a broker");
                 let is_back = status.is_some_and(|status| {
@@ -195,20 +191,20 @@ impl Soak {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let back = async { tokio::time::timeout(PATIENCE, back).await };
-        site.runtime.block_on(back).expect("it comes back");
+        let back = async { tokio::time::timeout(Nodes::PATIENCE, back).await };
+        setup.runtime.block_on(back).expect("it comes back");
     }
 
-    /// Ends the load and says what came of it.
+    /// Ends the load and prints the verdict.
     fn judge(self) -> bool {
         let elapsed = self.began.elapsed();
         let processor = Usage::of(std::process::id()).processor_since(&self.own, elapsed);
         println!("\nload generator: {processor:.0} % of a core");
-        let outcome = self.load.stop(&self.site);
+        let outcome = self.load.stop(&self.setup);
         let mut verdict = Verdict::default();
         verdict.writes(self.writes, elapsed, self.failures, &outcome);
         verdict.watches(self.latest, &outcome);
-        let names = self.site.nodes.iter().map(|node| node.id.as_str());
+        let names = self.setup.nodes.all.iter().map(|node| node.id.as_str());
         for (name, process) in names.chain(["load generator"]).zip(&self.processes) {
             verdict.growth(name, process);
         }
@@ -224,7 +220,7 @@ fn print_row(cells: &[impl AsRef<str>]) {
     println!("{}", line.collect::<Vec<_>>().join(" "));
 }
 
-/// One digit behind the point: `12.3`.
-fn milliseconds(duration: Duration) -> String {
-    format!("{:.1}", duration.as_secs_f64() * 1e3)
+/// The number of entries in a directory.
+fn files(dir: &Path) -> u64 {
+    std::fs::read_dir(dir).expect("a directory").count() as u64
 }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use testkit::Usage;
+
 use super::growth::{Course, Growth};
 use super::load::{self, Outcome};
-use super::{milliseconds, visits};
-use crate::table::per_second;
-use crate::usage::Usage;
+use super::visits;
+use crate::table::{per_second, rough_milliseconds as milliseconds};
 
 /// How late a watch may be, beyond what the machine's timer was late in the same ten seconds.
 const LATEST_WATCH: Duration = Duration::from_millis(250);

@@ -3,67 +3,75 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
-use raft_over_mqtt::{KeyRing, Mqtt, Remote};
+use raft_over_mqtt::{ClusterKey, Mqtt, Remote};
+use testkit::Nodes;
 use tokio::process::Command;
+use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::interval;
 
-use super::load::Notes;
-use crate::nodes::{CLUSTER, program};
-use crate::site::Site;
+use crate::command::program;
+use crate::setup::Setup;
 
 /// A hundred a minute.
 pub(super) const EVERY: Duration = Duration::from_millis(600);
 
-/// How long one may take.
+/// How long a visit may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many keys they have.
+/// How many keys the visitors share.
 const KEYS: usize = 25;
 
-pub(super) struct Visits(JoinHandle<()>);
+pub(super) struct Visits {
+    task: JoinHandle<()>,
+    stop: oneshot::Sender<()>,
+}
 
+/// How a visitor reaches the cluster.
 #[derive(Clone)]
 struct Way {
     mqtt: Mqtt,
     url: String,
-    keys: KeyRing,
+    key: ClusterKey,
     key_file: PathBuf,
 }
 
 impl Visits {
-    pub(super) fn start(site: &Site, notes: Arc<Notes>) -> Visits {
+    /// `failed` gets the message of each failure.
+    pub(super) fn start(setup: &Setup, failed: impl Fn(&str) + Clone + Send + 'static) -> Visits {
         let way = Way {
-            mqtt: site.mqtt(),
-            url: site.url(),
-            keys: site.nodes.keys(),
-            key_file: site.nodes.key_file().to_owned(),
+            mqtt: setup.nodes.mqtt.clone(),
+            url: setup.url(),
+            key: setup.nodes.key.clone(),
+            key_file: setup.nodes.key_file(),
         };
-        Visits(site.runtime.spawn(async move {
+        let (stop, mut stopped) = oneshot::channel();
+        let task = setup.runtime.spawn(async move {
             let (mut turn, mut visits) = (interval(EVERY), JoinSet::new());
             for n in 0.. {
-                turn.tick().await;
-                while visits.try_join_next().is_some() {}
-                if notes.is_over() {
-                    break;
+                tokio::select! {
+                    _ = turn.tick() => {}
+                    _ = &mut stopped => break,
                 }
-                let (way, notes) = (way.clone(), Arc::clone(&notes));
+                while visits.try_join_next().is_some() {}
+                let (way, failed) = (way.clone(), failed.clone());
                 visits.spawn(async move {
                     if let Err(why) = way.visit(n).await {
-                        notes.failed(&format!("a short-lived client failed: {why}"));
+                        failed(&format!("a short-lived client failed: {why}"));
                     }
                 });
             }
             visits.join_all().await;
-        }))
+        });
+        Visits { task, stop }
     }
 
-    /// Waits until the last has left.
-    pub(super) fn stop(self, site: &Site) {
-        site.runtime.block_on(self.0).expect("visits that end");
+    /// Waits until the last visitor has left.
+    pub(super) fn stop(self, setup: &Setup) {
+        drop(self.stop);
+        setup.runtime.block_on(self.task).expect("visits that end");
     }
 }
 
@@ -84,14 +92,8 @@ impl Way {
     async fn run(&self, words: &[&str]) -> Result<(), String> {
         let ended = Command::new(program())
             .args(words)
-            .args([
-                "--cluster",
-                CLUSTER,
-                "--broker",
-                &self.url,
-                "--timeout",
-                "10s",
-            ])
+            .args(["--cluster", Nodes::CLUSTER, "--broker", &self.url])
+            .args(["--timeout", "10s"])
             .arg("--key-file")
             .arg(&self.key_file)
             .stdin(Stdio::null())
@@ -105,8 +107,8 @@ impl Way {
     }
 
     async fn ask(&self, key: String, writes: bool) -> raft_over_mqtt::Result<()> {
-        let (mqtt, keys) = (self.mqtt.clone(), self.keys.clone());
-        let mut remote = Remote::connect(mqtt, "raft", CLUSTER, keys, TIMEOUT).await?;
+        let (mqtt, keys) = (self.mqtt.clone(), self.key.clone());
+        let mut remote = Remote::connect(mqtt, "raft", Nodes::CLUSTER, keys, TIMEOUT).await?;
         match writes {
             true => drop(remote.put(key, "here").await?),
             false => drop(remote.get(key).await?),

@@ -10,9 +10,22 @@ pub(crate) struct Table {
 
 impl Table {
     /// A table with these headings above its figures; the rows' names have none.
-    pub(crate) fn new(headings: Vec<String>) -> Self {
-        let head = std::iter::once(String::new()).chain(headings).collect();
-        Self { rows: vec![head] }
+    pub(crate) fn new(headings: &[&str]) -> Self {
+        let head = [""].iter().chain(headings).map(ToString::to_string);
+        Self {
+            rows: vec![head.collect()],
+        }
+    }
+
+    /// A table for rows of [`Table::times`].
+    pub(crate) fn of_times() -> Self {
+        Self::new(&["p50 ms", "p90", "p99", "longest"])
+    }
+
+    /// Adds a row of percentiles.
+    pub(crate) fn times(&mut self, name: &str, samples: Vec<Duration>) {
+        let figures = percentiles(samples, [50, 90, 99, 100]);
+        self.row(name, figures.map(milliseconds).into());
     }
 
     /// Adds a row.
@@ -54,7 +67,7 @@ pub(crate) fn percentiles<const N: usize>(
     percents.map(|percent| samples[(samples.len() - 1) * percent / 100])
 }
 
-/// The one in the middle; none of none.
+/// The median; `None` without values.
 pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()
@@ -63,6 +76,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
 /// `0.372`
 pub(crate) fn milliseconds(duration: Duration) -> String {
     format!("{:.3}", duration.as_secs_f64() * 1e3)
+}
+
+/// `12.3`
+pub(crate) fn rough_milliseconds(duration: Duration) -> String {
+    format!("{:.1}", duration.as_secs_f64() * 1e3)
 }
 
 /// `158,000`: three digits that mean something.

@@ -1,22 +1,20 @@
-//! What thirty nodes say when nothing happens: packets a second of any kind, as the broker counts them.
+//! The traffic of thirty idle nodes: packets a second of any kind, as the broker counts them.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raft_over_mqtt::{Mqtt, Observer};
-use testkit::Mosquitto;
+use raft_over_mqtt::Observer;
+use testkit::Nodes;
 
-use crate::floor::wire::Link;
-use crate::nodes::{CLUSTER, Nodes};
+use crate::counters::{Counters, PACKETS};
+use crate::setup::{VOTERS, background_runtime, quiet_broker, voters};
 
-const VOTERS: usize = 3;
 const OBSERVERS: usize = 27;
 
-/// What a join leaves to be done: statuses, the roll, the members' own presence.
+/// Time for the work after a join: statuses, the roll, the members' own presence.
 const SETTLE: Duration = Duration::from_secs(20);
 
-/// What those are that have no vote.
+/// The kind of the nodes without a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Others {
     /// There and nothing more (`Observer`), as the nodes of the npm package are.
@@ -41,65 +39,26 @@ pub(crate) fn print(dir: &Path, seconds: usize) {
 
 /// Packets a second to the broker and out of it.
 fn measure(dir: &Path, others: Others, duration: Duration) -> [f64; 2] {
-    let mosquitto = Mosquitto::builder()
-        .line("log_type none")
-        .line("sys_interval 1")
-        .start();
-    let mut nodes = Nodes::new(dir, VOTERS);
+    let mosquitto = quiet_broker().line("sys_interval 1").start();
+    let mut nodes = voters(dir, &mosquitto);
     let names = (1..=OBSERVERS).map(|n| format!("observer-{n}"));
     if others == Others::Holding {
-        names
-            .clone()
-            .for_each(|name| nodes.add_observer(dir, &name));
+        for name in names.clone() {
+            nodes.add(&name);
+        }
     }
-    nodes.add_flags(&["--broker", &mosquitto.url()]);
     nodes.start_all();
     nodes.settled();
-    let runtime = crate::product::background_runtime();
+    let runtime = background_runtime();
     let _inside = runtime.enter();
     let start = |name: String| {
-        let mqtt = Mqtt::new(&mosquitto.url()).expect("a URL");
-        Observer::start(mqtt, "raft", CLUSTER, &name, nodes.keys(), []).expect("an observer")
+        let (mqtt, key) = (nodes.mqtt.clone(), nodes.key.clone());
+        Observer::start(mqtt, "raft", Nodes::CLUSTER, &name, key, []).expect("an observer")
     };
     let present = names.filter(|_| others == Others::Present).map(start);
-    let present: Vec<Observer> = present.collect();
+    let _present: Vec<Observer> = present.collect();
     std::thread::sleep(SETTLE);
-    let broker = SocketAddr::from((Ipv4Addr::LOCALHOST, mosquitto.port()));
-    let before = Counted::read(broker);
+    let before = Counters::read(&mosquitto, PACKETS);
     std::thread::sleep(duration);
-    let after = Counted::read(broker);
-    drop(present);
-    let elapsed = (after.at - before.at).as_secs_f64();
-    [0, 1].map(|n| (after.packets[n] - before.packets[n]) as f64 / elapsed)
-}
-
-/// The broker's own counters.
-struct Counted {
-    at: Instant,
-    packets: [u64; 2],
-}
-
-impl Counted {
-    /// Reads them when the broker next updates them, so that the time is known to which they belong.
-    fn read(broker: SocketAddr) -> Counted {
-        let topics = ["received", "sent"].map(|what| format!("$SYS/broker/messages/{what}"));
-        let mut link = Link::connect(broker, "counter").expect("the broker answers");
-        for topic in &topics {
-            link.subscribe(topic).expect("the broker answers");
-        }
-        let mut packets = [None; 2];
-        while packets.contains(&None) {
-            link.receive().expect("the broker goes on");
-            while let Some(message) = link.next_publish() {
-                let which = topics
-                    .iter()
-                    .position(|topic| topic.as_bytes() == message.topic);
-                let text = String::from_utf8_lossy(message.payload);
-                packets[which.expect("one of both")] = Some(text.parse().expect("a number"));
-            }
-        }
-        let at = Instant::now();
-        let packets = packets.map(Option::unwrap_or_default);
-        Counted { at, packets }
-    }
+    Counters::read(&mosquitto, PACKETS).rates_since(&before)
 }

@@ -12,10 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use testkit::{Mosquitto, TempDir, free_port};
+use testkit::{TempDir, free_port};
 
 use crate::floor::wire::Link;
 use crate::product::{Cluster, Frames, VALUE};
+use crate::setup::quiet_broker;
 use crate::table::{Table, per_second};
 
 const CLIENTS: usize = 64;
@@ -29,7 +30,7 @@ const OBSERVERS: usize = 1_000;
 /// Measures and prints.
 pub(crate) fn print() {
     let head = ["bytes sent / byte committed", "sent / write", "writes/s"];
-    let mut table = Table::new(head.map(str::to_owned).into());
+    let mut table = Table::new(&head);
     for (voters, observers) in [(3, 0), (5, 0), (7, 0), (3, OBSERVERS)] {
         let (writes, rate, sent) = measure(voters, observers);
         let committed = writes as f64 * (KEY + VALUE) as f64;
@@ -55,8 +56,7 @@ pub(crate) fn print() {
 /// Writes, writes a second, and bytes that the leader sent meanwhile.
 fn measure(voters: usize, observers: usize) -> (u64, f64, u64) {
     let port = free_port();
-    let mosquitto = Mosquitto::builder()
-        .line("log_type none")
+    let mosquitto = quiet_broker()
         .line(&format!("listener {port} 127.0.0.1"))
         .start();
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("create a directory");

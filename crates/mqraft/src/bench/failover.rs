@@ -4,12 +4,13 @@
 //!
 //! ```text
 //! kill -9 of the leader ──► its will arrives here             floor: what the broker takes
+//!   │                  ├──► another node leads                elected
 //!   │                  ├──► a put that was begun right then   first commit
 //!   │                  └──► is_leader() on another node       exclusive: after the dead one's lease
 //!   ▼ the dead node starts again, and all follow: the next round
 //! ```
 //!
-//! A transfer counts from its request; the gap lies between the two claims.
+//! A transfer counts from its request, a stop from SIGTERM; the gap lies between the two claims.
 
 use std::time::{Duration, Instant};
 
@@ -22,10 +23,16 @@ use crate::local::News;
 
 const ECHO: What = floor("round_trip", "publish there and back");
 const WILL: What = floor("will", "kill -9 until the will arrives");
+const ELECTED: What = ours("elected", "kill -9 until another node leads");
 const COMMIT: What = ours("first_commit", "kill -9 until the first commit");
 const EXCLUSIVE: What = ours("exclusive", "kill -9 until exclusive");
 const TRANSFER: What = ours("transfer", "transfer until exclusive");
 const GAP: What = ours("transfer_gap", "of it without an exclusive leader");
+const STOP: What = ours("stop", "SIGTERM until exclusive");
+const STOP_GAP: What = ours("stop_gap", "of it without an exclusive leader");
+
+/// The times between kills are spread over most of a heartbeat interval, so that no phase of it is favoured.
+const SPREAD_MS: u32 = 300;
 
 /// How often the round trip is taken in each round.
 const ECHOES: usize = 20;
@@ -33,7 +40,12 @@ const ECHOES: usize = 20;
 /// How often the picture is drawn.
 const FRAME: Duration = Duration::from_millis(100);
 
-pub(super) async fn measure(stage: &mut Stage, kills: u32, transfers: u32) -> Result<(), Failure> {
+pub(super) async fn measure(
+    stage: &mut Stage,
+    kills: u32,
+    transfers: u32,
+    stops: u32,
+) -> Result<(), Failure> {
     let mut floor = stage.floor().await?;
     let mut statuses = stage.probe(&["nodes/+/status"]).await?;
     stage.step("the cluster is formed");
@@ -46,6 +58,9 @@ pub(super) async fn measure(stage: &mut Stage, kills: u32, transfers: u32) -> Re
             let time = floor.echo(&b"echo"[..].into()).await?;
             stage.timed(ECHO, time);
         }
+        writer.put("before", "kill").await?;
+        let pause = (round - 1) * 37 % SPREAD_MS;
+        tokio::time::sleep(Duration::from_millis(pause.into())).await;
         let leader = settled(stage).await?;
         kill(stage, leader, &mut writer, &mut statuses).await?;
     }
@@ -53,6 +68,11 @@ pub(super) async fn measure(stage: &mut Stage, kills: u32, transfers: u32) -> Re
         stage.step(format!("transfer {round} of {transfers}"));
         let leader = settled(stage).await?;
         hand_over(stage, leader, &mut writer).await?;
+    }
+    for round in 1..=stops {
+        stage.step(format!("stop {round} of {stops}"));
+        let leader = settled(stage).await?;
+        stop(stage, leader).await?;
     }
     Ok(())
 }
@@ -89,6 +109,7 @@ async fn kill(
     let claims = claimed(stage, victim);
     let (first_commit, will, claims) = tokio::try_join!(first_commit, will, claims)?;
     stage.timed(WILL, will);
+    stage.timed(ELECTED, claims.elected - since);
     stage.timed(COMMIT, first_commit);
     stage.timed(EXCLUSIVE, claims.begun - since);
     stage.nodes[victim].start(&stage.reporter)
@@ -101,29 +122,61 @@ async fn hand_over(stage: &mut Stage, leader: usize, writer: &mut Remote) -> Res
     let since = Instant::now();
     let transferred = async { Ok(writer.transfer(Some(&to)).await?) };
     let (_, claims) = tokio::try_join!(transferred, claimed(stage, leader))?;
-    stage.timed(TRANSFER, claims.begun - since);
-    if let Some(ended) = claims.ended {
-        stage.timed(GAP, claims.begun.saturating_duration_since(ended));
-    }
+    claims.report(stage, since, TRANSFER, GAP);
     Ok(())
 }
 
-/// When the old leader's claim ended, if it said so, and when another one's began.
+/// The leader gets SIGTERM, hands over, ends, and starts again.
+async fn stop(stage: &mut Stage, leader: usize) -> Result<(), Failure> {
+    let since = Instant::now();
+    stage.nodes[leader].terminate();
+    let claims = claimed(stage, leader).await?;
+    claims.report(stage, since, STOP, STOP_GAP);
+    let ended = tokio::time::timeout(DEADLINE, stage.nodes[leader].ended()).await;
+    ended.map_err(|_| stage.no_cluster("the old leader did not end"))?;
+    stage.nodes[leader].start(&stage.reporter)
+}
+
+/// The moments of a change of leader.
 struct Claims {
+    /// The old leader gave up its claim, if it said so.
     ended: Option<Instant>,
+    /// Another node won the election.
+    elected: Instant,
+    /// Another node's claim began.
     begun: Instant,
+}
+
+impl Claims {
+    /// Adds the whole time of a hand-over, and its gap without an exclusive leader.
+    fn report(&self, stage: &mut Stage, since: Instant, whole: What, gap: What) {
+        stage.timed(whole, self.begun - since);
+        if let Some(ended) = self.ended {
+            stage.timed(gap, self.begun.saturating_duration_since(ended));
+        }
+    }
 }
 
 /// Waits until another node than `old` is the only leader for certain.
 async fn claimed(stage: &mut Stage, old: usize) -> Result<Claims, Failure> {
     let deadline = Instant::now() + DEADLINE;
-    let mut ended = None;
+    let (mut ended, mut elected) = (None, None);
     while Instant::now() < deadline {
         let Some((node, at)) = turn(stage).await? else {
             continue;
         };
+        if node != old && stage.nodes[node].leads() {
+            elected = elected.or(Some(at));
+        }
         match stage.nodes[node].is_leader() {
-            true if node != old => return Ok(Claims { ended, begun: at }),
+            true if node != old => {
+                let (elected, begun) = (elected.unwrap_or(at), at);
+                return Ok(Claims {
+                    ended,
+                    elected,
+                    begun,
+                });
+            }
             false if node == old => ended = ended.or(Some(at)),
             _ => {}
         }
@@ -131,7 +184,7 @@ async fn claimed(stage: &mut Stage, old: usize) -> Result<Claims, Failure> {
     Err(stage.no_cluster("no new leader"))
 }
 
-/// Waits until one node is the only leader for certain and all others follow; which.
+/// Waits until one node is the only leader for certain and all others follow; returns that node.
 async fn settled(stage: &mut Stage) -> Result<usize, Failure> {
     let deadline = Instant::now() + DEADLINE;
     while Instant::now() < deadline {
@@ -149,7 +202,7 @@ async fn settled(stage: &mut Stage) -> Result<usize, Failure> {
     Err(stage.no_cluster("not all voters follow a leader"))
 }
 
-/// Takes the next news; of which node, and when it came. Draws in between.
+/// Takes the next news, and returns its node and time of arrival. Draws in between.
 async fn turn(stage: &mut Stage) -> Result<Option<(usize, Instant)>, Failure> {
     let news = tokio::time::timeout(FRAME, stage.news.recv()).await;
     stage.view.draw(&stage.report);
@@ -172,7 +225,7 @@ async fn turn(stage: &mut Stage) -> Result<Option<(usize, Instant)>, Failure> {
     }
 }
 
-/// Whether it is a status of a node that is gone.
+/// Whether a status says that its node is gone.
 pub(super) fn says_offline(status: &[u8]) -> bool {
     let word = b"\"offline\"";
     status.windows(word.len()).any(|part| part == word)

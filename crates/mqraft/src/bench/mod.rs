@@ -69,8 +69,15 @@ fn describe(command: &BenchCommand, report: &mut Report) {
             ..
         } => vec![("clients", *clients), ("seconds", *seconds), size(value)],
         BenchCommand::Failover {
-            kills, transfers, ..
-        } => vec![("kills", *kills), ("transfers", *transfers)],
+            kills,
+            transfers,
+            stops,
+            ..
+        } => vec![
+            ("kills", *kills),
+            ("transfers", *transfers),
+            ("stops", *stops),
+        ],
         BenchCommand::Fanout {
             watchers,
             puts,
@@ -101,8 +108,11 @@ async fn measure(stage: &mut Stage, command: BenchCommand) -> Result<(), Failure
             throughput::measure(stage, clients as usize, value.size as usize, time).await
         }
         BenchCommand::Failover {
-            kills, transfers, ..
-        } => failover::measure(stage, kills, transfers).await,
+            kills,
+            transfers,
+            stops,
+            ..
+        } => failover::measure(stage, kills, transfers, stops).await,
         BenchCommand::Fanout {
             watchers,
             puts,

@@ -32,7 +32,7 @@ pub(crate) enum BenchCommand {
         #[command(flatten)]
         common: BenchArgs,
     },
-    /// How long it takes until another node leads: after kill -9, and after a transfer.
+    /// How long it takes until another node leads: after kill -9, a transfer, or SIGTERM.
     Failover {
         /// How often the leader is killed.
         #[arg(long, value_name = "N", default_value_t = 10, value_parser = count(10_000))]
@@ -40,6 +40,9 @@ pub(crate) enum BenchCommand {
         /// How often leadership is transferred.
         #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=10_000))]
         transfers: u32,
+        /// How often the leader is stopped with SIGTERM.
+        #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
+        stops: u32,
         #[command(flatten)]
         common: BenchArgs,
     },

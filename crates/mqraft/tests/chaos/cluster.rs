@@ -179,7 +179,7 @@ impl Cluster {
         })
     }
 
-    /// The node ids of the leaders of each term: every node logs it when it wins.
+    /// The names of the leaders of each term: every node logs it when it wins.
     pub(crate) fn leaders_by_term(&self) -> BTreeMap<u64, BTreeSet<String>> {
         let mut leaders: BTreeMap<u64, BTreeSet<String>> = BTreeMap::new();
         for node in &self.nodes.all {

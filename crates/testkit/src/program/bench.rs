@@ -98,7 +98,7 @@ impl Bench {
         VOTERS.split(',').map(start).collect()
     }
 
-    /// Waits for a leader, and returns its node id.
+    /// Waits for a leader, and returns its name.
     pub fn await_leader(&self) -> String {
         let mut leader = String::new();
         let leads = || {

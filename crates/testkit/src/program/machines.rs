@@ -17,7 +17,7 @@ const SILENT: Duration = Duration::from_secs(2);
 /// One start of the program: from its first line to its last, since the Unix epoch.
 #[derive(Clone, Debug)]
 pub struct Life {
-    /// The node id.
+    /// The node's name.
     pub machine: String,
     /// The fencing token.
     pub token: u64,

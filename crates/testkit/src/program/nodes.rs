@@ -33,7 +33,7 @@ pub struct Nodes {
 /// One node: how it is started, and its process.
 #[derive(Default)]
 pub struct Node {
-    /// The node id.
+    /// The node's name.
     pub id: String,
     /// The data directory.
     pub dir: PathBuf,

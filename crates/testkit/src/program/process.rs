@@ -71,7 +71,7 @@ impl Process {
         Process { child, words, out }
     }
 
-    /// Whether the process was started with this node id.
+    /// Whether the process was started with this name.
     pub fn is_called(&self, id: &str) -> bool {
         self.words.contains(&format!("--id {id} "))
     }

@@ -71,7 +71,7 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// The node ids.
+    /// The nodes' names.
     pub const MACHINES: [&str; 3] = ["gw-1", "gw-2", "w"];
 
     const PROGRAM: &str = "exec 9>>running

@@ -1,77 +1,92 @@
-//! A site as users have it: a broker, three nodes as processes of their own, and clients. The clients
-//! go on by themselves, in one thread of this process.
+//! A broker, three nodes as processes, and clients. The clients run in one background thread of this process.
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use raft_over_mqtt::{Client, Kv, Mqtt, NodeStatus, Probe, Remote};
-use testkit::Mosquitto;
+use raft_over_mqtt::{Client, Kv, NodeStatus, Probe};
+use testkit::{Builder, Mosquitto, Nodes};
 use tokio::runtime::Runtime;
 
-use crate::nodes::{CLUSTER, Nodes, PATIENCE};
+use crate::command::program;
 
-/// What a site of the usual size holds: 6 MB.
+/// The state of the usual size: 6 MB.
 pub(crate) const KEYS: usize = 1_500;
 pub(crate) const VALUE: usize = 4_000;
 
 /// How many writes are under way while the state is filled.
 const AT_ONCE: usize = 64;
 
-/// The fields end in this order: clients, nodes, broker.
-pub(crate) struct Site {
-    pub(crate) runtime: Runtime,
-    pub(crate) nodes: Nodes,
-    mosquitto: Mosquitto,
+pub(crate) const VOTERS: usize = 3;
+
+/// A Mosquitto without a log: a line for each packet costs a fast stream a tenth of its rate.
+pub(crate) fn quiet_broker() -> Builder {
+    Mosquitto::builder().line("log_type none")
 }
 
-impl Site {
-    /// Starts broker and nodes, and returns when they take a write.
-    pub(crate) fn start(dir: &Path, prepare: impl FnOnce(&mut Nodes)) -> Site {
-        let mosquitto = Mosquitto::builder().line("log_type none").start();
-        let mut nodes = Nodes::new(dir, 3);
-        nodes.add_flags(&["--broker", &mosquitto.url()]);
-        prepare(&mut nodes);
+/// Voters of the program that is measured; none is started yet.
+pub(crate) fn voters(dir: &Path, broker: &Mosquitto) -> Nodes {
+    let mut nodes = Nodes::new(dir, VOTERS, &[broker.url()]);
+    nodes.program = program();
+    nodes
+}
+
+/// A runtime that goes on while no caller blocks on it.
+pub(crate) fn background_runtime() -> Runtime {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .expect("a runtime")
+}
+
+/// The fields are dropped in this order: clients, nodes, broker.
+pub(crate) struct Setup {
+    pub(crate) runtime: Runtime,
+    pub(crate) nodes: Nodes,
+    pub(crate) mosquitto: Mosquitto,
+}
+
+impl Setup {
+    /// Starts the nodes, and returns when they take a write. See [`Nodes::reports`].
+    pub(crate) fn on(mosquitto: Mosquitto, dir: &Path, reports: bool) -> Setup {
+        let mut nodes = voters(dir, &mosquitto);
+        nodes.reports = reports;
         nodes.start_all();
-        let runtime = crate::product::background_runtime();
-        let site = Site {
-            runtime,
+        let setup = Setup {
+            runtime: background_runtime(),
             nodes,
             mosquitto,
         };
-        let kv = site.client().kv();
-        let put = site.runtime.block_on(kv.put("door", "open"));
+        let kv = setup.client().kv();
+        let put = setup.runtime.block_on(kv.put("door", "open"));
         put.expect("a commit");
-        site
+        setup
     }
 
     pub(crate) fn url(&self) -> String {
         self.mosquitto.url()
     }
 
-    pub(crate) fn mqtt(&self) -> Mqtt {
-        Mqtt::new(&self.url()).expect("a URL")
-    }
-
     /// A client with a session of its own.
     pub(crate) fn client(&self) -> Client {
-        let client = Client::connect(self.mqtt(), "raft", CLUSTER, self.nodes.keys(), PATIENCE);
-        self.runtime.block_on(client).expect("a broker")
+        self.runtime.block_on(self.nodes.client())
     }
 
-    /// The leader, and how far it has come.
+    /// The leader's number and status.
     pub(crate) fn leader(&self) -> (usize, NodeStatus) {
-        let asked = async {
-            let keys = self.nodes.keys();
-            let remote = Remote::connect(self.mqtt(), "raft", CLUSTER, keys, PATIENCE).await;
-            let mut remote = remote.expect("a broker");
-            let leading = remote.leading(PATIENCE).await.expect("a broker");
+        let status = self.runtime.block_on(async {
+            let mut remote = self.nodes.remote(Nodes::PATIENCE).await;
+            let leading = remote.leading(Nodes::PATIENCE).await.expect("a broker");
             remote.close().await;
             leading.expect("a leader")
-        };
-        let status = self.runtime.block_on(asked);
-        let at = self.nodes.iter().position(|node| node.id == status.node);
+        });
+        let at = self
+            .nodes
+            .all
+            .iter()
+            .position(|node| node.id == status.node);
         (at.expect("one of ours"), status)
     }
 
@@ -100,7 +115,7 @@ impl Site {
     pub(crate) fn describe(&self) -> String {
         let version = async {
             let topic = ["$SYS/broker/version".to_owned()];
-            let probe = Probe::connect(self.mqtt(), &topic, PATIENCE).await;
+            let probe = Probe::connect(self.nodes.mqtt.clone(), &topic, Nodes::PATIENCE).await;
             let retained = probe.expect("a broker").next().await;
             String::from_utf8_lossy(&retained.expect("its version").payload).into_owned()
         };
