@@ -433,8 +433,10 @@ async fn a_session_ends_first_for_its_holder() {
     let ttl = Duration::from_secs(3);
     let session = Session::begin(&kv, ttl).await.expect("a session");
     let held = session.lock("press").await.expect("free");
-    // Long enough that it must have been kept alive.
-    tokio::time::sleep(ttl * 2).await;
+    // The leader confirms a keep-alive that was sent after the first deadline.
+    let first = held.until().expect("held");
+    let is_kept = || held.until().is_some_and(|until| until > first + ttl);
+    assert!(testkit::wait_for_async(SOON, is_kept).await);
     assert!(held.is_held());
     let until = held.until().expect("held");
     // Its keeper stops, as if it were cut off.
@@ -507,8 +509,8 @@ async fn a_release_in_vain_is_made_good() {
     drop(held.pop());
     let released = held.remove(0).release().await;
     assert!(released.is_err(), "no node leads: {released:?}");
-    // Longer than a request of this client may take: what the drops asked for has failed as well.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    // Once a later request has timed out, those of the drops have too.
+    kv.put("later", "x").await.expect_err("no node leads");
     cluster.start_node("gw-2").await;
     for name in ["released", "dropped", "dropped elsewhere"] {
         let again = soon(async {

@@ -69,8 +69,8 @@ async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
     until("the end of the trouble", &ours, at_ease).await;
 }
 
-/// A voter's data directory was copied to a second site and started there, where it reaches no node.
-/// When the sites are bridged the copy stops and says why; the original goes on.
+/// A voter's data directory was copied to a second machine and started there, where it reaches no node.
+/// When the brokers are bridged the copy stops and says why; the original goes on.
 #[tokio::test]
 async fn a_copied_voter_stops_when_it_meets_its_original() {
     require_mosquitto!();
@@ -87,9 +87,10 @@ async fn a_copied_voter_stops_when_it_meets_its_original() {
     }
     let copied = voter(mqtt(&there.url()), "gw-3", &elsewhere).cluster("plant-a");
     let copied = copied.start().await.expect("the copy starts");
-    // The original has to have known its leader for ten seconds, or neither goes on.
-    tokio::time::sleep(Duration::from_secs(11)).await;
-    assert!(copied.status().leader.is_none(), "it reaches no node");
+    // The original has to have known its leader for ten seconds, or neither goes on. No setting shortens that.
+    let has_leader = || copied.status().leader.is_some();
+    let reached = wait_for_async(Duration::from_secs(11), has_leader).await;
+    assert!(!reached, "the copy reaches no node");
 
     let _bridge = Mosquitto::builder().bridge(&here).bridge(&there).start();
     let stopped = within(SOON, copied.stopped()).await;
