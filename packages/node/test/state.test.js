@@ -72,7 +72,7 @@ test('a transaction does all of it or nothing', async () => {
   const again = await a.txn(order);
   assert.equal(again.succeeded, false);
   assert.equal(String(again.results[0][0].value), '1');
-  await assert.rejects(a.txn({ if: [{ key: 'stock' }] }), { code: 'OPTION', message: /a condition has a key and one/ });
+  await assert.rejects(a.txn({ if: [{ key: 'stock' }] }), { code: 'OPTION', message: /"stock" needs exactly one of/ });
 });
 
 test('a watch tells every change once, and ends with its loop', async () => {

@@ -61,6 +61,7 @@ fn is_expected(answer: &Value, expected: &Value) -> bool {
         .find(|(error, ..)| expected["error"] == *error)
     {
         Some((name, _, exit, code)) => {
+            let code = expected["code"].as_str().unwrap_or(code);
             *error[0] == *name || *error[1] == *exit || *error[2] == *code
         }
         None => error.iter().all(|field| field.is_null()) && has(answer, expected),
