@@ -62,4 +62,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The state is {{ $value | humanizePercentage }} full"
-          description: "Writes that make it larger are refused at 100 %: delete what is no longer needed."
+          description: "Writes that make it larger are refused at 100 %: delete keys that are no longer needed."

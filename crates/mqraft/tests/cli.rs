@@ -819,11 +819,11 @@ fn a_trouble_is_shown_with_the_status() {
         start("gw-2", "--expect 2"),
     ];
     let shown = || bench.run(&format!("status {insecure}")).stdout;
-    let line = "gw-2: gw-1 and this node were not started alike";
+    let line = "gw-2: gw-1 and this node were started differently";
     assert!(wait_for(PATIENCE, || shown().contains(line)), "{}", shown());
     let json = bench.run(&format!("status -o json {insecure}")).json();
     let trouble = json["nodes"][0]["trouble"].as_str().expect("a trouble");
-    assert!(trouble.contains("not started alike"), "{trouble}");
+    assert!(trouble.contains("started differently"), "{trouble}");
 }
 
 /// One of two brokers is down: the other is cleared all the same, and the first is named.
@@ -859,7 +859,7 @@ fn a_wiped_voter_is_not_shown_as_a_voter() {
         "{}",
         shown()
     );
-    let advice = "gw-3: the voter gw-3 is gone: this node has its name but another key";
+    let advice = "gw-3: the voter gw-3 is gone: this node has the same name but a new node id";
     assert!(shown().contains(advice), "{}", shown());
 }
 

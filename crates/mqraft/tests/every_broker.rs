@@ -98,7 +98,11 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
 
     // Neither of the doctor, nor of a broker that could not reach the leader that was killed.
     let said = said(&nodes);
-    for complaint in ["of another cluster", "refused a message"] {
+    for complaint in [
+        "of another cluster",
+        "with the same name and cluster key",
+        "refused a message",
+    ] {
         assert!(!said.contains(complaint), "{complaint}: {said}");
     }
 }

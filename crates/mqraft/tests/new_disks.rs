@@ -82,11 +82,7 @@ fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
     let (b, c) = (boot(&bench, "b"), boot(&bench, "c"));
     await_program(&bench, cut, &[&b, &c]);
     assert_highest_token(&bench);
-    assert!(
-        a.await_log("goes on in the place of this node's"),
-        "{}",
-        a.log()
-    );
+    assert!(a.await_log("takes precedence"), "{}", a.log());
     for _ in 0..5 {
         assert_eq!(ask(&bench, "get door").trim(), "open");
     }

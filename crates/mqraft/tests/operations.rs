@@ -220,8 +220,16 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
         .filter(|id| *id != node)
         .map(|id| bench.process(&bench.node(id, &flags)))
         .collect();
-    assert!(new.await_log("of another cluster"), "{}", new.log());
-    assert!(old[0].await_log("of another cluster"), "{}", old[0].log());
+    assert!(
+        new.await_log("with the same name and cluster key"),
+        "{}",
+        new.log()
+    );
+    assert!(
+        old[0].await_log("with the same name and cluster key"),
+        "{}",
+        old[0].log()
+    );
     assert!(wait_for(PATIENCE, || old
         .iter()
         .any(|old| old.log().contains("became leader"))));

@@ -33,7 +33,7 @@ fn none_is_leader(nodes: &[RaftNode]) -> bool {
 fn all_are_in_trouble(nodes: &[RaftNode]) -> bool {
     let met = |node: &RaftNode| {
         let trouble = node.status().trouble.unwrap_or_default();
-        trouble.contains("is of another cluster of the same name")
+        trouble.contains("with the same name and cluster key")
     };
     nodes.iter().all(met)
 }
@@ -98,7 +98,7 @@ async fn a_copied_voter_stops_when_it_meets_its_original() {
     assert!(
         error
             .to_string()
-            .contains("gw-3 runs under this node's key"),
+            .contains("gw-3 has the same node id as this node"),
         "{error}"
     );
     let told = |nodes: &[RaftNode]| {

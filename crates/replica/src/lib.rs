@@ -41,7 +41,7 @@ pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError,
 pub use channel::link::{Link, Session};
 pub use channel::peers::MAX_PEERS;
 pub use channel::refused::Refused;
-pub use client::requests::{Done, RequestError, Token, full};
+pub use client::requests::{RequestError, Token, full};
 pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
 };
@@ -98,3 +98,6 @@ pub use wire::{
     NodeStatus, Operation, Origin, Reading, Reply, Request, Save, SavedMeta, Transfer, Value,
     Write, Written,
 };
+
+/// Another name for a successful [`Answer`].
+pub type Done = Answer;

@@ -1,4 +1,4 @@
-//! What an operator has to look at, in words that name the remedy.
+//! Problems for an operator, in words that name the remedy.
 
 use crate::name::Name;
 use crate::utc::utc;
@@ -10,7 +10,7 @@ fn with_voters(list: &str) -> String {
     }
 }
 
-/// What an operator has to look at: most often why a cluster does not come to be.
+/// A problem for an operator: most often the reason why a cluster does not form.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
     /// The voters were started with different lists.
@@ -21,9 +21,9 @@ pub enum Trouble {
     Voters {
         /// The other node.
         other: Name,
-        /// Its list.
+        /// The other node's list.
         theirs: String,
-        /// Ours.
+        /// This node's list.
         ours: String,
     },
     /// All voters are witnesses.
@@ -33,7 +33,7 @@ pub enum Trouble {
     NobodyLeads,
     /// A voter was a witness when another accepted the formation and is none now, or became one.
     #[error(
-        "{other} has promised to form the cluster with other witnesses: start every voter as it was started first"
+        "{other} has promised to form the cluster with other witnesses: start every voter as at its first start (`mqraft node` or `mqraft witness`)"
     )]
     Witness {
         /// The other node.
@@ -46,14 +46,14 @@ pub enum Trouble {
     Settings {
         /// The other node.
         other: Name,
-        /// Its lease.
+        /// The other node's lease.
         theirs: u32,
-        /// Ours.
+        /// This node's lease.
         ours: u32,
     },
     /// Some were told the voters, others to choose them.
     #[error(
-        "{other} and this node were not started alike, one with --voters and one with --expect: give both the same, best --voters"
+        "{other} and this node were started differently, one with --voters and one with --expect: give both the same option, preferably --voters"
     )]
     Mixed {
         /// The other node.
@@ -66,15 +66,15 @@ pub enum Trouble {
     Expect {
         /// The other node.
         other: Name,
-        /// How many it expects.
+        /// The other node's `--expect`.
         theirs: u32,
-        /// How many we do.
+        /// This node's `--expect`.
         ours: u32,
     },
     /// Nodes that choose their voters have promised themselves to different choices, and none of
     /// them can come to be any more.
     #[error(
-        "this node and {other} have promised to form different clusters, and neither can come to be: the choice of voters changed while it was made. Nothing was stored yet: stop all nodes, empty their data directories, and start again, best with --voters"
+        "this node and {other} have promised to form different clusters, and neither can be formed: the choice of voters changed meanwhile. Nothing was stored yet: stop all nodes, empty their data directories, and start again, preferably with --voters"
     )]
     Conflict {
         /// A node that promised itself to another choice.
@@ -82,7 +82,7 @@ pub enum Trouble {
     },
     /// A voter accepted a formation and lost its disk before it was done.
     #[error(
-        "this node has promised to form a cluster with {other} under a key that is gone: {other} lost its data directory meanwhile. Nothing was stored yet: stop all voters, empty their data directories, and restart the clients of the cluster"
+        "this node has promised to form a cluster with {other} under a node id that is gone: {other} lost its data directory meanwhile. Nothing was stored yet: stop all voters, empty their data directories, and restart the clients of the cluster"
     )]
     LostVoter {
         /// The voter.
@@ -103,35 +103,35 @@ pub enum Trouble {
     OtherKey,
     /// The broker takes nothing that this node says.
     #[error(
-        "the broker does not let this node write {topic}, so that no other node hears it: give it the user name or the certificate of its own name, or let its user write there. Until then it founds no cluster"
+        "the broker does not let this node write {topic}, so that no other node hears it: give this node the user name or the certificate that matches its name, or allow its user to write that topic. Until then this node founds no cluster"
     )]
     Forbidden {
-        /// Where it says that it is there.
+        /// The topic of this node's status.
         topic: String,
     },
     /// The broker keeps the name of a leader, and none of its cluster is there.
     #[error(
-        "this cluster exists, {leader} led it last, and none of its voters answers: start them again, with their own data directories. If these are gone for good and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all are gone (a container without a volume loses its own): `mosquitto_pub -r -n -t {topic}` clears what the broker remembers, and a new cluster is founded"
+        "this cluster exists, {leader} led it last, and none of its voters answers: start them again, with their own data directories. If these directories are lost and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all data directories are lost (as in a container without a volume): `mosquitto_pub -r -n -t {topic}` clears the retained message, and a new cluster is founded"
     )]
     Stopped {
         /// The last leader.
         leader: String,
-        /// Where the broker keeps that.
+        /// The topic of the retained message.
         topic: String,
     },
     /// Two voters that would count as one.
     #[error(
-        "{one} and {other} have the same node key: one data directory is a copy of the other. Empty one of them: a copied voter would vote twice"
+        "{one} and {other} have the same node id: one data directory is a copy of the other. Empty one of them: a copied voter would vote twice"
     )]
     SharedKey {
         /// A voter.
         one: Name,
-        /// Another.
+        /// The other voter.
         other: Name,
     },
     /// Two clusters of one name.
     #[error(
-        "{other} is of another cluster of the same name and key: while both are there, only one of them runs programs and grants locks. Retire or rename one of the two"
+        "{other} belongs to another cluster with the same name and cluster key: while both are online, only one of them runs programs and grants locks. Retire or rename one of the two"
     )]
     OtherCluster {
         /// A node of the other cluster.
@@ -139,7 +139,7 @@ pub enum Trouble {
     },
     /// Two clusters of one name, of which this node's has given up its claims, and holds keys of users.
     #[error(
-        "the cluster of {other} goes on in the place of this node's: this one runs no programs, grants no locks and takes no new clients, and keeps its keys. Stop its nodes, keep a copy of their data directories, and start them with empty ones: docs/recovery.md, \"Two clusters of one name\""
+        "the cluster of {other} takes precedence: this node's cluster runs no programs, grants no locks and takes no new clients, and keeps its keys. Stop its nodes, keep a copy of their data directories, and start them with empty ones: docs/recovery.md, \"Two clusters of one name\""
     )]
     Yields {
         /// The leader of the other cluster.
@@ -159,12 +159,12 @@ pub enum Trouble {
         voters.join(", ")
     )]
     Leaderless {
-        /// Its voters.
+        /// The cluster's voters.
         voters: Vec<String>,
     },
     /// Two clusters of one name, of which the other one is about to end by itself.
     #[error(
-        "{other} is of another cluster of the same name and key, which holds no keys and was founded with --auto: it ends by itself once its leases have run out, and its nodes join this one. No lock or election begins here until those have run out"
+        "{other} belongs to an empty cluster with the same name and cluster key, founded with --auto: that cluster ends by itself once its leases have run out, and its nodes join this one. No lock or election begins here until then"
     )]
     TakesIn {
         /// A node of the other cluster.
@@ -172,7 +172,7 @@ pub enum Trouble {
     },
     /// Two clusters of one name, of which this node's is about to end by itself.
     #[error(
-        "{other} is of another cluster of the same name and key, and this one holds no keys and was founded with --auto: it ends by itself once its leases have run out, and its nodes join the other"
+        "{other} belongs to another cluster with the same name and cluster key. This cluster is empty and was founded with --auto: it ends by itself once its leases have run out, and its nodes join the other"
     )]
     GivesWay {
         /// A node of the other cluster.
@@ -180,7 +180,7 @@ pub enum Trouble {
     },
     /// Two clusters of one name, of which the other one was recovered or restored from this node's.
     #[error(
-        "{other} is of another cluster of the same name and key, which was recovered or restored from this one and goes on in its place: this one renews no locks and elections meanwhile. Stop this node for good, or start it with an empty data directory to have it follow the other cluster"
+        "{other} belongs to another cluster with the same name and cluster key, which was recovered or restored from this one and replaces it: this cluster renews no locks and elections meanwhile. Stop this node for good, or start it with an empty data directory to have it follow the other cluster"
     )]
     Superseded {
         /// A node of the other cluster.
@@ -188,15 +188,15 @@ pub enum Trouble {
     },
     /// Two clusters of one name, of which this node's was recovered or restored from the other one.
     #[error(
-        "{other} is of another cluster of the same name and key, from which this one was recovered or restored: no lock or election begins here until its own have run out. Stop {other} for good, or start it with an empty data directory to have it follow this cluster"
+        "{other} belongs to another cluster with the same name and cluster key, from which this one was recovered or restored: no lock or election begins here until those of that cluster have run out. Stop {other} for good, or start it with an empty data directory to have it follow this cluster"
     )]
     Supersedes {
         /// A node of the other cluster.
         other: Name,
     },
-    /// Two processes under one node key.
+    /// Two processes with one node id.
     #[error(
-        "{other} runs under this node's key: one data directory is a copy of the other. At least one of the two stops; empty its directory"
+        "{other} has the same node id as this node: one data directory is a copy of the other. At least one of the two nodes stops; empty its data directory"
     )]
     Twin {
         /// The other process.
@@ -207,23 +207,23 @@ pub enum Trouble {
         "another node is also called {name}, with another node id: the cluster tells them apart, but the status of one hides the other. Give one of them another --id"
     )]
     SharedName {
-        /// Their name.
+        /// The name of both nodes.
         name: Name,
     },
     /// A voter lost its disk.
     #[error(
-        "the voter {name} is gone: this node has its name but another key, since its data directory was lost, and follows without a vote. Give it one in the place of the old: mqraft member replace {name}"
+        "the voter {name} is gone: this node has the same name but a new node id, since its data directory was lost, and follows without a vote. Give it the old voter's vote: mqraft member replace {name}"
     )]
     Wiped {
-        /// Its name, and the voter's.
+        /// The name of this node and of the voter.
         name: Name,
     },
     /// A node with `--auto` finds a member of its name.
     #[error(
-        "the cluster knows {name} with another data directory: this node joins in its place. If no disk was replaced, the storage of the data directory does not outlast a boot: put it on a disk or a volume that does"
+        "the cluster knows {name} with another data directory: this node joins in its place. If no disk was replaced, the data directory is lost at each boot: put the directory on a persistent disk or volume"
     )]
     NewDisk {
-        /// Its name, and the member's.
+        /// The name of this node and of the member.
         name: Name,
     },
     /// No majority of the voters is there.
@@ -236,19 +236,19 @@ pub enum Trouble {
     NoQuorum {
         /// How many voters there are.
         voters: usize,
-        /// Those that are not there, or came back without their data directories.
+        /// The voters that are offline, or came back without their data directories.
         missing: Vec<String>,
         /// When the majority went, in seconds since the Unix epoch, as far as is known.
         since: Option<u64>,
     },
     /// The disk is older than what it once promised.
     #[error(
-        "the cluster knows this node's key, but this data directory does not know the cluster: it was restored from an old copy. Empty it and start again: the node then joins anew, without a vote"
+        "the cluster knows this node id, but the data directory does not know the cluster: it was restored from an old copy. Empty the directory and start again: the node then joins anew, without a vote"
     )]
     OldDisk,
     /// The state has little room left.
     #[error(
-        "the cluster's state is {percent} % full: delete what is no longer needed. Once it is full, writes that would make it larger are refused"
+        "the cluster's state is {percent} % full: delete keys that are no longer needed. Once it is full, writes that would make it larger are refused"
     )]
     Filling {
         /// How much of what users' keys may take is taken, at least.
@@ -264,13 +264,13 @@ pub enum Trouble {
     Disk(String),
 }
 
-/// Which voters to start for a majority, and what their directories have to do with it.
+/// Advice on the voters to start for a majority, and on their data directories.
 fn way_back(voters: usize, missing: &[String]) -> String {
     let needed = (voters / 2 + 1).saturating_sub(voters - missing.len());
     let names = missing.join(", ");
     if let [_] = missing {
         return format!(
-            "Start or reconnect {names}, with its own data directory. If this directory is lost for good, `mqraft recover` keeps what a remaining node holds"
+            "Start or reconnect {names}, with its own data directory. If this directory is lost for good, `mqraft recover` keeps the state of a remaining node"
         );
     }
     let enough = match needed {
@@ -279,7 +279,7 @@ fn way_back(voters: usize, missing: &[String]) -> String {
         _ => format!("{needed} of them are enough"),
     };
     format!(
-        "Start or reconnect {names}, each with its own data directory; {enough}. If these directories are lost for good, `mqraft recover` keeps what a remaining node holds"
+        "Start or reconnect {names}, each with its own data directory; {enough}. If these directories are lost for good, `mqraft recover` keeps the state of a remaining node"
     )
 }
 
@@ -293,7 +293,7 @@ mod tests {
             (
                 1,
                 &["a"],
-                "0 of 1 voters reachable; writes are unavailable. Start or reconnect a, with its own data directory. If this directory is lost for good, `mqraft recover` keeps what a remaining node holds: docs/",
+                "0 of 1 voters reachable; writes are unavailable. Start or reconnect a, with its own data directory. If this directory is lost for good, `mqraft recover` keeps the state of a remaining node: docs/",
             ),
             (
                 3,

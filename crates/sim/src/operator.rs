@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use raft::{Configuration, MemberChange, Members, NodeKey, Payload, Role, Settings};
 use replica::{
-    Change, Done, Holds, Input, MemberOperation, Metric, Operation, RequestError, Token,
+    Answer, Change, Holds, Input, MemberOperation, Metric, Operation, RequestError, Token,
 };
 
 use crate::check::holds;
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// A request has come to an end: a caller's or the operator's.
-    pub(crate) fn request_ends(&mut self, token: Token, result: Result<Done, RequestError>) {
+    pub(crate) fn request_ends(&mut self, token: Token, result: Result<Answer, RequestError>) {
         if self.plan.profile.has_sites() {
             return self.user_is_answered(token, result);
         }

@@ -8,7 +8,8 @@
 
 use bytes::Bytes;
 use replica::{
-    ApiMessage, Done, Operation, Reading, ReplyTo, RequestError, Token, Value, Work, Write, Written,
+    Answer, ApiMessage, Operation, Reading, ReplyTo, RequestError, Token, Value, Work, Write,
+    Written,
 };
 use serde_json::{Value as Json, json};
 
@@ -313,7 +314,7 @@ fn result(
     operation: &Operation,
     answer: &Json,
     copied: bool,
-) -> Option<Result<Done, RequestError>> {
+) -> Option<Result<Answer, RequestError>> {
     if let Some(error) = answer["error"].as_str() {
         return match error {
             "unknown" => None,
@@ -325,7 +326,7 @@ fn result(
     let revision = answer["revision"].as_u64().expect("a revision");
     if let Operation::Get(_) = operation {
         let value = answer["value"].as_str().map(|value| value.to_owned());
-        return Some(Ok(Done::Read(Reading {
+        return Some(Ok(Answer::Read(Reading {
             revision,
             value: value.map(|value| Value(value.into())),
             modified: answer["modified"].as_u64().unwrap_or(0),
@@ -336,5 +337,5 @@ fn result(
         // It is told with the key as it stands by now.
         return Some(Err(RequestError::Busy));
     }
-    Some(Ok(Done::Written(Written { revision, applied })))
+    Some(Ok(Answer::Written(Written { revision, applied })))
 }

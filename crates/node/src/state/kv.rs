@@ -321,7 +321,7 @@ impl Kv {
     pub async fn transact(&self, transaction: Transaction) -> Result<Transacted> {
         let write = Write::Transaction(transaction);
         match self.request(Operation::Write(write)).await? {
-            Done::Transacted(done) => Ok(done),
+            Done::Transacted(done) => Ok(*done),
             _ => Err(Error::Unexpected),
         }
     }

@@ -74,6 +74,8 @@ pub(crate) struct Endpoint {
     pub(crate) observes: bool,
     /// It ignores all other broadcasts in the lobby too: there are too many nodes to answer.
     pub(crate) deaf_to_lobby: bool,
+    /// The process has had sessions with several brokers, so that each frame comes more than once.
+    pub(crate) has_several: bool,
     /// Never repeats within an incarnation, whatever the cluster: with the frame key it makes
     /// every nonce unique.
     sequence: u64,
@@ -117,6 +119,7 @@ impl Endpoint {
             formed: None,
             observes: false,
             deaf_to_lobby: false,
+            has_several: false,
             sequence: 0,
             out: Vec::new(),
             written: Vec::new(),

@@ -17,7 +17,7 @@ use crate::channel::endpoint::{Endpoint, Incoming, Publish};
 use crate::channel::keys::{KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
-use crate::client::requests::{Done, RequestError, Requests, Token, older_leader};
+use crate::client::requests::{RequestError, Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
 use crate::name::Name;
 use crate::state::{Cursor, KeyRange, Watched};
@@ -127,7 +127,7 @@ pub enum ClientEffect {
         /// The caller's mark.
         token: Token,
         /// What came of it.
-        result: Result<Done, RequestError>,
+        result: Result<Answer, RequestError>,
     },
     /// What a watch has seen; the caller asks again for what follows.
     Watched {

@@ -12,18 +12,11 @@ use std::time::Duration;
 use raft::{ClientId, Index, NodeKey, RequestNumber, Time};
 
 use crate::channel::endpoint::TooLarge;
-use crate::channel::frame::MAX_BODY;
 use crate::name::Name;
 use crate::state::leases::MAX_LEASES;
 use crate::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
-use crate::state::{
-    Action, Condition, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, RESERVED, RangeReading,
-    Target, Transacted, Transaction,
-};
-use crate::wire::{
-    Answer, MAX_KEY, MAX_VALUE, Members, Operation, Reading, Reply, Request, Value, Write, Written,
-    to_vec,
-};
+use crate::state::{MAX_ACTIONS, RESERVED};
+use crate::wire::{Answer, MAX_KEY, MAX_VALUE, Operation, Reply, Request, Write};
 
 /// How long the first answer may take before the request is sent again.
 const FIRST_RETRY: Duration = Duration::from_millis(250);
@@ -44,9 +37,6 @@ const MAX_WRITES_PUT_OFF: u32 = 2;
 
 /// How soon to ask again for what cannot be done yet.
 const NOT_YET: Duration = Duration::from_millis(100);
-
-/// How many steps one change may have.
-const MAX_STEPS: usize = 64;
 
 /// How many requests may be under way, [`MAX_ANSWERS`] writes among them.
 const MAX_PENDING: usize = 4 * MAX_ANSWERS;
@@ -69,29 +59,6 @@ pub(crate) fn older_leader(leader: &Name) -> String {
 /// The caller's own mark on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
-
-/// What came of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Done {
-    /// The write was applied.
-    Written(Written),
-    /// The value as a quorum confirmed it.
-    Read(Reading),
-    /// The members, after the change where one was asked for.
-    Members(Members),
-    /// This node leads now.
-    Transferred(String),
-    /// What a transaction did.
-    Transacted(Transacted),
-    /// The lease lives, from when this was asked for.
-    Granted(LeaseGrant),
-    /// The keys as a quorum confirmed them.
-    Range(RangeReading),
-    /// How a lease stands.
-    Lease(LeaseStatus),
-    /// Which leases there are, in order.
-    Leases(Vec<LeaseId>),
-}
 
 /// Why a request came to nothing, or to nothing certain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -260,7 +227,7 @@ impl Requests {
         timeout: Duration,
         now: Time,
     ) -> Result<(), RequestError> {
-        if !fits(&operation) {
+        if !operation.fits() {
             return Err(RequestError::TooLarge);
         }
         let is_write = matches!(operation, Operation::Write(_));
@@ -414,23 +381,21 @@ impl Requests {
         pending.is_shared |= has_twin || before.is_some_and(|before| before != key);
     }
 
-    /// Takes an answer. `None` where the request is settled already or is to be sent again.
+    /// Takes an answer. Refusals become errors, and other answers are passed on. `None` where the request is settled already or is to be sent again.
     pub(crate) fn on_reply(
         &mut self,
         reply: Reply,
         now: Time,
-    ) -> Option<(Token, Result<Done, RequestError>)> {
+    ) -> Option<(Token, Result<Answer, RequestError>)> {
         let pending = self.pending.get(&reply.number)?;
         if reply.client != pending.client {
             return None;
         }
-        if !answers(&pending.operation, &reply.answer) {
+        if !reply.answer.is_for(&pending.operation) {
             return None;
         }
         let was_logged = matches!(reply.answer, Answer::Written(_));
         let result = match reply.answer {
-            Answer::Members(members) => Ok(Done::Members(members)),
-            Answer::Transferred(leader) => Ok(Done::Transferred(leader)),
             Answer::Refused(why) => Err(RequestError::Refused(why)),
             Answer::NotYet(why) => {
                 let pending = self.pending.get_mut(&reply.number)?;
@@ -441,15 +406,9 @@ impl Requests {
             }
             Answer::Written(written) => match pending.withdrawn {
                 Some(limit) if !written.applied => Err(RequestError::Full(limit)),
-                _ => Ok(Done::Written(written)),
+                _ => Ok(Answer::Written(written)),
             },
-            Answer::Read(reading) => Ok(Done::Read(reading)),
             Answer::TooLarge(_) => Err(RequestError::TooLarge),
-            Answer::Transacted(done) => Ok(Done::Transacted(*done)),
-            Answer::Granted(grant) => Ok(Done::Granted(grant)),
-            Answer::Range(reading) => Ok(Done::Range(reading)),
-            Answer::Lease(status) => Ok(Done::Lease(status)),
-            Answer::Leases(leases) => Ok(Done::Leases(leases)),
             Answer::NoSuchLease => Err(RequestError::NoSuchLease),
             Answer::Full(limit) => {
                 let pending = self.pending.get_mut(&reply.number)?;
@@ -484,6 +443,7 @@ impl Requests {
                 pending.put_off += 1;
                 return None;
             }
+            answer => Ok(answer),
         };
         let pending = self.pending.remove(&reply.number)?;
         self.answered_in = (self.answered_in + now.since(pending.asked_at)) / 2;
@@ -516,7 +476,7 @@ impl Requests {
         reply: &Reply,
         at: Option<Index>,
         now: Time,
-    ) -> Option<(Token, Result<Done, RequestError>)> {
+    ) -> Option<(Token, Result<Answer, RequestError>)> {
         let pending = self.pending.get_mut(&reply.number)?;
         // There may never have been one: asked as by a new client, the cluster tells which it is.
         if pending.assuming > 0 && reply.client == self.client {
@@ -618,121 +578,11 @@ impl Pending {
         if let Some(refused) = self.refused.as_ref().filter(|_| self.was_not_done()) {
             return refused.clone();
         }
-        match self.operation {
-            Operation::Write(_) | Operation::Change(_) | Operation::Transfer(_)
-                if self.sent > 0 =>
-            {
-                RequestError::Unknown
-            }
-            // It was never sent.
-            Operation::Write(_) | Operation::Change(_) | Operation::Transfer(_) => {
-                RequestError::TimedOut
-            }
-            Operation::Get(_)
-            | Operation::Members
-            | Operation::Range(_)
-            | Operation::KeepAlive(_)
-            | Operation::Lease(_)
-            | Operation::Leases(_) => RequestError::TimedOut,
+        match self.operation.is_read() || self.sent == 0 {
+            true => RequestError::TimedOut,
+            false => RequestError::Unknown,
         }
     }
-}
-
-/// Whether it is an answer to this question: to another it is none.
-fn answers(operation: &Operation, answer: &Answer) -> bool {
-    match answer {
-        Answer::Written(_)
-        | Answer::SessionExpired
-        | Answer::SessionForgotten(_)
-        | Answer::Full(_) => matches!(operation, Operation::Write(_)),
-        Answer::Transacted(_) => matches!(operation, Operation::Write(Write::Transaction(_))),
-        Answer::Granted(_) => matches!(
-            operation,
-            Operation::Write(Write::Grant { .. }) | Operation::KeepAlive(_)
-        ),
-        Answer::NoSuchLease => matches!(
-            operation,
-            Operation::Write(_) | Operation::KeepAlive(_) | Operation::Lease(_)
-        ),
-        Answer::Read(_) => matches!(operation, Operation::Get(_)),
-        Answer::Range(_) => matches!(operation, Operation::Range(_)),
-        Answer::Lease(_) => matches!(operation, Operation::Lease(_)),
-        Answer::Leases(_) => matches!(operation, Operation::Leases(_)),
-        Answer::Members(_) => matches!(operation, Operation::Change(_) | Operation::Members),
-        Answer::Transferred(_) => matches!(operation, Operation::Transfer(_)),
-        Answer::NotLeader(_)
-        | Answer::Busy
-        | Answer::TooLarge(_)
-        | Answer::NotYet(_)
-        | Answer::Refused(_) => true,
-    }
-}
-
-/// Whether keys and values are within bounds.
-pub(crate) fn fits(operation: &Operation) -> bool {
-    let value_fits = |value: &Option<Value>| value.as_ref().is_none_or(|v| v.0.len() <= MAX_VALUE);
-    match operation {
-        Operation::Get(key) | Operation::Write(Write::Delete { key }) => key.len() <= MAX_KEY,
-        Operation::Range(request) => {
-            let after = request.after.as_ref();
-            request.range.keys_fit(MAX_KEY) && after.is_none_or(|after| after.0.len() <= MAX_KEY)
-        }
-        Operation::Change(change) => change.members.len() <= MAX_STEPS,
-        Operation::Transfer(_)
-        | Operation::Members
-        | Operation::KeepAlive(_)
-        | Operation::Lease(_)
-        | Operation::Leases(_)
-        | Operation::Write(Write::Grant { .. } | Write::Revoke(_)) => true,
-        // Never a client's.
-        Operation::Write(Write::Expire(_) | Write::Own(_)) => false,
-        Operation::Write(Write::Transaction(transaction)) => transaction_fits(transaction),
-        Operation::Write(Write::Put { key, value, .. }) => {
-            key.len() <= MAX_KEY && value.len() <= MAX_VALUE
-        }
-        Operation::Write(Write::CompareAndSwap {
-            key,
-            expected,
-            value,
-        }) => {
-            let together = [expected, value]
-                .into_iter()
-                .flatten()
-                .map(|v| v.0.len())
-                .sum::<usize>();
-            key.len() <= MAX_KEY
-                && value_fits(expected)
-                && value_fits(value)
-                && together <= MAX_VALUE
-        }
-    }
-}
-
-/// Whether a transaction's parts are within bounds, and the whole fits a frame.
-pub(crate) fn transaction_fits(transaction: &Transaction) -> bool {
-    let Transaction {
-        conditions,
-        then,
-        otherwise,
-    } = transaction;
-    let condition_fits = |condition: &Condition| {
-        let value_fits = match &condition.target {
-            Target::Value(value) => value.len() <= MAX_VALUE,
-            _ => true,
-        };
-        condition.key.len() <= MAX_KEY && value_fits
-    };
-    let action_fits = |action: &Action| match action {
-        Action::Put { key, value, .. } => key.len() <= MAX_KEY && value.len() <= MAX_VALUE,
-        Action::Delete(range) | Action::Get { range, .. } => range.keys_fit(MAX_KEY),
-        Action::Add { key, .. } => key.len() <= MAX_KEY,
-    };
-    [conditions.len(), then.len(), otherwise.len()]
-        .into_iter()
-        .all(|steps| steps <= MAX_ACTIONS)
-        && conditions.iter().all(condition_fits)
-        && transaction.actions().all(action_fits)
-        && to_vec(transaction).len() <= MAX_BODY - 1_024
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! Of the empty nodes that hear each other the one with the smallest name founds the cluster alone,
 //! after it has listened for [`LISTEN`]; the others join it without a vote, and get one as
-//! `replica/growth.rs` has it. Where a broker was not there for it before, it listens for [`LISTEN_LONG`]: the
+//! `replica/members/growth.rs` has it. Where a broker was not there for it before, it listens for [`LISTEN_LONG`]: the
 //! broker may have just started, and the nodes of a cluster be about to connect again. No node founds while
 //! there are signs of a cluster that may come back:
 //!
@@ -14,12 +14,18 @@
 //! with empty disks it can never decide again: then a new one is founded, and its remaining nodes join that.
 //!
 //! Two nodes that do not hear each other may both found. Each cluster is sound by itself, and when they
-//! meet only one makes claims (`replica/precedence.rs`).
+//! meet only one makes claims (`replica/identity/precedence.rs`).
 
-use raft::Index;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::*;
+use raft::{Index, NodeKey, Time};
+
 use crate::channel::link::Link;
+use crate::formation::{Heard, LISTEN, Lobby, Step};
+use crate::name::Name;
+use crate::trouble::Trouble;
+use crate::wire::{Formation, Hello, Holds, Origin};
 
 /// How long it listens after a connection was refused or lost: longer than the pause between two attempts of
 /// any node to connect (5 s at most), and what a hello and its answer take after that.
@@ -324,6 +330,8 @@ impl Lobby {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::formation::Plan;
+    use raft::Settings;
 
     fn named(who: &str) -> Name {
         Name::new(who).expect("a name")

@@ -9,7 +9,14 @@
 //! Two choices that share no node can both be formed: two clusters. That takes 2N nodes, so that
 //! fewer must ever be started with `--expect`; a node that lost its data directory counts anew.
 
-use super::*;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{NodeKey, Time};
+
+use crate::formation::{HELLO_INTERVAL, Heard, Lobby, Step};
+use crate::trouble::Trouble;
+use crate::wire::{Formation, Holds, name};
 
 /// How long a choice has to stand unchanged, here and at each of the chosen. Two hellos: a node that starts a
 /// moment later, with a smaller name, is chosen rather than late.
@@ -164,6 +171,10 @@ impl Lobby {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::formation::Plan;
+    use crate::name::Name;
+    use crate::wire::Hello;
+    use raft::Settings;
 
     const EXPECT: u32 = 2;
 

@@ -29,8 +29,7 @@ use raft::{NodeKey, Settings, Time};
 
 use crate::name::Name;
 use crate::trouble::Trouble;
-use crate::wire::{Formation, Hello, Holds, Origin, name};
-
+use crate::wire::{Formation, Hello, Holds, name};
 use auto::Signs;
 use expect::Choice;
 

@@ -4,7 +4,7 @@
 //! Two clusters come to meet when brokers are bridged on which each was formed, or when a cluster
 //! was formed anew and a node of the old one comes back. Each is sound by itself, but "the only
 //! leader" of one means nothing to clients that use both. Which of them may make claims is settled in
-//! `replica/precedence.rs`.
+//! `replica/identity/precedence.rs`.
 //!
 //! ```text
 //! a (ours)                                     x (theirs)

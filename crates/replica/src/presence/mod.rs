@@ -15,7 +15,7 @@
 //! - a birth of another process takes the place of an online one only once it is proved, or the other
 //!   has ended. If it has stayed unproved for long by then, it was played back, and the node is gone.
 //!
-//! The leader asks all nodes. Most others ask only those that say that they vote (`replica/roll_call.rs`),
+//! The leader asks all nodes. Most others ask only those that say that they vote (`replica/members/roll_call.rs`),
 //! and take the rest from what the cluster has agreed (`agreed.rs`).
 
 pub(crate) mod agreed;

@@ -1,9 +1,38 @@
 //! Forming the cluster, and carrying out what consensus asks for from then on.
 
-use raft::Payload;
+use raft::{
+    Durable, HardState, NodeKey, Payload, Persist, PersistSeq, Raft, RequestNumber, Role, Term,
+};
 
-use super::*;
-use crate::wire::Hello;
+use crate::formation::Step;
+use crate::replica::{Effect, Event, Part, Phase, Replica, StopReason};
+use crate::state::store::Store;
+use crate::wire::{Body, Formation, Hello, Holds, command, to_vec};
+
+/// This node's bookkeeping around consensus.
+#[derive(Default)]
+pub(super) struct ConsensusState {
+    /// The contents of the disk, until consensus starts.
+    durable: Option<Durable>,
+    /// The formation record that is being written.
+    saving: Option<Holds>,
+    last_leader: Option<NodeKey>,
+    /// Whether consensus has seen this step's time.
+    pub(super) ticked: bool,
+    /// The commands that are proposed at the end of this step.
+    pub(super) proposals: Vec<raft::Command>,
+    /// The number of the newest command of our own as leader.
+    pub(super) last_own: RequestNumber,
+}
+
+impl ConsensusState {
+    pub(super) fn new(durable: Durable) -> ConsensusState {
+        ConsensusState {
+            durable: Some(durable),
+            ..ConsensusState::default()
+        }
+    }
+}
 
 impl Replica {
     /// The name is free: the node takes part from now on.
@@ -21,17 +50,17 @@ impl Replica {
         match step {
             None => {}
             Some(Step::Trouble(trouble)) => self.event(Event::Trouble(trouble)),
-            Some(Step::Save(_)) if self.saving.is_some() => {}
+            Some(Step::Save(_)) if self.consensus.saving.is_some() => {}
             Some(Step::Save(holds)) => {
                 let record = to_vec(&holds).into();
-                self.saving = Some(holds);
+                self.consensus.saving = Some(holds);
                 self.effects.push(Effect::SaveFormation(record));
             }
         }
     }
 
     pub(super) fn on_formation_saved(&mut self) {
-        let Some(holds) = self.saving.take() else {
+        let Some(holds) = self.consensus.saving.take() else {
             return;
         };
         let step = self.lobby.saved(holds, self.now);
@@ -54,7 +83,7 @@ impl Replica {
     }
 
     pub(super) fn start_consensus(&mut self, formation: &Formation) {
-        let Some(mut durable) = self.durable.take() else {
+        let Some(mut durable) = self.consensus.durable.take() else {
             return;
         };
         self.endpoint.join(formation);
@@ -89,7 +118,7 @@ impl Replica {
         self.raft = Some(Raft::new(key, self.options, seed, durable, now));
         self.save_after(saved);
         self.begin_membership();
-        self.rank_is_stale = true;
+        self.outdated.rank = true;
         let (part, is_restart) = (self.part(), !empty);
         // The log may know of later members than the formation; one that joins has yet to hear of them.
         let mut voters: Vec<String> = match part == Part::Voter || is_restart {
@@ -119,7 +148,7 @@ impl Replica {
     /// Steps consensus and carries out what it asks for.
     pub(super) fn consensus(&mut self, input: raft::Input) {
         let Some(raft) = &mut self.raft else { return };
-        self.ticked = true;
+        self.consensus.ticked = true;
         for effect in raft.step(input, self.now) {
             self.carry_out(effect);
         }
@@ -149,7 +178,7 @@ impl Replica {
             }
             raft::Effect::Apply(entries) => {
                 let configures = |e: &raft::Entry| matches!(e.payload, Payload::Configuration(_));
-                self.versions_are_stale |= entries.iter().any(configures);
+                self.outdated.versions |= entries.iter().any(configures);
                 entries.iter().for_each(|entry| self.apply(entry));
             }
             raft::Effect::Restore(snapshot) => {
@@ -188,7 +217,7 @@ impl Replica {
     }
 
     pub(super) fn apply(&mut self, entry: &raft::Entry) {
-        self.bytes_since_snapshot += entry.size();
+        self.compaction.bytes_since_snapshot += entry.size();
         if self.witness || self.is_retiring() {
             return;
         }
@@ -223,7 +252,7 @@ impl Replica {
             }
             Ok(store) => {
                 self.store = store.bounded(self.store.bounds());
-                self.bytes_since_snapshot = 0;
+                self.compaction.bytes_since_snapshot = 0;
                 self.save_after(snapshot.data.len());
                 self.notice_retirement();
             }
@@ -233,25 +262,23 @@ impl Replica {
 
     pub(super) fn on_status_changed(&mut self) {
         let leader = self.raft.as_ref().and_then(Raft::leader);
-        if leader != self.last_leader {
-            self.last_leader = leader;
+        if leader != self.consensus.last_leader {
+            self.consensus.last_leader = leader;
             self.on_leader_known(leader.is_some());
             self.requests.on_new_leader(self.now);
         }
         if self.role() == Some(Role::Leader) {
             self.begin_leadership();
         } else {
-            self.hint = None;
-            self.doubtful_until = None;
-            // The clients whose requests waited here ask the next leader.
-            self.waiting.clear();
-            self.confirmed_reads.clear();
+            self.board.hint.published = None;
+            self.board.hint.doubtful_until = None;
+            self.serving.clear();
             self.room.forget();
             self.tasks_lose_the_lead();
             self.stop_counting_leases();
         }
         self.on_leader_changed();
-        self.versions_are_stale = true;
+        self.outdated.versions = true;
         self.event(Event::StatusChanged);
     }
 }

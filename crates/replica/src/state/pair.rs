@@ -5,7 +5,7 @@ use minicbor::{Decode, Encode};
 
 use crate::state::{KeyValue, LeaseId};
 
-/// What a pair costs beside its key and value.
+/// The cost of a pair beside its key and value.
 pub const PAIR_OVERHEAD: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -38,7 +38,7 @@ impl Pair {
     }
 }
 
-/// What a pair counts against the state's bound.
+/// The cost of a pair against the state's bound.
 pub(crate) fn cost(key: &[u8], pair: &Pair) -> usize {
     key.len() + pair.value.len() + PAIR_OVERHEAD
 }

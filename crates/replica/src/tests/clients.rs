@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::world::{World, cluster_key, name};
 use crate::channel::frame::{Header, VERSION};
-use crate::client::requests::{Done, Token};
+use crate::client::requests::Token;
 use crate::client::{Client, ClientEffect, ClientInput};
-use crate::wire::{Operation, Write};
+use crate::wire::{Answer, Operation, Write};
 use crate::{KeyRing, Publish, Refused};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ impl Visitor {
     }
 
     /// Carries what it says to the node and back until there is nothing left to say.
-    fn step(&mut self, world: &mut World, input: ClientInput) -> Option<Done> {
+    fn step(&mut self, world: &mut World, input: ClientInput) -> Option<Answer> {
         let own = self.client.plan().own_topic();
         let own = own[..=own.rfind('/').expect("levels")].to_owned();
         let mut inputs = vec![input];
@@ -62,7 +62,7 @@ impl Visitor {
         done
     }
 
-    fn ask(&mut self, world: &mut World, operation: Operation) -> Done {
+    fn ask(&mut self, world: &mut World, operation: Operation) -> Answer {
         self.tokens += 1;
         let mut input = ClientInput::Request {
             token: Token(self.tokens),

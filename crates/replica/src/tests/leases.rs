@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::world::{HOP, World, name};
-use crate::wire::Write;
-use crate::{Done, LeaseId, Operation, Transfer};
+use crate::wire::{Answer, Write};
+use crate::{LeaseId, Operation, Transfer};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(5);
@@ -14,7 +14,7 @@ fn grant(world: &mut World, at: &str) -> LeaseId {
         ttl_ms: TTL.as_millis() as u64,
     });
     match world.ask(at, grant, SECOND) {
-        Ok(Done::Granted(granted)) => granted.lease,
+        Ok(Answer::Granted(granted)) => granted.lease,
         other => panic!("no lease: {other:?}"),
     }
 }
@@ -43,13 +43,13 @@ fn who_leads_again_gives_each_lease_its_whole_time() {
     lead(&mut world, "b");
     for _ in 0..10 {
         let kept = world.ask("b", keep_alive.clone(), SECOND);
-        assert!(matches!(kept, Ok(Done::Granted(_))), "{kept:?}");
+        assert!(matches!(kept, Ok(Answer::Granted(_))), "{kept:?}");
         world.run(SECOND);
     }
     lead(&mut world, "a");
     world.run(TTL / 2);
     let kept = world.ask("a", keep_alive, SECOND);
-    assert!(matches!(kept, Ok(Done::Granted(_))), "{kept:?}");
+    assert!(matches!(kept, Ok(Answer::Granted(_))), "{kept:?}");
 }
 
 /// Until it has applied an entry of its own term, the leader before it may keep leases alive.
@@ -71,7 +71,7 @@ fn a_lease_has_its_whole_time_from_the_first_entry_of_a_term() {
     world.run(SECOND / 2);
     world.nodes.get_mut(&other).unwrap().down = false;
     let asked = world.ask(&leader, Operation::Lease(lease), SECOND);
-    let Ok(Done::Lease(status)) = asked else {
+    let Ok(Answer::Lease(status)) = asked else {
         panic!("no lease: {asked:?}");
     };
     let left = Duration::from_millis(status.remaining_ms);

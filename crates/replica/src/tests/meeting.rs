@@ -157,7 +157,7 @@ fn two_clusters_that_meet_make_no_claims_until_one_is_retired() {
         for who in names {
             assert_eq!(times_told(world, who, is_other_cluster), 1, "{who}");
             assert!(
-                trouble(world, who).contains("is of another cluster"),
+                trouble(world, who).contains("with the same name and cluster key"),
                 "{who}"
             );
         }

@@ -6,10 +6,10 @@ use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
 use crate::channel::keys::KeyRing;
-use crate::client::requests::{Done, RequestError};
+use crate::client::requests::RequestError;
 use crate::name::Metric;
 use crate::replica::{Config, Event, Input, StopReason};
-use crate::wire::{Change, MemberOperation, Operation, Transfer, Write};
+use crate::wire::{Answer, Change, MemberOperation, Operation, Transfer, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -40,7 +40,7 @@ fn to_lead(to: &str) -> Operation {
 fn transfer(world: &mut World, asks: &str, to: &str) {
     let operation = to_lead(to);
     let done = world.ask(asks, operation, 5 * SECOND);
-    assert_eq!(done, Ok(Done::Transferred(to.to_owned())));
+    assert_eq!(done, Ok(Answer::Transferred(to.to_owned())));
 }
 
 /// An observer, under a key of its own.

@@ -54,10 +54,7 @@ fn a_newcomer_with_keys_keeps_them_while_the_older_cluster_goes_on() {
         assert!(plant.holds(newcomer, "position"));
         assert_eq!(plant.holds("b", "door"), has_keys);
         let trouble = plant.trouble(newcomer);
-        assert!(
-            trouble.contains("goes on in the place of this node's"),
-            "{trouble}"
-        );
+        assert!(trouble.contains("takes precedence"), "{trouble}");
         let is_leader = |who| plant.world.node(who).replica.status().is_leader;
         assert!(!is_leader(newcomer) && (is_leader("b") || is_leader("c")));
 

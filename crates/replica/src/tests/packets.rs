@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::world::{World, name};
 use crate::channel::frame::{HEADER, OLDEST, VERSION};
-use crate::client::requests::{Done, RequestError};
+use crate::client::requests::RequestError;
 use crate::replica::{Config, Input};
-use crate::wire::{Operation, Write};
+use crate::wire::{Answer, Operation, Write};
 
 const LIMIT: usize = 8_192;
 
@@ -52,7 +52,7 @@ fn what_a_leader_says_reaches_every_member() {
     assert!((4_000..=LIMIT).contains(&largest), "{largest}");
     assert_eq!(parts, 0, "appends are cut between entries");
     let done = world.ask(&leader, put(60_000), SHORT);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
     world.run(Duration::from_secs(1));
     let (largest, parts) = packets(&mut world);
     assert!(largest <= LIMIT && parts >= 8, "{parts} of up to {largest}");
@@ -71,5 +71,5 @@ fn what_does_not_reach_an_older_member_is_refused() {
     };
     assert!(why.starts_with("larger than this broker takes"), "{why}");
     let done = world.ask("a", put(4_000), SHORT);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
 }

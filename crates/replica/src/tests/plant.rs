@@ -8,10 +8,10 @@ use raft::{Durable, Time};
 
 use super::auto::{begin_anew, config};
 use super::world::{World, name, save};
-use crate::client::requests::{Done, Token};
+use crate::client::requests::Token;
 use crate::replica::Config;
 use crate::state::{Action, ActionResult, KeyRange, LeaseId, Transaction};
-use crate::wire::{Operation, Write};
+use crate::wire::{Answer, Operation, Write};
 use crate::{Founder, Survivor};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -75,10 +75,10 @@ impl Program {
     }
 
     /// The token, if the program starts now.
-    fn on_answer(&mut self, done: &Done, asked_at: Time) -> Option<u64> {
+    fn on_answer(&mut self, done: &Answer, asked_at: Time) -> Option<u64> {
         match done {
-            Done::Granted(granted) => self.lease = Some((granted.lease, asked_at + TTL)),
-            Done::Transacted(done) => {
+            Answer::Granted(granted) => self.lease = Some((granted.lease, asked_at + TTL)),
+            Answer::Transacted(done) => {
                 self.is_queued = true;
                 let Some(ActionResult::Got(first)) = done.results.last() else {
                     panic!("{done:?}");

@@ -8,9 +8,8 @@ use super::auto::{config, start};
 use super::meeting::Sites;
 use super::world::{World, name};
 use crate::Plan;
-use crate::client::requests::Done;
 use crate::state::{Action, Transaction};
-use crate::wire::{Operation, Write};
+use crate::wire::{Answer, Operation, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -43,7 +42,7 @@ fn claims_within(
         side(sites, is_here).answer(who, token).cloned()
     };
     let ttl_ms = 1_000 * seconds;
-    let Some(Ok(Done::Granted(granted))) = ask(Write::Grant { ttl_ms }) else {
+    let Some(Ok(Answer::Granted(granted))) = ask(Write::Grant { ttl_ms }) else {
         return false;
     };
     let put = Action::Put {

@@ -9,13 +9,12 @@ use super::world::{World, cluster_key, name};
 use crate::Publish;
 use crate::channel::keys::KeyRing;
 use crate::channel::link::{Link, Session};
-use crate::client::requests::Done;
 use crate::name::{Metric, Name};
 use crate::presence::agreed::{AgreedNode, AgreedRole};
 use crate::replica::{Config, Input};
 use crate::state::{Cursor, KeyEvent, KeyRange, KeyValue, NODES, RangeRequest, Watched};
 use crate::tags::Tags;
-use crate::wire::{Change, MemberOperation, Operation};
+use crate::wire::{Answer, Change, MemberOperation, Operation};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -428,7 +427,7 @@ fn a_record_says_what_its_node_is_to_the_cluster() {
         settings: None,
     };
     let result = world.ask("a", Operation::Change(change), 10 * SECOND);
-    assert!(matches!(result, Ok(Done::Members(_))), "{result:?}");
+    assert!(matches!(result, Ok(Answer::Members(_))), "{result:?}");
     world.run(SECOND);
     assert_eq!(role(&world, "o"), AgreedRole::Learner);
     let seen = world.node("w").replica.active_nodes().len();

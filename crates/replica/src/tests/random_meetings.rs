@@ -11,8 +11,8 @@ use super::auto::{begin_anew, config, voters};
 use super::meeting::Sites;
 use super::random_starts::{Chance, Fate, STEP, exclusive};
 use super::world::World;
-use crate::client::requests::{Done, Token};
-use crate::wire::{Operation, Write};
+use crate::client::requests::Token;
+use crate::wire::{Answer, Operation, Write};
 
 /// After the bridge came up, in steps: two leaders have certainly heard of each other.
 const HEARD: u64 = 50;
@@ -61,7 +61,7 @@ impl Side {
     fn acknowledged(&self, world: &World) -> Option<&str> {
         let (who, token) = self.written.as_ref()?;
         let answer = world.answer(who, *token);
-        matches!(answer, Some(Ok(Done::Written(_)))).then_some(who)
+        matches!(answer, Some(Ok(Answer::Written(_)))).then_some(who)
     }
 }
 

@@ -9,7 +9,7 @@ use raft::{ClientId, RequestNumber};
 use super::world::{World, name};
 use crate::Publish;
 use crate::channel::link::Link;
-use crate::client::requests::{Done, Token};
+use crate::client::requests::Token;
 use crate::replica::Input;
 use crate::wire::{Answer, Body, Operation, Request, Write};
 
@@ -68,9 +68,9 @@ fn large_answers_leave_in_portions_and_once() {
     world.admit_member("m");
     let put = Write::put("large", Bytes::from(vec![b'x'; VALUE]));
     let done = world.ask("a", Operation::Write(put), SECOND);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
     let grant = Operation::Write(Write::Grant { ttl_ms: 60_000 });
-    let Ok(Done::Granted(granted)) = world.ask("a", grant, SECOND) else {
+    let Ok(Answer::Granted(granted)) = world.ask("a", grant, SECOND) else {
         panic!("no lease");
     };
 
@@ -123,7 +123,7 @@ fn reads_of_one_step_wait_for_one_round() {
         world.step(&leader, tokens().map(read).collect());
         world.run(Duration::from_millis(50));
         let mut answers = tokens().map(|token| world.answer(leader.as_str(), token));
-        assert!(answers.all(|answer| matches!(answer, Some(Ok(Done::Read(_))))));
+        assert!(answers.all(|answer| matches!(answer, Some(Ok(Answer::Read(_))))));
         world.captured.len() - before
     };
     assert_eq!(frames(QUESTIONS), frames(1));

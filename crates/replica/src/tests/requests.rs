@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::{ClientId, NodeKey, RequestNumber, Time};
 
 use super::world::{World, name};
-use crate::client::requests::{Done, RequestError, Requests, Token};
+use crate::client::requests::{RequestError, Requests, Token};
 use crate::client::watches::ClientWatches;
 use crate::state::{Cursor, KeyEvent, KeyRange, Watched};
 use crate::wire::{Answer, Change, Operation, Reply, WatchReply, Write, Written};
@@ -229,7 +229,7 @@ fn a_write_that_found_no_room_is_withdrawn_where_it_is_in_doubt() {
             applied,
         };
         let end = match applied {
-            true => Some(Ok(Done::Written(written))),
+            true => Some(Ok(Answer::Written(written))),
             false => is_full.clone(),
         };
         assert_eq!(hear(&mut requests, Answer::Written(written)), end);

@@ -7,10 +7,9 @@ use raft::{Durable, NodeKey};
 use super::auto::{begin_anew, config, start, voters};
 use super::meeting::{Sites, is_exclusive};
 use super::world::{World, name, save};
-use crate::client::requests::Done;
 use crate::replica::{Config, Event};
 use crate::state::{Action, Transaction};
-use crate::wire::{Operation, Write};
+use crate::wire::{Answer, Operation, Write};
 use crate::{Founder, Plan, Survivor, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -45,7 +44,7 @@ fn put(world: &mut World, who: &str, key: &'static str) {
         lease: None,
     };
     let done = world.ask(who, Operation::Write(write), 5 * SECOND);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
 }
 
 fn holds(world: &World, who: &str, key: &str) -> bool {
@@ -55,7 +54,7 @@ fn holds(world: &World, who: &str, key: &str) -> bool {
 
 fn is_troubled(world: &World, who: &str) -> bool {
     let trouble = world.node(who).replica.status().trouble;
-    trouble.is_some_and(|trouble| trouble.contains("of another cluster"))
+    trouble.is_some_and(|trouble| trouble.contains("with the same name and cluster key"))
 }
 
 /// Of two that hold nothing the one whose founder has the greater name ends, and its nodes join the other.
@@ -150,7 +149,7 @@ fn a_write_during_the_end_is_not_lost() {
         };
         let token = sites.there.submit("x", Operation::Write(write), 5 * SECOND);
         sites.run(6 * SECOND);
-        let is_written = matches!(sites.there.answer("x", token), Some(Ok(Done::Written(_))));
+        let is_written = matches!(sites.there.answer("x", token), Some(Ok(Answer::Written(_))));
         let (_, retired) = run(&mut sites, 12);
         match is_written {
             true => assert!(
@@ -200,7 +199,7 @@ fn leases_run_out_before_their_cluster_ends() {
     let grant = Operation::Write(Write::Grant {
         ttl_ms: TTL.as_millis() as u64,
     });
-    let Ok(Done::Granted(granted)) = sites.there.ask("x", grant.clone(), SECOND) else {
+    let Ok(Answer::Granted(granted)) = sites.there.ask("x", grant.clone(), SECOND) else {
         panic!("a lease");
     };
     let claim = Write::Transaction(Transaction {
@@ -213,7 +212,7 @@ fn leases_run_out_before_their_cluster_ends() {
         otherwise: Vec::new(),
     });
     let claimed = sites.there.ask("x", Operation::Write(claim), SECOND);
-    assert!(matches!(claimed, Ok(Done::Transacted(_))), "{claimed:?}");
+    assert!(matches!(claimed, Ok(Answer::Transacted(_))), "{claimed:?}");
     sites.bridge();
     let mut until = sites.there.now + TTL;
     for _ in 0..60 {
@@ -225,7 +224,7 @@ fn leases_run_out_before_their_cluster_ends() {
             assert!(sites.there.now >= until, "its holder may still act on it");
             return;
         }
-        if let Some(Ok(Done::Granted(_))) = sites.there.answer("x", token) {
+        if let Some(Ok(Answer::Granted(_))) = sites.there.answer("x", token) {
             until = renewed;
         }
     }
@@ -339,7 +338,7 @@ fn a_cluster_that_another_was_recovered_from_renews_no_leases() {
     let mut leases = Vec::new();
     for (world, who) in [(&mut sites.here, "a"), (&mut sites.there, "b")] {
         match world.ask(who, grant.clone(), SECOND) {
-            Ok(Done::Granted(granted)) => leases.push(granted.lease),
+            Ok(Answer::Granted(granted)) => leases.push(granted.lease),
             other => panic!("{who}: {other:?}"),
         }
     }
@@ -355,7 +354,10 @@ fn a_cluster_that_another_was_recovered_from_renews_no_leases() {
         let refused = sites.here.answer("a", here);
         assert!(matches!(refused, Some(Err(_))), "{refused:?}");
         let granted = sites.there.answer("b", there);
-        assert!(matches!(granted, Some(Ok(Done::Granted(_)))), "{granted:?}");
+        assert!(
+            matches!(granted, Some(Ok(Answer::Granted(_)))),
+            "{granted:?}"
+        );
     }
     let trouble = |world: &World, who| world.node(who).replica.status().trouble.expect("one");
     assert!(trouble(&sites.here, "a").contains("recovered or restored from this one"));

@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::world::{World, name};
 use crate::Trouble;
-use crate::client::requests::{Done, RequestError, Token};
+use crate::client::requests::{RequestError, Token};
 use crate::replica::{Config, Event, Input, LeaderTask, Mark, TaskEnd, Work};
 use crate::state::bounds::Bounds;
 use crate::state::pair::PAIR_OVERHEAD;
 use crate::state::{
     Action, Cursor, KeyEvent, KeyRange, LeaseId, MAX_ANSWER_BYTES, Transaction, Watched,
 };
-use crate::wire::{Operation, Transfer, Write};
+use crate::wire::{Answer, Operation, Transfer, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -77,12 +77,12 @@ fn transact(then: impl Into<Vec<Action>>) -> Operation {
 fn fill(world: &mut World) {
     for n in 0..14 {
         let done = world.ask("a", put(&format!("f{n:02}"), 1_000), SECOND);
-        assert!(matches!(done, Ok(Done::Written(_))), "{n}: {done:?}");
+        assert!(matches!(done, Ok(Answer::Written(_))), "{n}: {done:?}");
     }
     // Presence is told by keys of the cluster.
     let left = USERS as usize - world.node("a").replica.store().bytes();
     let done = world.ask("a", put("f99", left), SECOND);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
 }
 
 fn leader(world: &World) -> String {
@@ -146,10 +146,10 @@ fn a_full_state_takes_what_needs_no_room() {
     fill(&mut world);
     for write in [put("f00", 1_000), put("f01", 900), delete("f02")] {
         let done = world.ask("b", write, SECOND);
-        assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+        assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
     }
     let done = world.ask("b", put("new", 1_100), SECOND);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
     let done = world.ask("b", put("two", 100), SECOND);
     assert_eq!(done, Err(RequestError::Full(USERS)));
 }
@@ -160,7 +160,7 @@ fn a_full_state_stops_no_coordination() {
     let mut world = small(&[]);
     fill(&mut world);
     let grant = Operation::Write(Write::Grant { ttl_ms: 60_000 });
-    let Ok(Done::Granted(granted)) = world.ask("b", grant, SECOND) else {
+    let Ok(Answer::Granted(granted)) = world.ask("b", grant, SECOND) else {
         panic!("a lease takes no room");
     };
     let stand = |n: u32, lease: LeaseId| {
@@ -173,7 +173,7 @@ fn a_full_state_stops_no_coordination() {
     let mut stood = 0;
     let refused = loop {
         match world.ask("c", stand(stood, granted.lease), SECOND) {
-            Ok(Done::Transacted(_)) => stood += 1,
+            Ok(Answer::Transacted(_)) => stood += 1,
             other => break other,
         }
     };
@@ -185,7 +185,7 @@ fn a_full_state_stops_no_coordination() {
     assert!(stood >= 10, "{stood}");
     let revoke = Operation::Write(Write::Revoke(granted.lease));
     let done = world.ask("b", revoke, SECOND);
-    assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
 }
 
 /// Requests of any MQTT client: a write that does not fit is told so, and one that makes room is done, with
@@ -264,7 +264,7 @@ fn what_is_told_of_a_full_state_is_true() {
         let result = world.answer(who, *token).expect("an answer in time");
         let done = puts.get(key.as_bytes()).copied().unwrap_or(0);
         match result {
-            Ok(Done::Written(_)) => assert_eq!(done, 1, "{key}"),
+            Ok(Answer::Written(_)) => assert_eq!(done, 1, "{key}"),
             Err(RequestError::Full(_)) => assert_eq!(done, 0, "{key}"),
             other => panic!("{key}: {other:?}"),
         }
@@ -301,7 +301,7 @@ fn a_full_state_is_the_same_at_an_older_node() {
     let mut limits = std::collections::BTreeSet::new();
     for (n, to) in (0..40).zip(["a", "b", "c"].into_iter().cycle()) {
         match world.ask(to, put(&format!("{n:03}"), 700), SECOND) {
-            Ok(Done::Written(_)) => {}
+            Ok(Answer::Written(_)) => {}
             Err(RequestError::Full(limit)) => drop(limits.insert(limit)),
             other => panic!("{other:?}"),
         }
@@ -309,7 +309,7 @@ fn a_full_state_is_the_same_at_an_older_node() {
             let to = Some(["b", "c", "b", "a"][n / 10].to_owned());
             let transfer = Operation::Transfer(Transfer { to, from: None });
             let done = world.ask("a", transfer, 5 * SECOND);
-            assert!(matches!(done, Ok(Done::Transferred(_))), "{done:?}");
+            assert!(matches!(done, Ok(Answer::Transferred(_))), "{done:?}");
         }
     }
     assert!(limits.contains(&USERS), "{limits:?}");
@@ -334,7 +334,7 @@ fn an_operator_is_told_before_the_state_is_full() {
     };
     let ask = |world: &mut World, operation: Operation| {
         let done = world.ask("a", operation, SECOND);
-        assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+        assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
         world.run(SECOND);
     };
     ask(&mut world, put("one", 11_000));

@@ -5,9 +5,8 @@ use std::time::Duration;
 use raft::{Durable, NodeKey, Options, Settings};
 
 use super::world::{World, cluster_key, name};
-use crate::client::requests::Done;
 use crate::replica::{Config, Event, Input, Limit, TooShort};
-use crate::wire::{Change, Operation, Write};
+use crate::wire::{Answer, Change, Operation, Write};
 use crate::{Name, Plan};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
@@ -87,7 +86,7 @@ impl World {
         let result = self.ask(who, put, limit);
         let (links, disks) = (&self.delays.round_trips, &self.delays.syncs);
         assert!(
-            matches!(result, Ok(Done::Written(_))),
+            matches!(result, Ok(Answer::Written(_))),
             "{result:?}; links {links:?}, disks {disks:?}"
         );
     }

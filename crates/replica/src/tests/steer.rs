@@ -7,10 +7,10 @@ use raft::{Durable, NodeKey, Role, Time};
 use super::world::{World, cluster_key, name};
 use crate::channel::keys::KeyRing;
 use crate::channel::link::Link;
-use crate::client::requests::{Done, RequestError};
+use crate::client::requests::RequestError;
 use crate::name::Metric;
 use crate::replica::{Autopilot, Config, HandOver, Input, StopReason};
-use crate::wire::{Change, MemberOperation, Operation, Transfer, Write};
+use crate::wire::{Answer, Change, MemberOperation, Operation, Transfer, Write};
 use crate::{Event, Members};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ fn change(world: &mut World, members: Vec<MemberOperation>) -> Result<Members, R
     };
     let at = leader(world);
     match world.ask(&at, Operation::Change(change), TIMEOUT) {
-        Ok(Done::Members(members)) => Ok(members),
+        Ok(Answer::Members(members)) => Ok(members),
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err(error),
     }
@@ -161,7 +161,7 @@ fn a_lead_that_was_given_is_kept() {
         from: None,
     });
     let done = world.ask(&first, transfer, TIMEOUT);
-    assert_eq!(done, Ok(Done::Transferred(to.clone())));
+    assert_eq!(done, Ok(Answer::Transferred(to.clone())));
     let before = term(&world);
     world.run(600 * SECOND);
     assert_eq!((leader(&world), term(&world)), (to, before));
@@ -383,9 +383,9 @@ fn a_transfer_is_not_done_twice() {
     let done = world.ask(&old, transfer(&old), TIMEOUT);
     let new = leader(&world);
     assert_ne!(new, old);
-    assert_eq!(done, Ok(Done::Transferred(new.clone())));
+    assert_eq!(done, Ok(Answer::Transferred(new.clone())));
     let again = world.ask(&new, transfer(&old), TIMEOUT);
-    assert_eq!(again, Ok(Done::Transferred(new.clone())));
+    assert_eq!(again, Ok(Answer::Transferred(new.clone())));
     assert_eq!(leader(&world), new);
     // A transfer to a named node may be asked for any number of times.
     let to = Operation::Transfer(Transfer {
@@ -394,7 +394,7 @@ fn a_transfer_is_not_done_twice() {
     });
     for _ in 0..2 {
         let done = world.ask(&new, to.clone(), TIMEOUT);
-        assert_eq!(done, Ok(Done::Transferred(old.clone())));
+        assert_eq!(done, Ok(Answer::Transferred(old.clone())));
     }
 }
 
@@ -488,7 +488,7 @@ fn settings_are_the_clusters() {
         settings: Some(settings),
     };
     let done = world.ask(&at, Operation::Change(change), TIMEOUT);
-    assert!(matches!(done, Ok(Done::Members(members)) if members.settings == settings));
+    assert!(matches!(done, Ok(Answer::Members(members)) if members.settings == settings));
     world.run(SECOND);
     for node in world.nodes.values() {
         let raft = node.replica.raft().expect("formed");
@@ -504,7 +504,7 @@ fn settings_are_the_clusters() {
     let before = world.captured.len();
     let begun: Time = world.now;
     let read = world.ask(&at, Operation::Get("k".into()), TIMEOUT);
-    assert!(matches!(read, Ok(Done::Read(_))));
+    assert!(matches!(read, Ok(Answer::Read(_))));
     assert!(world.now.since(begun) <= Duration::from_millis(1));
     assert_eq!(world.captured.len(), before, "no message was needed");
 }

@@ -7,13 +7,13 @@ use raft::{Settings, Time};
 
 use super::plant::Plant;
 use super::world::{World, name};
-use crate::client::requests::{Done, Token};
+use crate::client::requests::Token;
 use crate::outside::json_api::{ApiRequest, WriteAccess};
 use crate::replica::{Config, Input, LeaderTask, Mark, TaskEnd, Work};
 use crate::state::{
     Action, Comparison, Condition, KeyRange, RangeReading, RangeRequest, Target, Transaction,
 };
-use crate::wire::{Operation, Write};
+use crate::wire::{Answer, Operation, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -348,7 +348,7 @@ fn a_transaction_changes_no_key_with_a_lease() {
     let mut world = World::formed(&VOTERS);
     let leader = leader(&mut world);
     let mut write = |write| world.ask(leader, Operation::Write(write), SECOND);
-    let Ok(Done::Granted(grant)) = write(Write::Grant { ttl_ms: 60_000 }) else {
+    let Ok(Answer::Granted(grant)) = write(Write::Grant { ttl_ms: 60_000 }) else {
         panic!("no lease");
     };
     let (key, value, lease) = ("door/1".into(), "open".into(), Some(grant.lease));

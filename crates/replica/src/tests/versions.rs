@@ -6,9 +6,11 @@ use raft::{Durable, Entry, Index, Payload, Term, Time};
 
 use super::world::{World, name};
 use crate::channel::frame::{FrameError, OLDEST, USUAL, VERSION};
-use crate::client::requests::{Done, RequestError};
+use crate::client::requests::RequestError;
 use crate::replica::{Config, Input, Replica, StartError};
-use crate::wire::{Body, Change, MemberOperation, Operation, SaveRequest, Transfer, to_vec};
+use crate::wire::{
+    Answer, Body, Change, MemberOperation, Operation, SaveRequest, Transfer, to_vec,
+};
 use crate::{ClusterId, Event, Metric, Refused};
 
 const SHORT: Duration = Duration::from_millis(500);
@@ -52,7 +54,7 @@ fn transfer(to: &str) -> Operation {
 }
 
 #[track_caller]
-fn assert_waits_for(result: &Result<Done, RequestError>, who: &str) {
+fn assert_waits_for(result: &Result<Answer, RequestError>, who: &str) {
     match result {
         Err(RequestError::NotYet(why)) => {
             assert!(why.starts_with(who) && why.contains("older"), "{why}");
@@ -100,9 +102,9 @@ fn what_is_new_waits_for_the_last_upgrade() {
     assert_eq!(versions(&mut world), [2]);
     let other = if leader == name("c") { "b" } else { "c" };
     let result = world.ask("a", transfer(other), Duration::from_secs(5));
-    assert_eq!(result, Ok(Done::Transferred(other.to_owned())));
+    assert_eq!(result, Ok(Answer::Transferred(other.to_owned())));
     let result = world.ask("b", demote("a"), Duration::from_secs(5));
-    assert!(matches!(result, Ok(Done::Members(_))), "{result:?}");
+    assert!(matches!(result, Ok(Answer::Members(_))), "{result:?}");
 }
 
 /// Each reason names the node that has to be upgraded, whichever node is asked and whichever leads.
@@ -128,7 +130,7 @@ fn an_older_node_that_is_gone_holds_up_nothing() {
     world.kill("b");
     world.run(Duration::from_secs(3));
     let result = world.ask("a", demote("b"), Duration::from_secs(5));
-    assert!(matches!(result, Ok(Done::Members(_))), "{result:?}");
+    assert!(matches!(result, Ok(Answer::Members(_))), "{result:?}");
 }
 
 /// A leader beside an older node stops as it always did: no node is asked to take over at once, and no lease

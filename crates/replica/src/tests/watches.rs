@@ -9,13 +9,13 @@ use super::world::{World, cluster_key, name};
 use crate::Publish;
 use crate::channel::keys::KeyRing;
 use crate::channel::link::Link;
-use crate::client::requests::{Done, Token};
+use crate::client::requests::Token;
 use crate::client::watches::MAX_RANGES;
 use crate::client::{Client, ClientEffect, ClientInput};
 use crate::replica::{Config, Effect, Input};
 use crate::state::bounds::{Bounds, MAX_HISTORY};
 use crate::state::{Action, Cursor, KeyEvent, KeyRange, Transaction, Watched};
-use crate::wire::{Body, Operation, WatchRequest, Write};
+use crate::wire::{Answer, Body, Operation, WatchRequest, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -205,7 +205,7 @@ fn turn_history_over(world: &mut World, who: &str) {
         };
         let write = Operation::Write(Write::Transaction(transaction));
         let done = world.ask(who, write, 5 * SECOND);
-        assert!(matches!(done, Ok(Done::Transacted(_))), "{done:?}");
+        assert!(matches!(done, Ok(Answer::Transacted(_))), "{done:?}");
     }
 }
 
@@ -297,7 +297,7 @@ fn a_watch_sees_all_leases_end() {
         bounds,
         ..Config::new(voter, key, name("plant"), voters)
     });
-    let do_all = |world: &mut World, writes: Vec<Write>| -> Vec<Done> {
+    let do_all = |world: &mut World, writes: Vec<Write>| -> Vec<Answer> {
         let first = 1_000 + world.now.0;
         let request = |(write, token)| Input::Request {
             token: Token(token),
@@ -315,7 +315,7 @@ fn a_watch_sees_all_leases_end() {
     let grant = Write::Grant { ttl_ms: 5_000 };
     let granted = do_all(&mut world, vec![grant; LEASES as usize]);
     let puts = granted.iter().zip(0..).map(|(granted, n)| {
-        let Done::Granted(grant) = granted else {
+        let Answer::Granted(grant) = granted else {
             panic!("{granted:?}");
         };
         let put = |key| Action::Put {

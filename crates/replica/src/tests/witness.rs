@@ -7,10 +7,10 @@ use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
 use crate::channel::keys::KeyRing;
-use crate::client::requests::{Done, RequestError};
+use crate::client::requests::RequestError;
 use crate::replica::{Config, Event, Replica, StartError, StopReason};
 use crate::wire::{
-    Body, Change, Formation, Holds, MemberOperation, Operation, StaleRead, Value, Write,
+    Answer, Body, Change, Formation, Holds, MemberOperation, Operation, StaleRead, Value, Write,
     from_slice, to_vec,
 };
 
@@ -42,7 +42,7 @@ fn leader(world: &World) -> String {
     world.leader().expect("a node leads").to_string()
 }
 
-fn put(world: &mut World, who: &str, key: &str, bytes: usize) -> Result<Done, RequestError> {
+fn put(world: &mut World, who: &str, key: &str, bytes: usize) -> Result<Answer, RequestError> {
     let write = Write::Put {
         key: key.to_owned().into(),
         value: vec![b'v'; bytes].into(),
@@ -53,7 +53,7 @@ fn put(world: &mut World, who: &str, key: &str, bytes: usize) -> Result<Done, Re
 
 fn value(world: &mut World, who: &str, key: &str) -> Option<Value> {
     match world.ask(who, Operation::Get(key.to_owned().into()), 10 * SECOND) {
-        Ok(Done::Read(reading)) => reading.value,
+        Ok(Answer::Read(reading)) => reading.value,
         other => panic!("{other:?}"),
     }
 }
@@ -96,7 +96,7 @@ fn nothing_acknowledged_is_lost_with_a_data_node() {
     world.kill(b);
     for n in 0..20 {
         let done = put(&mut world, a, &format!("k{n}"), 100);
-        assert!(matches!(done, Ok(Done::Written(_))), "{done:?}");
+        assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
     }
     world.restart(b);
     world.vanish(a);

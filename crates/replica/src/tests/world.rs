@@ -14,13 +14,13 @@ use crate::channel::endpoint::Endpoint;
 use crate::channel::frame::{Destination, Header, Sealer, VERSION};
 use crate::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
-use crate::client::requests::{Done, RequestError, Token};
+use crate::client::requests::{RequestError, Token};
 use crate::formation::Lobby;
 use crate::name::Name;
 use crate::replica::{Config, Effect, Event, Input, Replica, StopReason, TaskEnd};
 use crate::state::Watched;
 use crate::topic::{Topic, Topics};
-use crate::wire::{Body, Formation, Hello, Holds, Operation, Write, from_slice};
+use crate::wire::{Answer, Body, Formation, Hello, Holds, Operation, Write, from_slice};
 use crate::{Plan, Publish, Refused};
 
 pub(super) const HOP: Duration = Duration::from_micros(100);
@@ -69,7 +69,7 @@ pub(super) struct Node {
     hanging: Option<Vec<Persist>>,
     pub(super) durable: Durable,
     pub(super) events: Vec<Event>,
-    done: BTreeMap<Token, Result<Done, RequestError>>,
+    done: BTreeMap<Token, Result<Answer, RequestError>>,
     pub(super) watched: BTreeMap<Token, Watched>,
     pub(super) ended: BTreeMap<Token, TaskEnd>,
     pub(super) epoch: u64,
@@ -472,7 +472,7 @@ impl World {
             lease: None,
         });
         let result = self.ask(who, operation, Duration::from_secs(20));
-        assert!(matches!(result, Ok(Done::Written(_))), "{result:?}");
+        assert!(matches!(result, Ok(Answer::Written(_))), "{result:?}");
         // All nodes learn of it.
         self.run(Duration::from_millis(500));
     }
@@ -483,7 +483,7 @@ impl World {
         who: &str,
         operation: Operation,
         timeout: Duration,
-    ) -> Result<Done, RequestError> {
+    ) -> Result<Answer, RequestError> {
         let token = self.submit(who, operation, timeout);
         let end = self.now + timeout + Duration::from_secs(1);
         while self.now < end {
@@ -508,7 +508,7 @@ impl World {
         token
     }
 
-    pub(super) fn answer(&self, who: &str, token: Token) -> Option<&Result<Done, RequestError>> {
+    pub(super) fn answer(&self, who: &str, token: Token) -> Option<&Result<Answer, RequestError>> {
         self.node(who).done.get(&token)
     }
 

@@ -24,7 +24,7 @@ pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
 pub use members::{Change, Member, MemberOperation, Members, Transfer};
 pub use request::{Answer, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written};
-pub(crate) use request::{Stale, StaleRead};
+pub(crate) use request::{Stale, StaleRead, transaction_fits};
 pub(crate) use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
 pub use status::NodeStatus;
@@ -143,7 +143,7 @@ pub(crate) struct Part {
     pub(crate) data: Bytes,
 }
 
-/// What decides which of two processes under one key goes on; see `replica/conflicts.rs`.
+/// What decides which of two processes under one key goes on; see `replica/identity/conflicts.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Twin {
     /// It has known a leader for long.

@@ -6,9 +6,10 @@ use raft::{Index, RequestNumber};
 
 use crate::channel::frame::MAX_BODY;
 use crate::state::{
-    Action, LeaseGrant, LeaseId, LeaseStatus, RangeReading, RangeRequest, Transacted, Transaction,
+    Action, Condition, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, RangeReading, RangeRequest,
+    Target, Transacted, Transaction,
 };
-use crate::wire::{Change, Members, Transfer, Value};
+use crate::wire::{Change, Members, Transfer, Value, to_vec};
 
 /// A client's request, answered by the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -16,14 +17,14 @@ pub struct Request {
     /// The client; see [`raft::ClientId`].
     #[n(0)]
     pub client: raft::ClientId,
-    /// Which of its requests; from 1.
+    /// The number of the client's request; from 1.
     #[n(1)]
     pub number: RequestNumber,
     /// All requests below this one are settled: their answers will not be asked for again.
     /// `None` while none of the client's writes has been answered: its session may be new.
     #[n(2)]
     pub settled: Option<RequestNumber>,
-    /// What is asked.
+    /// The requested operation.
     #[n(3)]
     pub operation: Operation,
     /// How far the log had come before the client's first write under this id: a session that was
@@ -32,7 +33,7 @@ pub struct Request {
     pub begun: Option<Index>,
 }
 
-/// What a client may ask for.
+/// The operations that a client may ask for.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Operation {
@@ -65,6 +66,105 @@ pub enum Operation {
     Leases(#[n(0)] LeaseId),
 }
 
+impl Operation {
+    /// Whether it leaves the log as it is, so that a lost answer leaves nothing in doubt.
+    pub(crate) fn is_read(&self) -> bool {
+        !matches!(
+            self,
+            Operation::Write(_) | Operation::Change(_) | Operation::Transfer(_)
+        )
+    }
+
+    /// Whether its answer may be so large that the leader has to pace it.
+    pub(crate) fn has_large_answer(&self) -> bool {
+        matches!(self, Operation::Get(_) | Operation::Range(_))
+    }
+
+    /// The lowest frame version that has this operation.
+    pub(crate) fn version(&self) -> u8 {
+        match self {
+            Operation::Write(write) => write.version(),
+            Operation::Get(_) => 1,
+            Operation::Change(_)
+            | Operation::Transfer(_)
+            | Operation::Members
+            | Operation::Range(_)
+            | Operation::KeepAlive(_)
+            | Operation::Lease(_)
+            | Operation::Leases(_) => 2,
+        }
+    }
+
+    /// Whether keys and values are within bounds.
+    pub(crate) fn fits(&self) -> bool {
+        let value_fits =
+            |value: &Option<Value>| value.as_ref().is_none_or(|v| v.0.len() <= MAX_VALUE);
+        match self {
+            Operation::Get(key) | Operation::Write(Write::Delete { key }) => key.len() <= MAX_KEY,
+            Operation::Range(request) => {
+                let after = request.after.as_ref();
+                request.range.keys_fit(MAX_KEY)
+                    && after.is_none_or(|after| after.0.len() <= MAX_KEY)
+            }
+            Operation::Change(change) => change.members.len() <= MAX_STEPS,
+            Operation::Transfer(_)
+            | Operation::Members
+            | Operation::KeepAlive(_)
+            | Operation::Lease(_)
+            | Operation::Leases(_)
+            | Operation::Write(Write::Grant { .. } | Write::Revoke(_)) => true,
+            // Never a client's.
+            Operation::Write(Write::Expire(_) | Write::Own(_)) => false,
+            Operation::Write(Write::Transaction(transaction)) => transaction_fits(transaction),
+            Operation::Write(Write::Put { key, value, .. }) => {
+                key.len() <= MAX_KEY && value.len() <= MAX_VALUE
+            }
+            Operation::Write(Write::CompareAndSwap {
+                key,
+                expected,
+                value,
+            }) => {
+                let together = [expected, value]
+                    .into_iter()
+                    .flatten()
+                    .map(|v| v.0.len())
+                    .sum::<usize>();
+                key.len() <= MAX_KEY
+                    && value_fits(expected)
+                    && value_fits(value)
+                    && together <= MAX_VALUE
+            }
+        }
+    }
+}
+
+/// Whether a transaction's parts are within bounds, and the whole fits a frame.
+pub(crate) fn transaction_fits(transaction: &Transaction) -> bool {
+    let Transaction {
+        conditions,
+        then,
+        otherwise,
+    } = transaction;
+    let condition_fits = |condition: &Condition| {
+        let value_fits = match &condition.target {
+            Target::Value(value) => value.len() <= MAX_VALUE,
+            _ => true,
+        };
+        condition.key.len() <= MAX_KEY && value_fits
+    };
+    let action_fits = |action: &Action| match action {
+        Action::Put { key, value, .. } => key.len() <= MAX_KEY && value.len() <= MAX_VALUE,
+        Action::Delete(range) | Action::Get { range, .. } => range.keys_fit(MAX_KEY),
+        Action::Add { key, .. } => key.len() <= MAX_KEY,
+    };
+    [conditions.len(), then.len(), otherwise.len()]
+        .into_iter()
+        .all(|steps| steps <= MAX_ACTIONS)
+        && conditions.iter().all(condition_fits)
+        && transaction.actions().all(action_fits)
+        && to_vec(transaction).len() <= MAX_BODY - 1_024
+}
+
 /// A change of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
@@ -75,10 +175,10 @@ pub enum Write {
         /// The key.
         #[cbor(n(0), with = "raft::codec")]
         key: Bytes,
-        /// Its new value.
+        /// The new value.
         #[cbor(n(1), with = "raft::codec")]
         value: Bytes,
-        /// With which it goes.
+        /// The lease whose end removes the key.
         #[n(2)]
         lease: Option<LeaseId>,
     },
@@ -98,7 +198,7 @@ pub enum Write {
         /// The value it must have; `None`: it must be absent.
         #[n(1)]
         expected: Option<Value>,
-        /// Its new value; `None`: remove it.
+        /// The new value; `None`: remove it.
         #[n(2)]
         value: Option<Value>,
     },
@@ -119,7 +219,7 @@ pub enum Write {
     /// Ends leases that were not kept alive. The leader's own, never a client's.
     #[n(6)]
     Expire(#[n(0)] Vec<LeaseId>),
-    /// What the leader writes about the cluster. Never a client's.
+    /// The leader's own records about the cluster. Never a client's.
     #[n(7)]
     Own(#[n(0)] Vec<Action>),
 }
@@ -157,7 +257,7 @@ impl Write {
 /// The leader's answer, or another node's that is asked in its place.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reply {
-    /// Which request.
+    /// The number of the request.
     #[n(0)]
     pub number: RequestNumber,
     /// The client that asked.
@@ -168,7 +268,8 @@ pub struct Reply {
     pub answer: Answer,
 }
 
-/// What came of a request.
+/// The result of a request. A caller gets the successful answers; `Requests::on_reply` retries or makes errors of
+/// the others.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Answer {
@@ -203,7 +304,7 @@ pub enum Answer {
     /// This node leads now.
     #[n(9)]
     Transferred(#[n(0)] String),
-    /// What a transaction did.
+    /// The result of a transaction.
     #[n(10)]
     Transacted(#[n(0)] Box<Transacted>),
     /// The lease lives, from when this was asked for.
@@ -221,13 +322,69 @@ pub enum Answer {
     /// How a lease stands.
     #[n(15)]
     Lease(#[n(0)] LeaseStatus),
-    /// Which leases there are, in order.
+    /// The ids of the leases, in order.
     #[n(16)]
     Leases(#[n(0)] Vec<LeaseId>),
     /// The client's session is no longer known, and this copy of the request did nothing. How far the
     /// log has come: a client that begins anew begins here.
     #[n(17)]
     SessionForgotten(#[n(0)] Index),
+}
+
+impl Answer {
+    /// Whether this can be the answer to `operation`.
+    pub(crate) fn is_for(&self, operation: &Operation) -> bool {
+        match self {
+            Answer::Written(_)
+            | Answer::SessionExpired
+            | Answer::SessionForgotten(_)
+            | Answer::Full(_) => matches!(operation, Operation::Write(_)),
+            Answer::Transacted(_) => matches!(operation, Operation::Write(Write::Transaction(_))),
+            Answer::Granted(_) => matches!(
+                operation,
+                Operation::Write(Write::Grant { .. }) | Operation::KeepAlive(_)
+            ),
+            Answer::NoSuchLease => matches!(
+                operation,
+                Operation::Write(_) | Operation::KeepAlive(_) | Operation::Lease(_)
+            ),
+            Answer::Read(_) => matches!(operation, Operation::Get(_)),
+            Answer::Range(_) => matches!(operation, Operation::Range(_)),
+            Answer::Lease(_) => matches!(operation, Operation::Lease(_)),
+            Answer::Leases(_) => matches!(operation, Operation::Leases(_)),
+            Answer::Members(_) => matches!(operation, Operation::Change(_) | Operation::Members),
+            Answer::Transferred(_) => matches!(operation, Operation::Transfer(_)),
+            Answer::NotLeader(_)
+            | Answer::Busy
+            | Answer::TooLarge(_)
+            | Answer::NotYet(_)
+            | Answer::Refused(_) => true,
+        }
+    }
+
+    /// The lowest frame version that has this answer.
+    pub(crate) fn version(&self) -> u8 {
+        match self {
+            Answer::Written(_)
+            | Answer::Read(_)
+            | Answer::NotLeader(_)
+            | Answer::Busy
+            | Answer::TooLarge(_)
+            | Answer::SessionExpired => 1,
+            Answer::SessionForgotten(_)
+            | Answer::Transacted(_)
+            | Answer::Granted(_)
+            | Answer::NoSuchLease
+            | Answer::Full(_)
+            | Answer::Range(_)
+            | Answer::Lease(_)
+            | Answer::Leases(_)
+            | Answer::Members(_)
+            | Answer::NotYet(_)
+            | Answer::Refused(_)
+            | Answer::Transferred(_) => 2,
+        }
+    }
 }
 
 /// The effect of a write.
@@ -259,21 +416,24 @@ pub struct Reading {
 /// A read that any node answers by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct StaleRead {
-    /// Of which key.
+    /// The key to read.
     #[cbor(n(0), with = "raft::codec")]
     pub(crate) key: Bytes,
 }
 
-/// What a node's own copy says.
+/// The answer from a node's own copy of the state.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Stale {
-    /// Of which key.
+    /// The key to read.
     #[cbor(n(0), with = "raft::codec")]
     pub(crate) key: Bytes,
-    /// What it says.
+    /// The key's value in that copy.
     #[n(1)]
     pub(crate) reading: Reading,
 }
+
+/// How many steps one change may have.
+const MAX_STEPS: usize = 64;
 
 /// The largest key, in bytes.
 pub const MAX_KEY: usize = 1 << 10;

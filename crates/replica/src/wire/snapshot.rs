@@ -15,20 +15,20 @@ pub(crate) struct SaveRequest {
     pub(crate) revision: u64,
 }
 
-/// What a node says to `SaveRequest`.
+/// A node's answer to `SaveRequest`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Save {
-    /// It keeps a copy, for as long as chunks of it are asked for.
+    /// The node keeps a copy, for as long as chunks of it are asked for.
     #[n(0)]
     Ready(#[n(0)] Box<Export>),
-    /// Its state is behind: it has reached this revision.
+    /// The node's state is behind: it has reached this revision.
     #[n(1)]
     Behind(#[n(0)] u64),
-    /// It is making the copy, or keeps an older one for another client: ask again.
+    /// The node is making the copy, or keeps an older one for another client: ask again.
     #[n(2)]
     Busy,
-    /// It keeps no such copy any more.
+    /// The node keeps no such copy any more.
     #[n(3)]
     Gone(#[n(0)] u64),
 }
@@ -36,13 +36,13 @@ pub enum Save {
 /// A copy of a node's state.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Export {
-    /// Which copy.
+    /// The id of the copy.
     #[n(0)]
     pub id: u64,
     /// How many bytes it has.
     #[n(1)]
     pub size: u64,
-    /// What it is a copy of.
+    /// The cluster and the revision that were copied.
     #[n(2)]
     pub meta: SavedMeta,
 }
@@ -50,7 +50,7 @@ pub struct Export {
 /// Asks for a part of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ChunkRequest {
-    /// Of which copy.
+    /// The id of the copy.
     #[n(0)]
     pub(crate) id: u64,
     /// From which byte on.
@@ -61,7 +61,7 @@ pub(crate) struct ChunkRequest {
 /// A part of a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Chunk {
-    /// Of which copy.
+    /// The id of the copy.
     #[n(0)]
     pub(crate) id: u64,
     /// From which byte on.
@@ -72,7 +72,7 @@ pub(crate) struct Chunk {
     pub(crate) data: Bytes,
 }
 
-/// Which state of which cluster a snapshot holds.
+/// The cluster and the state that a snapshot holds.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedMeta {
     /// `<prefix>/<cluster>`, as it stands before every topic.

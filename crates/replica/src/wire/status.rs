@@ -77,7 +77,7 @@ impl NodeStatus {
     }
 }
 
-/// Asks one node, or all, to prove that they live; see `replica/roll_call.rs`.
+/// Asks one node, or all, to prove that they live; see `replica/members/roll_call.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct RollCall {
     /// A number that the answer is to contain.

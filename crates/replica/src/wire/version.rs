@@ -5,7 +5,7 @@ use raft::message::Fetched;
 use raft::{Configuration, Entry, Payload};
 
 use crate::wire::command::command_version;
-use crate::wire::{Answer, Body, Operation, Write};
+use crate::wire::{Body, Write};
 
 impl Body {
     /// The lowest frame version in which this may be said: a process that reads only older ones would refuse
@@ -15,37 +15,8 @@ impl Body {
     pub(crate) fn version(&self) -> u8 {
         match self {
             Body::Consensus(message, _) => message_version(&message.body),
-            Body::Request(request) => match &request.operation {
-                Operation::Write(write) => write.version(),
-                Operation::Get(_) => 1,
-                Operation::Change(_)
-                | Operation::Transfer(_)
-                | Operation::Members
-                | Operation::Range(_)
-                | Operation::KeepAlive(_)
-                | Operation::Lease(_)
-                | Operation::Leases(_) => 2,
-            },
-            Body::Reply(reply) => match &reply.answer {
-                Answer::Written(_)
-                | Answer::Read(_)
-                | Answer::NotLeader(_)
-                | Answer::Busy
-                | Answer::TooLarge(_)
-                | Answer::SessionExpired => 1,
-                Answer::SessionForgotten(_)
-                | Answer::Transacted(_)
-                | Answer::Granted(_)
-                | Answer::NoSuchLease
-                | Answer::Full(_)
-                | Answer::Range(_)
-                | Answer::Lease(_)
-                | Answer::Leases(_)
-                | Answer::Members(_)
-                | Answer::NotYet(_)
-                | Answer::Refused(_)
-                | Answer::Transferred(_) => 2,
-            },
+            Body::Request(request) => request.operation.version(),
+            Body::Reply(reply) => reply.answer.version(),
             // An older build would form a cluster in which the witness is a voter like any other.
             Body::Hello(hello) if hello.witness || hello.holds.has_witnesses() => 2,
             Body::Handshake(_)

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use replica::{Done, Name, Operation, Reading, RequestError, Store, Token, Value, Write};
+use replica::{Answer, Name, Operation, Reading, RequestError, Store, Token, Value, Write};
 
 use crate::check::Checker;
 use crate::event::Micros;
@@ -49,7 +49,7 @@ pub(crate) struct Call {
 
 #[derive(Clone, Debug)]
 pub(crate) enum End {
-    Done(Done),
+    Done(Answer),
     /// It may have been applied, or may yet be.
     Unknown,
     /// It certainly did nothing.
@@ -66,7 +66,7 @@ impl History {
         Token(self.calls.len() as u64 - 1)
     }
 
-    pub(crate) fn done(&mut self, token: Token, result: Result<Done, RequestError>, now: Micros) {
+    pub(crate) fn done(&mut self, token: Token, result: Result<Answer, RequestError>, now: Micros) {
         let call = &mut self.calls[token.0 as usize];
         assert!(
             call.end.is_none(),
@@ -97,7 +97,7 @@ impl History {
     }
 
     /// What a request has come to.
-    pub(crate) fn result(&self, token: Token) -> Option<&Done> {
+    pub(crate) fn result(&self, token: Token) -> Option<&Answer> {
         match &self.calls[token.0 as usize].end {
             Some((_, End::Done(done))) => Some(done),
             Some((_, End::Unknown | End::Nothing)) | None => None,
@@ -206,8 +206,8 @@ impl Call {
     /// The revision of a request that was answered, and whether it made that revision.
     pub(crate) fn place(&self) -> (u64, bool) {
         match &self.end {
-            Some((_, End::Done(Done::Written(written)))) => (written.revision, written.applied),
-            Some((_, End::Done(Done::Read(reading)))) => (reading.revision, false),
+            Some((_, End::Done(Answer::Written(written)))) => (written.revision, written.applied),
+            Some((_, End::Done(Answer::Read(reading)))) => (reading.revision, false),
             Some((_, End::Done(_))) => (0, false),
             Some((_, End::Unknown | End::Nothing)) | None => (0, false),
         }
@@ -296,7 +296,7 @@ impl<'a> Timelines<'a> {
     /// What a read saw was written, if not by a write that was answered, by one of unknown outcome.
     fn place_unknown(&mut self) {
         for (n, call) in self.calls.iter().enumerate() {
-            let Some((ended, End::Done(Done::Read(reading)))) = &call.end else {
+            let Some((ended, End::Done(Answer::Read(reading)))) = &call.end else {
                 continue;
             };
             let (Some(Value(value)), modified) = (&reading.value, reading.modified) else {
@@ -359,7 +359,7 @@ impl<'a> Timelines<'a> {
         );
     }
 
-    fn check_call(&self, n: usize, call: &Call, ended: Micros, done: &Done) {
+    fn check_call(&self, n: usize, call: &Call, ended: Micros, done: &Answer) {
         let (revision, writes) = call.place();
         let through = if writes { revision - 1 } else { revision };
         let held = self.held(call.key(), through);
@@ -368,20 +368,20 @@ impl<'a> Timelines<'a> {
             held.contains(content) || (content.is_none() && removed) || self.may_hold(call, content)
         };
         let right = match (&call.operation, done) {
-            (Operation::Get(_), Done::Read(reading)) => match &reading.value {
+            (Operation::Get(_), Answer::Read(reading)) => match &reading.value {
                 // Its write has its place: nothing else may have come between.
                 Some(Value(value)) => held.contains(&Some(value.clone())),
                 None => fits(&None),
             },
-            (Operation::Write(Write::Put { .. }), Done::Written(written)) => written.applied,
-            (Operation::Write(Write::Delete { .. }), Done::Written(written)) => {
+            (Operation::Write(Write::Put { .. }), Answer::Written(written)) => written.applied,
+            (Operation::Write(Write::Delete { .. }), Answer::Written(written)) => {
                 written.applied || fits(&None)
             }
             (
                 Operation::Write(Write::CompareAndSwap {
                     expected, value, ..
                 }),
-                Done::Written(written),
+                Answer::Written(written),
             ) => {
                 let expected = expected.as_ref().map(|value| value.0.clone());
                 let certain = held == BTreeSet::from([expected.clone()])

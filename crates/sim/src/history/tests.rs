@@ -65,7 +65,7 @@ impl Run {
         let puts = self.puts();
         let reads = self.history.calls.iter().enumerate().rev();
         let mut found = reads.filter_map(|(n, read)| {
-            let Some((_, End::Done(Done::Read(_)))) = &read.end else {
+            let Some((_, End::Done(Answer::Read(_)))) = &read.end else {
                 return None;
             };
             let before = |at: Micros| {
@@ -80,7 +80,7 @@ impl Run {
         found.next().expect("two puts and a read")
     }
 
-    fn answer(&mut self, n: usize) -> &mut Done {
+    fn answer(&mut self, n: usize) -> &mut Answer {
         let Some((_, End::Done(done))) = &mut self.history.calls[n].end else {
             panic!("request {n} was not answered");
         };
@@ -92,7 +92,7 @@ impl Run {
         let (read, first, _) = self.read_after_two_puts();
         let call = &self.history.calls[first];
         let (value, (modified, _)) = (call.content().map(Value), call.place());
-        let Done::Read(reading) = self.answer(read) else {
+        let Answer::Read(reading) = self.answer(read) else {
             panic!("a read");
         };
         (reading.value, reading.modified) = (value, modified);
@@ -118,8 +118,8 @@ impl Run {
         };
         let (at, put) = (self.now + 1, Operation::Write(put));
         for (operation, at, done) in [
-            (put, at, Done::Written(written)),
-            (Operation::Get(key), at + 2, Done::Read(reading)),
+            (put, at, Answer::Written(written)),
+            (Operation::Get(key), at + 2, Answer::Read(reading)),
         ] {
             let end = Some((at + 1, End::Done(done)));
             self.history.calls.push(Call { operation, at, end });
@@ -142,9 +142,9 @@ impl Run {
         let Some((ended, End::Done(done))) = &mut again.end else {
             unreachable!("it was answered");
         };
-        *done = Done::Written(Written {
+        *done = Answer::Written(Written {
             revision: match done {
-                Done::Written(written) => written.revision + 1,
+                Answer::Written(written) => written.revision + 1,
                 _ => unreachable!("a swap is answered as a write"),
             },
             applied: true,
@@ -174,7 +174,7 @@ fn a_read_of_an_older_revision() {
     let mut run = Run::lived();
     let (read, first, _) = run.read_after_two_puts();
     let (revision, _) = run.history.calls[first].place();
-    let Done::Read(reading) = run.answer(read) else {
+    let Answer::Read(reading) = run.answer(read) else {
         panic!("a read");
     };
     reading.revision = revision;

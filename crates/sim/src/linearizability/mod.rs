@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use porcupine_rs::{Model, check_operations};
-use replica::{Done, Operation, Write};
+use replica::{Answer, Operation, Write};
 
 use crate::check::Checker;
 use crate::event::Micros;
@@ -167,7 +167,7 @@ impl Values {
 struct Known<'a> {
     call: &'a Call,
     /// When it was answered, and what.
-    done: Option<(Micros, &'a Done)>,
+    done: Option<(Micros, &'a Answer)>,
 }
 
 impl<'a> Known<'a> {
@@ -186,7 +186,7 @@ impl<'a> Known<'a> {
     /// The value that it saw, or that it expects.
     fn looks_for(&self) -> Option<&'a Bytes> {
         match (&self.call.operation, self.done) {
-            (_, Some((_, Done::Read(reading)))) => reading.value.as_ref().map(|value| &value.0),
+            (_, Some((_, Answer::Read(reading)))) => reading.value.as_ref().map(|value| &value.0),
             (Operation::Write(Write::CompareAndSwap { expected, .. }), _) => {
                 expected.as_ref().map(|value| &value.0)
             }
@@ -196,8 +196,8 @@ impl<'a> Known<'a> {
 
     fn kind(&self, values: &Values) -> Kind {
         let applied = match self.done {
-            Some((_, Done::Written(written))) => Some(written.applied),
-            Some((_, Done::Read(reading))) => {
+            Some((_, Answer::Written(written))) => Some(written.applied),
+            Some((_, Answer::Read(reading))) => {
                 return Kind::Get(values.number(reading.value.as_ref().map(|value| &value.0)));
             }
             _ => None,

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use replica::{Done, Operation, Reading, Write, Written};
+use replica::{Answer, Operation, Reading, Write, Written};
 
 use super::*;
 use crate::history::tests::{Run, objects};
@@ -57,8 +57,8 @@ fn take_effect<'a>(call: &'a Call, held: Option<&'a Bytes>) -> Option<Option<&'a
         other => unreachable!("the history is of keys: {other:?}"),
     };
     let fits = match &call.end {
-        Some((_, End::Done(Done::Read(reading)))) => reading.value.as_ref().map(|v| &v.0) == held,
-        Some((_, End::Done(Done::Written(written)))) => written.applied == applied,
+        Some((_, End::Done(Answer::Read(reading)))) => reading.value.as_ref().map(|v| &v.0) == held,
+        Some((_, End::Done(Answer::Written(written)))) => written.applied == applied,
         Some((_, End::Unknown | End::Nothing)) | None => true,
         Some((_, End::Done(other))) => unreachable!("the history is of keys: {other:?}"),
     };
@@ -96,11 +96,11 @@ fn draw(rng: &mut Rng) -> Vec<Call> {
         let is_put = matches!(operation, Operation::Write(Write::Put { .. }));
         let at = rng.below(12);
         let done = match is_read {
-            true => Done::Read(Reading {
+            true => Answer::Read(Reading {
                 value: optional(rng),
                 ..Reading::default()
             }),
-            false => Done::Written(Written {
+            false => Answer::Written(Written {
                 revision: rng.below(5),
                 applied: is_put || rng.chance(0.6),
             }),
@@ -196,7 +196,7 @@ fn a_write_of_unknown_outcome_is_applied_twice() {
         at,
         end: Some((
             at + 1,
-            End::Done(Done::Read(Reading {
+            End::Done(Answer::Read(Reading {
                 value: Some(value(n)),
                 ..Reading::default()
             })),
@@ -207,7 +207,7 @@ fn a_write_of_unknown_outcome_is_applied_twice() {
         at: 0,
         end: Some((5, End::Unknown)),
     };
-    let written = Done::Written(Written {
+    let written = Answer::Written(Written {
         revision: 2,
         applied: true,
     });
@@ -240,11 +240,11 @@ fn what_is_too_hard_is_counted() {
         end: Some((
             1_000 + n,
             match n % 2 {
-                0 => End::Done(Done::Written(Written {
+                0 => End::Done(Answer::Written(Written {
                     revision: 0,
                     applied: true,
                 })),
-                _ => End::Done(Done::Read(Reading {
+                _ => End::Done(Answer::Read(Reading {
                     value: Some(value(if n == 39 { 99 } else { 39 - n })),
                     ..Reading::default()
                 })),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use replica::{
-    Action, ActionResult, Comparison, Condition, Done, KeyRange, LeaseId, Operation, RequestError,
-    Survivor, Target, Token, Transaction, Write,
+    Action, ActionResult, Answer, Comparison, Condition, KeyRange, LeaseId, Operation,
+    RequestError, Survivor, Target, Token, Transaction, Write,
 };
 
 use super::SiteEvent;
@@ -119,7 +119,7 @@ impl World {
     pub(super) fn program_is_answered(
         &mut self,
         token: Token,
-        result: &Result<Done, RequestError>,
+        result: &Result<Answer, RequestError>,
     ) {
         let mut programs = self.sites.programs.by_host.iter_mut();
         let asked = programs.find(|(_, program)| program.asked.is_some_and(|(of, _)| of == token));
@@ -128,7 +128,7 @@ impl World {
         };
         let (_, asked_at) = program.asked.take().expect("just found");
         let queue = match result {
-            Ok(Done::Granted(granted)) => {
+            Ok(Answer::Granted(granted)) => {
                 // A claim that has lapsed is not resumed.
                 if program.lease.is_none_or(|(_, until)| self.now < until) {
                     let drift = TTL * 2 * self.plan.profile.drift_ppm / 1_000_000;
@@ -136,11 +136,11 @@ impl World {
                 }
                 return;
             }
-            Ok(Done::Transacted(done)) => match done.results.last() {
+            Ok(Answer::Transacted(done)) => match done.results.last() {
                 Some(ActionResult::Got(first)) => first,
                 other => panic!("a campaign is answered with {other:?}"),
             },
-            Ok(Done::Range(reading)) => &reading.pairs,
+            Ok(Answer::Range(reading)) => &reading.pairs,
             _ => return,
         };
         program.is_queued = true;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft::{Index, Role};
-use replica::{Done, LeaseId, Operation, RequestError, Token, Write};
+use replica::{Answer, LeaseId, Operation, RequestError, Token, Write};
 
 use super::{SiteEvent, names};
 use crate::check::{At, Checker};
@@ -96,7 +96,7 @@ impl World {
         self.request(host, operation);
     }
 
-    pub(crate) fn user_is_answered(&mut self, token: Token, result: Result<Done, RequestError>) {
+    pub(crate) fn user_is_answered(&mut self, token: Token, result: Result<Answer, RequestError>) {
         self.program_is_answered(token, &result);
         let users = &mut self.sites.users;
         let Some(asked) = users.asked.remove(&token) else {
@@ -106,7 +106,7 @@ impl World {
             (Asked::Write { host, key }, Ok(_)) => {
                 users.written.push((self.hosts[host].cluster, key))
             }
-            (Asked::Lease { holder, at }, Ok(Done::Granted(granted))) => {
+            (Asked::Lease { holder, at }, Ok(Answer::Granted(granted))) => {
                 let holder = &mut users.holders[holder];
                 let h = &self.hosts[holder.host];
                 holder.held = Some(Held {

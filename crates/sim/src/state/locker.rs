@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::Time;
 use replica::{
-    Action, ActionResult, Comparison, Condition, Cursor, Done, KeyEvent, KeyRange, LeaseGrant,
+    Action, ActionResult, Answer, Comparison, Condition, Cursor, KeyEvent, KeyRange, LeaseGrant,
     LeaseId, Operation, RangeRequest, RequestError, Target, Transaction, Watched, Write,
 };
 
@@ -244,7 +244,7 @@ impl Locker {
         &mut self,
         part: Part,
         asked: Time,
-        result: &Result<Done, RequestError>,
+        result: &Result<Answer, RequestError>,
         now: Time,
         mark: Action,
     ) -> Vec<Want> {
@@ -257,13 +257,13 @@ impl Locker {
             Part::Step(_) => {}
         }
         match (self.phase, result) {
-            (Phase::Granting, Ok(Done::Granted(grant))) => {
+            (Phase::Granting, Ok(Answer::Granted(grant))) => {
                 self.session = Some(Session::of(grant, asked));
                 self.phase = Phase::Idle(now);
             }
             (Phase::Granting, _) => self.rest(now),
             (_, _) if !self.is_alive(now) => self.lose(now),
-            (Phase::Taking, Ok(Done::Transacted(done))) => {
+            (Phase::Taking, Ok(Answer::Transacted(done))) => {
                 let Some(ActionResult::Got(own)) = done.results.last() else {
                     panic!("the last action was a read: {done:?}");
                 };
@@ -281,7 +281,7 @@ impl Locker {
                 return vec![self.take(lease, mark)];
             }
             (_, Err(RequestError::NoSuchLease)) => self.lose(now),
-            (Phase::Looking, Ok(Done::Range(list))) => {
+            (Phase::Looking, Ok(Answer::Range(list))) => {
                 let others = || list.pairs.iter();
                 if !others().any(|pair| pair.created == self.created) {
                     self.lose(now);
@@ -299,14 +299,14 @@ impl Locker {
         Vec::new()
     }
 
-    fn on_renewal(&mut self, asked: Time, result: &Result<Done, RequestError>, now: Time) {
+    fn on_renewal(&mut self, asked: Time, result: &Result<Answer, RequestError>, now: Time) {
         let Some(session) = &mut self.session else {
             return;
         };
         match result {
             // An answer for an older session is none for this.
-            Ok(Done::Granted(grant)) if grant.lease != session.lease => {}
-            Ok(Done::Granted(grant)) if now < session.until => {
+            Ok(Answer::Granted(grant)) if grant.lease != session.lease => {}
+            Ok(Answer::Granted(grant)) if now < session.until => {
                 session.until = session.until.max(asked + grant.certain());
                 session.renew_at = Some(now + session.interval);
             }

@@ -35,7 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Entry, Index, Time};
 use replica::{
-    Action, Answer, Comparison, Condition, Cursor, Done, Input, KeyRange, LeaseId, Name, Operation,
+    Action, Answer, Comparison, Condition, Cursor, Input, KeyRange, LeaseId, Name, Operation,
     RangeRequest, RequestError, Store, Target, Token, Transaction, Value, Watched, Write,
 };
 
@@ -470,7 +470,7 @@ impl World {
     }
 
     /// What came of something that was asked for.
-    pub(crate) fn state_done(&mut self, token: Token, result: Result<Done, RequestError>) {
+    pub(crate) fn state_done(&mut self, token: Token, result: Result<Answer, RequestError>) {
         let Some(call) = self.state.calls.remove(&token) else {
             return;
         };
@@ -501,7 +501,7 @@ impl World {
     pub(crate) fn single_done(
         &mut self,
         operation: &Operation,
-        result: &Result<Done, RequestError>,
+        result: &Result<Answer, RequestError>,
     ) {
         if self.uses_state()
             && let Ok(done) = result
@@ -777,9 +777,9 @@ impl World {
 }
 
 impl State {
-    fn keep_lease(&mut self, operation: &Operation, result: &Result<Done, RequestError>) {
+    fn keep_lease(&mut self, operation: &Operation, result: &Result<Answer, RequestError>) {
         match (operation, result) {
-            (Operation::Write(Write::Grant { .. }), Ok(Done::Granted(grant))) => {
+            (Operation::Write(Write::Grant { .. }), Ok(Answer::Granted(grant))) => {
                 self.leases.push(grant.lease);
             }
             (
@@ -857,7 +857,7 @@ impl Judge {
     }
 
     /// An answer to a caller.
-    fn answered(&mut self, at: At, call: &Call, result: &Result<Done, RequestError>) {
+    fn answered(&mut self, at: At, call: &Call, result: &Result<Answer, RequestError>) {
         let mark = match &call.operation {
             Operation::Write(write) => mark_of(write),
             _ => None,
@@ -868,31 +868,28 @@ impl Judge {
         }
     }
 
-    fn done(&mut self, at: At, call: &Call, mark: Option<u64>, done: &Done) {
+    fn done(&mut self, at: At, call: &Call, mark: Option<u64>, done: &Answer) {
         let wrong = match (&call.operation, done) {
-            (Operation::Write(_), Done::Transacted(told)) => {
-                self.denies(mark, &Answer::Transacted(Box::new(told.clone())))
-            }
-            (Operation::Write(Write::Revoke(lease)), Done::Written(told)) => {
+            (Operation::Write(Write::Revoke(lease)), Answer::Written(told)) => {
                 let right = self.revoked.get(lease) == Some(&Answer::Written(*told));
                 (!right).then(|| format!("{:?}", self.revoked.get(lease)))
             }
-            (Operation::Write(_), Done::Written(told)) => {
-                self.denies(mark, &Answer::Written(*told))
+            (Operation::Write(_), Answer::Written(_) | Answer::Transacted(_)) => {
+                self.denies(mark, done)
             }
-            (Operation::Range(request), Done::Range(told)) => self.model.misread(request, told),
-            (Operation::Get(key), Done::Read(told)) => {
+            (Operation::Range(request), Answer::Range(told)) => self.model.misread(request, told),
+            (Operation::Get(key), Answer::Read(told)) => {
                 let right = self.model.reading(key, told.revision);
                 (right != *told).then(|| format!("{right:?}"))
             }
             (
                 Operation::Write(Write::Grant { .. }) | Operation::KeepAlive(_),
-                Done::Granted(told),
+                Answer::Granted(told),
             ) => {
                 self.granted(at, call, told);
                 None
             }
-            (Operation::Lease(lease), Done::Lease(told)) => {
+            (Operation::Lease(lease), Answer::Lease(told)) => {
                 let ttl_ms = self.model.leases().get(lease).copied();
                 let gone = self
                     .ended
@@ -904,7 +901,7 @@ impl Judge {
                     && !gone;
                 (!right).then(|| format!("its time to live is {ttl_ms:?}, gone: {gone}"))
             }
-            (Operation::Leases(after), Done::Leases(told)) => {
+            (Operation::Leases(after), Answer::Leases(told)) => {
                 let known = |lease: &LeaseId| {
                     self.model.leases().contains_key(lease)
                         || self
@@ -925,16 +922,16 @@ impl Judge {
             );
         }
         let (revision, writes) = match done {
-            Done::Transacted(told) => (told.revision, self.changed(mark)),
-            Done::Written(told) => {
+            Answer::Transacted(told) => (told.revision, self.changed(mark)),
+            Answer::Written(told) => {
                 // The end of a lease without keys is no change.
                 let made_by = self.made_by.get(&told.revision);
                 let writes =
                     matches!((&call.operation, made_by), (Operation::Write(a), Some(b)) if a == b);
                 (told.revision, writes)
             }
-            Done::Range(told) => (told.revision, false),
-            Done::Read(told) => (told.revision, false),
+            Answer::Range(told) => (told.revision, false),
+            Answer::Read(told) => (told.revision, false),
             _ => return,
         };
         let in_time = revision > call.floor || revision == call.floor && !writes;
@@ -1069,16 +1066,16 @@ impl Judge {
     }
 
     /// An answer to a caller of a single key.
-    fn single(&mut self, at: At, operation: &Operation, done: &Done) {
+    fn single(&mut self, at: At, operation: &Operation, done: &Answer) {
         let (revision, wrong) = match (operation, done) {
-            (Operation::Get(key), Done::Read(told)) => {
+            (Operation::Get(key), Answer::Read(told)) => {
                 let right = self.model.reading(key, told.revision);
                 (
                     told.revision,
                     (right != *told).then(|| format!("{right:?}")),
                 )
             }
-            (Operation::Write(write), Done::Written(told)) => {
+            (Operation::Write(write), Answer::Written(told)) => {
                 let made_by = self.made_by.get(&told.revision);
                 let wrong = told.applied && made_by != Some(write);
                 (told.revision, wrong.then(|| format!("{made_by:?}")))

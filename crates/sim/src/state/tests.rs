@@ -62,7 +62,7 @@ impl Story {
         self.0.learn(at(now), &entry);
     }
 
-    fn answered(&mut self, now: Micros, call: &Call, result: Result<Done, RequestError>) {
+    fn answered(&mut self, now: Micros, call: &Call, result: Result<Answer, RequestError>) {
         self.0.answered(at(now), call, &result);
     }
 
@@ -125,13 +125,13 @@ fn add(mark: u64) -> Write {
     })
 }
 
-fn added(sum: i64) -> Done {
-    Done::Transacted(Transacted {
+fn added(sum: i64) -> Answer {
+    Answer::Transacted(Box::new(Transacted {
         revision: 2,
         succeeded: true,
         results: vec![ActionResult::Got(Vec::new()), ActionResult::Sum(sum)],
         term: 2,
-    })
+    }))
 }
 
 fn call(operation: Operation, floor: u64) -> Call {
@@ -150,8 +150,8 @@ fn list() -> Operation {
     Operation::Range(RangeRequest::all(everything()))
 }
 
-fn granted() -> Done {
-    Done::Granted(LeaseGrant {
+fn granted() -> Answer {
+    Answer::Granted(LeaseGrant {
         lease: LeaseId(3),
         ttl_ms: 1_000,
         drift_ppm: raft::Settings::default().drift_ppm,
@@ -170,11 +170,11 @@ fn what_is_true_passes() {
     story.answered(
         SECOND,
         &call(Operation::Write(write), 2),
-        Ok(Done::Written(told)),
+        Ok(Answer::Written(told)),
     );
     let all = story.all();
     assert_eq!(all.pairs.len(), 3);
-    story.answered(SECOND, &call(list(), 3), Ok(Done::Range(all)));
+    story.answered(SECOND, &call(list(), 3), Ok(Answer::Range(all)));
     let keep_alive = Operation::KeepAlive(LeaseId(3));
     story.answered(SECOND, &call(keep_alive, 3), Ok(granted()));
     let changes = story.changes(1);
@@ -200,7 +200,7 @@ fn a_range_without_a_key() {
     all.pairs.remove(1);
     let call = call(list(), 3);
     objects(Checker::StateModel, || {
-        story.answered(SECOND, &call, Ok(Done::Range(all)))
+        story.answered(SECOND, &call, Ok(Answer::Range(all)))
     });
 }
 
@@ -212,7 +212,7 @@ fn a_key_with_another_birth() {
     *created -= 1;
     let call = call(list(), 3);
     objects(Checker::StateModel, || {
-        story.answered(SECOND, &call, Ok(Done::Range(all)))
+        story.answered(SECOND, &call, Ok(Answer::Range(all)))
     });
 }
 
@@ -248,7 +248,7 @@ fn a_range_of_before_it_was_asked_for() {
     };
     let call = call(list(), 3);
     objects(Checker::StateOrder, || {
-        story.answered(SECOND, &call, Ok(Done::Range(reading)));
+        story.answered(SECOND, &call, Ok(Answer::Range(reading)));
     });
 }
 

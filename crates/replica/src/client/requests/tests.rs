@@ -5,6 +5,8 @@ use raft::{Entry, Index, Payload, Term};
 use super::*;
 use crate::state::sessions::MAX_SESSIONS;
 use crate::state::store::Store;
+use crate::state::{Action, Transaction};
+use crate::wire::Written;
 use crate::wire::command::command;
 
 /// A client and the state that its requests reach, with nothing in between.
@@ -21,7 +23,7 @@ impl Story {
         }
     }
 
-    fn ask(&mut self, operation: Operation) -> Option<Result<Done, RequestError>> {
+    fn ask(&mut self, operation: Operation) -> Option<Result<Answer, RequestError>> {
         let timeout = Duration::from_secs(1);
         let submitted = self.requests.submit(Token(1), operation, timeout, Time(0));
         submitted.expect("room for one");
@@ -101,7 +103,7 @@ fn put() -> Operation {
 fn who_has_only_read_may_write() {
     let mut story = Story::new();
     story.ask(Operation::Get("k".into()));
-    assert!(matches!(story.ask(put()), Some(Ok(Done::Written(_)))));
+    assert!(matches!(story.ask(put()), Some(Ok(Answer::Written(_)))));
 }
 
 /// The same where the first write came to nothing before it reached the log.
@@ -112,7 +114,7 @@ fn who_has_given_up_may_write() {
     let submitted = story.requests.submit(Token(0), put(), timeout, Time(0));
     submitted.expect("room for one");
     story.requests.abandon();
-    assert!(matches!(story.ask(put()), Some(Ok(Done::Written(_)))));
+    assert!(matches!(story.ask(put()), Some(Ok(Answer::Written(_)))));
 }
 
 /// A client with thousands of leases keeps them all alive at the same moment.
@@ -263,7 +265,7 @@ fn a_forgotten_client_begins_anew() {
     story.ask(put());
     story.others_write();
     let revision = story.store.revision();
-    assert!(matches!(story.ask(put()), Some(Ok(Done::Written(_)))));
+    assert!(matches!(story.ask(put()), Some(Ok(Answer::Written(_)))));
     assert_eq!(story.store.revision(), revision + 1);
 }
 
@@ -338,7 +340,7 @@ fn a_client_may_write_whose_first_large_answers_were_all_lost() {
     }
     assert_eq!(story.ask(put()), None, "its session is full");
     story.requests.expire(Time(1_000_000));
-    assert!(matches!(story.ask(put()), Some(Ok(Done::Written(_)))));
+    assert!(matches!(story.ask(put()), Some(Ok(Answer::Written(_)))));
 }
 
 /// None of its many writes has reached a leader. The next one is sent twice, and must not end as unknown.
@@ -385,5 +387,5 @@ fn a_client_is_new_whose_writes_were_all_put_off() {
     let again = story.requests.due(now).remove(0);
     let reply = story.serve(again);
     let end = story.requests.on_reply(reply, now);
-    assert!(matches!(end, Some((_, Ok(Done::Written(_))))), "{end:?}");
+    assert!(matches!(end, Some((_, Ok(Answer::Written(_))))), "{end:?}");
 }

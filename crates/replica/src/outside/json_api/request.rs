@@ -11,13 +11,12 @@ use serde_json::{Map, Value as Json};
 use super::access::WriteAccess;
 use super::answer::{Answer, ApiError};
 use super::document::{TransactionDocument, text_or_base64};
-use crate::client::requests::transaction_fits;
 use crate::state::queue::Queue;
 use crate::state::{
     Action, Comparison, Condition, Cursor, KeyRange, LeaseId, MAX_ACTIONS, RESERVED, RangeRequest,
     Target, Transaction,
 };
-use crate::wire::{MAX_KEY, MAX_VALUE, Value};
+use crate::wire::{MAX_KEY, MAX_VALUE, Value, transaction_fits};
 
 /// The longest request, in bytes: one that puts the largest value fits, whatever its bytes are.
 pub const MAX_REQUEST: usize = 96 << 10;

@@ -13,7 +13,7 @@ use crate::state::store::Store;
 use crate::state::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
 use crate::wire::Write;
 
-/// What the keys of claims begin with.
+/// The prefixes of the keys of claims.
 const PREFIXES: [&[u8]; 3] = [
     Queue::Election.root().as_bytes(),
     b"_/group/",

@@ -14,12 +14,12 @@ use crate::state::{
 };
 use crate::wire::Answer;
 
-/// What the next revision is to change.
+/// The changes of the next revision.
 pub(crate) struct Draft<'a> {
     store: &'a Store,
     revision: u64,
     events: Vec<KeyEvent>,
-    /// What stands in place of the store's pairs.
+    /// The pairs that replace or remove those of the store.
     drafted: BTreeMap<Bytes, Option<Pair>>,
     /// How many bytes of answer have been read.
     read: usize,
@@ -32,9 +32,9 @@ pub(crate) struct Draft<'a> {
 /// By how many bytes a write changes what the state holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SizeChange {
-    /// Of the users' keys.
+    /// The change in the users' keys.
     pub(crate) users: isize,
-    /// Of those that belong to the cluster: they begin with [`RESERVED`].
+    /// The change in the cluster's own keys, which begin with [`RESERVED`].
     pub(crate) own: isize,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Draft<'a> {
     /// The changes, if there is room for them, or they need none.
     pub(crate) fn finish(self, unbounded: bool) -> Result<Vec<KeyEvent>, Failed> {
         if self.grows && !unbounded {
-            // What makes it smaller is welcome even where it leaves too much.
+            // A write that makes the state smaller is welcome even where it leaves too much.
             let most = self.store.bounds().state_bytes;
             let growth = self.growth().total();
             if growth > 0 && self.store.bytes().saturating_add_signed(growth) > most {
@@ -208,7 +208,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// What is asked takes time on every node, between two entries: of that there is to be an end.
+    /// A scan takes time on every node, between two entries, so its length is limited.
     fn look_at(&mut self, range: &KeyRange) -> Result<(), Failed> {
         let left = MAX_LOOKED_AT - self.looked_at;
         self.looked_at += self.store.pairs_of(range).take(left + 1).count();

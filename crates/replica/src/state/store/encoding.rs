@@ -23,17 +23,17 @@ use crate::wire::{Value, append_to};
 pub(crate) struct Encoding {
     applied: Index,
     encoded: LargeBuffer,
-    /// What is encoded in this step.
+    /// The bytes that are encoded in this step.
     bytes: Vec<u8>,
     /// How far the pairs have come; `None`: there are none left.
     pairs: Option<Bound<Bytes>>,
     /// Pairs behind that have changed since, as they were; `None`: there was none.
     before: BTreeMap<Bytes, Option<Pair>>,
     leases: VecDeque<(LeaseId, u64)>,
-    /// What stands between leases and sessions, until it is encoded.
+    /// The field between leases and sessions, until it is encoded.
     forgotten: Option<Index>,
     sessions: VecDeque<(ClientId, Session)>,
-    /// The same for sessions and changes.
+    /// The field between sessions and changes, until it is encoded.
     compacted: Option<u64>,
     events: VecDeque<KeyEvent>,
 }

@@ -33,14 +33,17 @@ use crate::state::{
     Watched,
 };
 use crate::wire::command::LoggedWrite;
-use crate::wire::{Answer, Reading, Value, Write, Written};
+use crate::wire::{Answer, Operation, Reading, Value, Write, Written};
+
+/// How many leases one answer lists.
+const LISTED_LEASES: usize = 1_000;
 
 /// The replicated state as of one applied entry.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     bounds: Bounds,
     pub(crate) pairs: BTreeMap<Bytes, Pair>,
-    /// What `pairs` cost.
+    /// The cost of `pairs`.
     pub(crate) bytes: usize,
     pub(crate) revision: u64,
     pub(crate) history: History,
@@ -62,7 +65,7 @@ pub(crate) struct Applied {
 }
 
 impl Store {
-    /// The same with other bounds than the default; for tests.
+    /// This state with other bounds than the default; for tests.
     pub(crate) fn bounded(self, bounds: Bounds) -> Store {
         Store { bounds, ..self }
     }
@@ -86,9 +89,27 @@ impl Store {
         self.digest
     }
 
-    /// What all pairs cost, in bytes, against [`MAX_STATE_BYTES`](crate::MAX_STATE_BYTES).
+    /// The cost of all pairs, in bytes, against [`MAX_STATE_BYTES`](crate::MAX_STATE_BYTES).
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The answer to a read that needs nothing but the state.
+    pub(crate) fn read(&self, operation: &Operation) -> Answer {
+        match operation {
+            Operation::Get(key) => Answer::Read(self.get(key)),
+            Operation::Range(range) => Answer::Range(self.range(range)),
+            Operation::Leases(after) => {
+                let leases = self.leases.after(*after).take(LISTED_LEASES);
+                Answer::Leases(leases.map(|(lease, _)| lease).collect())
+            }
+            Operation::Write(_)
+            | Operation::Change(_)
+            | Operation::Transfer(_)
+            | Operation::Members
+            | Operation::KeepAlive(_)
+            | Operation::Lease(_) => unreachable!("the leader answers this itself"),
+        }
     }
 
     /// The value of `key` as it stands here.
@@ -213,7 +234,7 @@ impl Store {
         &self.leases
     }
 
-    /// What a lease promises its holder.
+    /// A lease and its time to live.
     pub(crate) fn grant_of(&self, lease: LeaseId) -> Option<LeaseGrant> {
         let ttl_ms = self.leases.get(lease)?.ttl_ms;
         Some(LeaseGrant {
@@ -332,7 +353,7 @@ impl Store {
             return answer;
         }
         let answer = self.write(write, term);
-        // What was not done for want of room may be done when it is asked for again.
+        // A write that found no room may be done when it is asked for again.
         if !matches!(answer, Answer::Full(_)) {
             self.sessions.remember(client, request, answer.clone());
         }
@@ -415,7 +436,7 @@ impl Store {
             }
             None if after > most => return Err(Failed::Full(most as u64)),
             None => {
-                // It stays for longer than the entry that it came with.
+                // The key stays for longer than the entry that it came with.
                 let key = Bytes::copy_from_slice(key);
                 self.pairs.insert(key.clone(), pair.clone());
                 (key, None)
@@ -568,7 +589,7 @@ impl Store {
         }
     }
 
-    /// The same state as if `by` more entries, and as many changes, had come before: index and
+    /// This state as if `by` more entries, and as many changes, had come before: index and
     /// revision of a cluster whose numbers must lie beyond all that another has given out. What
     /// changed in between is not known, so no watch goes on across it; a key keeps the revisions that
     /// it had, and a lease its name.
@@ -656,7 +677,7 @@ impl Store {
         Ok(store)
     }
 
-    /// What the first version said: keys with the revision that last changed them, and sessions whose
+    /// Reads the first version: keys with the revision that last changed them, and sessions whose
     /// answers were to plain writes.
     fn restore_first(
         decoder: &mut minicbor::Decoder<'_>,

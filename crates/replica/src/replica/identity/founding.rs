@@ -1,0 +1,69 @@
+//! Before a node founds a cluster by itself (`--auto`), it reads the broker for signs of a
+//! cluster that is there, or was. `formation/auto.rs` draws the conclusions.
+
+use bytes::Bytes;
+
+use crate::channel::frame::FrameError;
+use crate::channel::link::Link;
+use crate::channel::refused::Refused;
+use crate::presence::{Claim, OBSERVER};
+use crate::replica::Replica;
+use crate::topic::Topic;
+
+impl Replica {
+    /// Takes a message on the topic `leader`, which only such a node subscribes to. It decides nothing
+    /// but whether to found.
+    pub(crate) fn is_leader_hint(&mut self, topic: &str, payload: &[u8]) -> bool {
+        let root = self.endpoint.topics.root();
+        let is_hint = self.lobby.is_auto() && topic.strip_prefix(root) == Some("/leader");
+        if is_hint {
+            self.lobby.on_leader_hint(topic.to_owned(), payload);
+        }
+        is_hint
+    }
+
+    /// A frame that was refused may still tell that others are there.
+    pub(crate) fn note_signs(&mut self, topic: &Topic, payload: &Bytes, refused: Option<&Refused>) {
+        if !self.lobby.is_auto() || self.endpoint.has_joined() {
+            return;
+        }
+        let Some(Refused::Frame(error)) = refused else {
+            return;
+        };
+        let error = match error {
+            FrameError::ForeignCluster => self.endpoint.check_key(topic, payload),
+            error => Err(*error),
+        };
+        match error {
+            Ok(()) => self.lobby.on_formed_frame(self.now),
+            Err(FrameError::UnknownKey) => self.lobby.on_other_key(self.now),
+            Err(_) => {}
+        }
+    }
+
+    /// A broker refused a message. A node that may found tries its status again, since an access list can be mended
+    /// while sessions go on.
+    pub(crate) fn on_forbidden(&mut self, link: Link, topic: String) {
+        if topic != self.endpoint.topics.status(&self.endpoint.name) {
+            return;
+        }
+        self.lobby.on_forbidden(link, topic);
+        if self.lobby.is_auto() && self.lobby.formation().is_none() {
+            self.put_status_back();
+        }
+    }
+
+    /// A status whose tag verified: perhaps of a node that is in a cluster, or was.
+    pub(crate) fn note_company(&mut self, claim: &Claim, retained: bool) {
+        let node = &claim.node;
+        if node.name == self.endpoint.name {
+            return;
+        }
+        match node.role.as_str() {
+            // A status that one broker kept may be older than another broker's.
+            "starting" if claim.is_online() && !retained => self.lobby.on_newcomer(&node.name),
+            "starting" | OBSERVER if claim.is_online() => {}
+            _ => self.lobby.on_company(&node.name),
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Whether a node's name is free. A starting node sends a probe, a node that has the name answers, and of two
+//! that start at once one stays. The probe that comes back also measures the round trip to the broker.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::{Raft, Time};
+
+use crate::channel::keys::Incarnation;
+use crate::name::Name;
+use crate::replica::{Phase, Replica, StopReason};
+use crate::wire::{Body, Occupied};
+
+/// How long a starting node waits for an answer of another node of its name, at least.
+const PROBE_TIME: Duration = Duration::from_millis(100);
+
+/// How long a starting node waits if not even its own probe comes back.
+pub(crate) const PROBE_GIVEN_UP: Duration = Duration::from_secs(2);
+
+/// How often a node that may lead measures the round trip, unless so many election timeouts are longer:
+/// those are long where messages are to be rare.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+const MEASURE_TIMEOUTS: u32 = 30;
+
+/// How many probes are awaited at once, and for how long. The oldest is given up first.
+const MAX_PROBES: usize = 4;
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
+
+/// This node's probes for other processes of its name.
+#[derive(Default)]
+pub(crate) struct NameProbe {
+    /// The probes that are under way, oldest first, and when each was sent.
+    probes: VecDeque<(Bytes, Time)>,
+    /// When to measure the round trip again.
+    probe_at: Time,
+    /// The last measurement, until consensus has been told.
+    round_trip: Option<Duration>,
+    /// Until when another process of our name may answer the probe of a new session.
+    reprobing: Option<Time>,
+    /// After a time without any broker: until when a process that asks for our name may have been there first.
+    yields_until: Option<Time>,
+}
+
+impl NameProbe {
+    pub(crate) fn new(now: Time) -> NameProbe {
+        NameProbe {
+            probe_at: now,
+            ..NameProbe::default()
+        }
+    }
+
+    /// Stops waiting for answers whose time is over.
+    pub(crate) fn on_time(&mut self, now: Time) {
+        self.reprobing.take_if(|until| now >= *until);
+    }
+}
+
+impl Replica {
+    pub(crate) fn on_probe(&mut self, from: &Name, incarnation: Incarnation) {
+        if *from != self.endpoint.name {
+            return;
+        }
+        let ours = self.endpoint.incarnation;
+        if incarnation == ours {
+            self.on_own_probe();
+            return;
+        }
+        // If two processes start at once, the lower incarnation stays.
+        let yields = self
+            .name_probe
+            .yields_until
+            .is_some_and(|until| self.now < until);
+        let here_first = self.phase == Phase::Running && !yields;
+        if here_first || ours < incarnation {
+            let occupied = Occupied {
+                incarnation: incarnation.0,
+            };
+            let me = self.endpoint.name.clone();
+            self.endpoint.send_in_lobby(&me, &Body::Occupied(occupied));
+        }
+    }
+
+    /// Asks any other process of this name to answer, and measures the round trip to the broker.
+    pub(crate) fn probe(&mut self) {
+        let me = self.endpoint.name.clone();
+        self.endpoint.send_in_lobby(&me, &Body::Probe);
+        if self.name_probe.probes.len() == MAX_PROBES {
+            self.name_probe.probes.pop_front();
+        }
+        let frame = self.endpoint.last_out().cloned().unwrap_or_default();
+        self.name_probe.probes.push_back((frame, self.now));
+        self.name_probe.probe_at =
+            self.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.options.election_timeout);
+    }
+
+    /// A running node has a new session: another process may have taken its name meanwhile.
+    pub(crate) fn await_namesakes(&mut self, was_cut_off: bool) {
+        self.name_probe.reprobing = Some(self.now + PROBE_GIVEN_UP.max(3 * self.link_time()));
+        if was_cut_off {
+            self.name_probe.yields_until = self.name_probe.reprobing;
+        }
+    }
+
+    /// Ranks are to be further apart than it takes to hear of each other, as it is now.
+    pub(crate) fn measure(&mut self) {
+        if self.measures() && self.now >= self.name_probe.probe_at {
+            self.probe();
+        }
+    }
+
+    /// The quickest broker may be gone: what was measured says nothing of those that are left, and what
+    /// is under way may never come back.
+    pub(crate) fn measure_anew(&mut self) {
+        self.name_probe.probes.clear();
+        self.name_probe.probe_at = self.now;
+    }
+
+    /// Consensus doubts its last measurement. A node that has stopped sends nothing, so that measurement stands.
+    pub(crate) fn measure_now(&mut self) {
+        match self.phase {
+            Phase::Stopped => self.consensus(raft::Input::RoundTrip(self.pace.broker)),
+            _ if self.live.is_empty() => {}
+            _ => self.probe(),
+        }
+    }
+
+    pub(crate) fn probe_deadline(&self) -> Option<Time> {
+        self.measures().then_some(self.name_probe.probe_at)
+    }
+
+    fn measures(&self) -> bool {
+        let running = self.phase == Phase::Running && !self.live.is_empty();
+        // A member without a vote has to notice only that a slow link has become fast again.
+        let is_slow = 6 * self.pace.broker > self.options.election_timeout;
+        let is_member = |raft: &Raft| raft.configuration().is_member(self.endpoint.key);
+        let is_slow_member = is_slow && self.raft.as_ref().is_some_and(is_member);
+        running && (self.is_voter(self.endpoint.key) || is_slow_member)
+    }
+
+    /// If this frame is one of our probes, it has made a round trip to the quickest broker. The first copy tells; a
+    /// broker may bring it back as often as it likes.
+    pub(crate) fn time_probe(&mut self, frame: &Bytes) {
+        let Some(place) = self
+            .name_probe
+            .probes
+            .iter()
+            .position(|(probe, _)| probe == frame)
+        else {
+            return;
+        };
+        let took = self.now.since(self.name_probe.probes[place].1);
+        self.name_probe.probes.drain(..=place);
+        if took < LONGEST_ROUND_TRIP {
+            self.pace.broker = took;
+            self.name_probe.round_trip = Some(took);
+            self.announce_round_trip();
+        }
+    }
+
+    /// The lower bound of the round trip while the first probe is under way. Bounded, since a broker may not return it.
+    pub(crate) fn unanswered_probe(&self) -> Duration {
+        let first = self
+            .name_probe
+            .probes
+            .front()
+            .filter(|_| self.pace.broker.is_zero());
+        first.map_or(Duration::ZERO, |(_, at)| {
+            self.now.since(*at).min(PROBE_GIVEN_UP)
+        })
+    }
+
+    /// Our own probe came back, so any other process of this name has it as well.
+    pub(super) fn on_own_probe(&mut self) {
+        if let Phase::Probing { since, until } = self.phase
+            && until == since + PROBE_GIVEN_UP
+        {
+            let round_trip = self.now.since(since);
+            let until = self.now + PROBE_TIME.max(3 * round_trip);
+            self.phase = Phase::Probing { since, until };
+        }
+    }
+
+    /// Tells consensus what was measured last.
+    pub(crate) fn announce_round_trip(&mut self) {
+        if self.raft.is_some()
+            && let Some(round_trip) = self.name_probe.round_trip.take()
+        {
+            self.consensus(raft::Input::RoundTrip(round_trip));
+        }
+    }
+
+    pub(crate) fn on_occupied(&mut self, from: &Name, occupied: Occupied) {
+        let meant =
+            *from == self.endpoint.name && occupied.incarnation == self.endpoint.incarnation.0;
+        let starting = matches!(self.phase, Phase::Probing { .. });
+        let reconnected = self
+            .name_probe
+            .reprobing
+            .is_some_and(|until| self.now < until);
+        if meant && (starting || reconnected) {
+            self.stop(StopReason::NameTaken(from.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::channel::endpoint::Publish;
+    use crate::channel::link::{Link, Session};
+    use crate::replica::{Config, Effect, Input};
+    use raft::{Durable, NodeKey};
+
+    fn node(seed: u8) -> Replica {
+        let name = |text| Name::new(text).expect("a name");
+        let voters = vec![name("a"), name("b")];
+        let config = Config::new(name("a"), NodeKey(seed.into()), name("plant"), voters);
+        let node = Replica::new(config, None, Durable::default(), [seed; 32], Time(0));
+        node.expect("a good prefix")
+    }
+
+    fn connect(node: &mut Replica, place: usize, now: Time) -> Vec<Publish> {
+        let link = Link::new(place).expect("few brokers");
+        let session = Session { link, epoch: 1 };
+        said(node.step([Input::Connected(session)], now))
+    }
+
+    fn hear(node: &mut Replica, publishes: &[Publish], now: Time) -> Vec<Publish> {
+        let inputs = publishes.iter().map(|publish| Input::Received {
+            over: Link::FIRST,
+            topic: publish.topic.clone(),
+            payload: publish.payload.clone(),
+            retained: false,
+        });
+        said(node.step(inputs.collect::<Vec<_>>(), now))
+    }
+
+    /// The messages to the name that both nodes have.
+    fn said(effects: Vec<Effect>) -> Vec<Publish> {
+        let publishes = effects.into_iter().filter_map(|effect| match effect {
+            Effect::Publish(publish) => Some(publish),
+            _ => None,
+        });
+        publishes.filter(|p| p.topic.ends_with("rpc/a/a")).collect()
+    }
+
+    /// A node that reconnects to one of several brokers keeps its name: a process that starts under it stops.
+    #[test]
+    fn who_was_in_reach_all_the_time_was_here_first() {
+        for (here, comes) in [(7, 8), (8, 7)] {
+            let (mut here, mut comes) = (node(here), node(comes));
+            connect(&mut here, 0, Time(0));
+            here.step([Input::Tick], Time(0) + PROBE_GIVEN_UP);
+            let now = Time(0) + 2 * PROBE_GIVEN_UP;
+            connect(&mut here, 1, now);
+            let asks = connect(&mut comes, 0, now);
+            let answers = hear(&mut here, &asks, now);
+            hear(&mut comes, &answers, now);
+            assert!(comes.phase == Phase::Stopped, "the name is taken");
+            assert!(here.phase == Phase::Running);
+        }
+    }
+}

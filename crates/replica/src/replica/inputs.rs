@@ -1,0 +1,349 @@
+//! Handing each input, and each message from the broker, to the part of the node that it concerns.
+
+use bytes::Bytes;
+
+use crate::channel::endpoint::{Endpoint, Incoming};
+use crate::channel::frame::FrameError;
+use crate::channel::link::{Link, Session};
+use crate::channel::refused::Refused;
+use crate::client::requests::RequestError;
+use crate::name::Name;
+use crate::presence::{Meaning, Read, Status};
+use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
+use crate::replica::serve::asked::Origin;
+use crate::replica::{Effect, Event, Input, LeaderTask, Phase, Replica, TaskEnd};
+use crate::state::Watched;
+use crate::topic::Topic;
+use crate::trouble::Trouble;
+use crate::wire::{Body, Stale, StaleRead};
+
+impl Replica {
+    pub(super) fn take(&mut self, input: Input) {
+        if self.phase == Phase::Stopped {
+            return self.refuse_when_stopped(input);
+        }
+        match input {
+            Input::Connected(session) => self.on_connected(session),
+            Input::Disconnected(link) => self.on_disconnected(link),
+            Input::PacketLimit(bytes) => {
+                self.endpoint.set_takes(bytes);
+                self.outdated.limits = true;
+            }
+            Input::Forbidden(link, topic) => self.on_forbidden(link, topic),
+            Input::Received {
+                over,
+                topic,
+                payload,
+                retained,
+            } => {
+                if let Err(reason) = self.on_received(over, &topic, &payload, retained) {
+                    self.event(Event::Refused { topic, reason });
+                }
+            }
+            Input::Persisted(seq) => self.on_persisted(seq),
+            Input::FormationSaved => self.on_formation_saved(),
+            Input::Disk(trouble) => self.on_disk(trouble.map(Trouble::Disk)),
+            Input::Request {
+                token,
+                operation,
+                timeout,
+            } => {
+                let submitted = self.requests.submit(token, operation, timeout, self.now);
+                if let Err(error) = submitted {
+                    self.effects.push(Effect::Done {
+                        token,
+                        result: Err(error),
+                    });
+                }
+            }
+            Input::Task(task) => self.begin_task(task),
+            Input::Watch { token, range, from } => self.watch(token, range, from),
+            Input::Unwatch(token) => self.unwatch(token),
+            Input::SetMetric(metric) => {
+                self.metric = metric;
+                self.outdated.rank = true;
+            }
+            Input::Relinquished => self.consensus(raft::Input::Relinquished),
+            Input::Leave => self.leave(),
+            Input::SetKeys(ring) => {
+                self.endpoint.set_ring(ring);
+                // The birth that stands on the broker is to be read under the new key.
+                self.board.published = None;
+            }
+            Input::Shutdown => self.shut_down(),
+            Input::Tick => {}
+        }
+    }
+
+    fn refuse_when_stopped(&mut self, input: Input) {
+        match input {
+            Input::Request { token, .. } => self.effects.push(Effect::Done {
+                token,
+                result: Err(RequestError::TimedOut),
+            }),
+            Input::Task(LeaderTask { token, .. }) => self.effects.push(Effect::TaskDone {
+                token,
+                end: TaskEnd::NotLeader,
+            }),
+            Input::Watch { token, .. } => self.effects.push(Effect::Watched {
+                token,
+                watched: Watched::Unavailable,
+            }),
+            _ => {}
+        }
+    }
+
+    fn on_connected(&mut self, session: Session) {
+        let was_cut_off = self.live.is_empty();
+        self.live.open(session);
+        if was_cut_off {
+            self.expect_kept_births();
+            self.lobby.listen_anew();
+            if let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) {
+                self.board.hint.doubtful_until =
+                    Some(self.now + raft.configuration().settings.lease());
+            }
+        }
+        self.endpoint.has_several |= session.link != Link::FIRST;
+        self.board.hint.published = None;
+        self.board.next_at = self.now;
+        self.probe();
+        if self.phase == Phase::Running {
+            self.await_namesakes(was_cut_off);
+            if was_cut_off {
+                self.expect_voters_anew();
+                self.count_quorum_anew();
+                self.doubt_everyone();
+                self.conflicts.strangers.on_reconnected(self.now);
+            }
+            self.announce_sessions();
+        } else if was_cut_off {
+            let until = self.now + PROBE_GIVEN_UP;
+            self.phase = Phase::Probing {
+                since: self.now,
+                until,
+            };
+        }
+    }
+
+    fn on_disconnected(&mut self, link: Link) {
+        self.board.born.close(link);
+        self.lobby.on_cut_off(link);
+        if !self.live.close(link) {
+            return;
+        }
+        if !self.live.is_empty() {
+            self.doubt_link(link);
+            self.measure_anew();
+        } else if self.phase != Phase::Running {
+            self.phase = Phase::Waiting;
+        }
+        self.announce_sessions();
+    }
+
+    pub(super) fn announce_sessions(&mut self) {
+        let sessions = self.live.ids(self.endpoint.incarnation);
+        self.consensus(raft::Input::Sessions(sessions));
+    }
+
+    fn on_received(
+        &mut self,
+        over: Link,
+        topic: &str,
+        payload: &Bytes,
+        retained: bool,
+    ) -> Result<(), Refused> {
+        if self.is_leader_hint(topic, payload) {
+            return Ok(());
+        }
+        let topic = self.endpoint.parse(topic).ok_or(Refused::Topic)?;
+        if let Topic::Status { node } = &topic {
+            return self.on_status(over, node, payload, retained);
+        }
+        if let Topic::Roll { .. } = &topic {
+            return self.on_roll(&topic, payload);
+        }
+        if payload.is_empty() && matches!(&topic, Topic::Unicast { to, from } if to == from) {
+            return Ok(()); // A node that starts under our name tests whether the broker carries it.
+        }
+        self.time_probe(payload);
+        let received = self.endpoint.receive(&topic, payload, self.now);
+        self.note_signs(&topic, payload, received.as_ref().err());
+        if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
+            // Before it has joined, a node cannot tell its own cluster from another.
+            if !self.endpoint.has_joined() {
+                return Ok(self.endpoint.check_key(&topic, payload)?);
+            }
+            self.on_foreign_frame(&topic, payload);
+        }
+        if let Err(Refused::Replayed) = &received
+            && self.endpoint.has_several
+        {
+            return Ok(()); // It came by another broker before.
+        }
+        for incoming in received? {
+            self.on_incoming(incoming)?;
+        }
+        for (name, key, incarnation) in self.endpoint.take_admitted() {
+            if key == self.endpoint.key {
+                self.on_twin_lives(&name, incarnation);
+            }
+            // The leader had to admit us first, and has not kept our requests.
+            if self.leader().as_ref() == Some(&name) {
+                self.requests.on_new_leader(self.now);
+            }
+            self.presence.on_admitted(&name, key, incarnation);
+            let node = self.presence.get(&name);
+            self.outdated.sources |= node.is_some_and(|node| self.says_that_it_votes(node));
+            self.outdated.rank |= self.is_voter(key);
+            self.outdated.versions = true;
+        }
+        Ok(())
+    }
+
+    fn on_status(
+        &mut self,
+        over: Link,
+        node: &Name,
+        payload: &[u8],
+        retained: bool,
+    ) -> Result<(), Refused> {
+        let ours = *node == self.endpoint.name;
+        if payload.is_empty() {
+            // An MQTT client removed a retained status: if it was ours, it is put back.
+            if ours {
+                self.put_status_back();
+            }
+            return Ok(());
+        }
+        let Endpoint { topics, ring, .. } = &self.endpoint;
+        let claim = match Status::parse(ring, topics.root(), node, payload) {
+            Ok(claim) => claim,
+            Err(refused) => {
+                // Any other message in our status's place hides us from nodes that come later.
+                if ours {
+                    self.put_status_back();
+                } else if self.was_tagged_before(node, payload) {
+                    self.presence.suspect(node, self.now);
+                }
+                return Err(refused);
+            }
+        };
+        self.on_sign(&claim);
+        self.note_company(&claim, retained);
+        if retained {
+            self.on_kept_birth();
+        }
+        let of_voter = self.is_voter(claim.node.key);
+        let (key, incarnation) = claim.process();
+        if ours {
+            // A status that the broker kept is replaced by our birth anyway. Brokers may pass on to
+            // each other what we said to one of them.
+            let is_live =
+                self.endpoint.incarnation == incarnation && self.live.contains(claim.session());
+            if !(claim.is_online() && (is_live || retained)) {
+                self.put_status_back();
+            } else if is_live {
+                self.lobby.on_allowed(claim.session().link);
+            }
+            self.outdated.rank |= of_voter;
+            return Ok(());
+        }
+        let read = Read {
+            over,
+            retained,
+            proved: self.endpoint.peers.is_admitted(key, incarnation),
+            watched: self.watching().watches(&claim.node),
+        };
+        let meaning = self.presence.on_claim(claim, read, self.now);
+        self.outdated.rank |= of_voter;
+        match meaning {
+            Meaning::SessionEnded(session) if !retained => {
+                // A node that is gone no longer stands before us in the succession.
+                self.update_rank();
+                self.consensus(raft::Input::LeaderGone { session });
+            }
+            Meaning::Noted | Meaning::SessionEnded(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Whether it is under the key that was replaced: a will that was left before. It is not believed,
+    /// since others may have that key by now, but its node can be asked.
+    fn was_tagged_before(&self, node: &Name, payload: &[u8]) -> bool {
+        let Endpoint {
+            topics, retired, ..
+        } = &self.endpoint;
+        !retired.is_insecure() && Status::parse(retired, topics.root(), node, payload).is_ok()
+    }
+
+    fn on_incoming(&mut self, incoming: Incoming) -> Result<(), Refused> {
+        let Incoming {
+            from,
+            key,
+            incarnation,
+            lobby,
+            body,
+        } = incoming;
+        if self.endpoint.peers.is_admitted(key, incarnation) {
+            self.presence.on_heard(&from, key, incarnation);
+            self.on_same(&from, key, incarnation);
+        }
+        match (body, lobby) {
+            (Body::Probe, true) => self.on_probe(&from, incarnation),
+            (Body::Occupied(occupied), true) => self.on_occupied(&from, occupied),
+            (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
+            (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
+            (Body::Status(_) | Body::Stale(_), _) => {}
+            _ if self.phase != Phase::Running => {}
+            (Body::Twin(twin), true) if key == self.endpoint.key => {
+                self.on_twin(&from, incarnation, twin);
+            }
+            (Body::Hello(hello), true) => self.on_hello(&from, (key, incarnation), hello),
+            (Body::Consensus(_, Some(to)), false) if to != self.endpoint.key => {}
+            (Body::Consensus(..), false) if self.is_silent() => {}
+            (Body::Consensus(message, _), false) => {
+                if let raft::message::Body::TimeoutNow(_) = message.body {
+                    self.hand_over.offered(key);
+                }
+                self.on_consensus(&from, (key, incarnation), message);
+            }
+            (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),
+            (Body::Reply(reply), false) => {
+                let has_twin = self.endpoint.peers.has_twin(&reply.answer, &from, key);
+                self.requests
+                    .answered_by(reply.number, &from, key, has_twin);
+                self.on_reply(reply);
+            }
+            (Body::Watch(request), false) => self.on_watch(&from, request),
+            (Body::SaveRequest(request), false) => self.on_save_request(&from, request),
+            (Body::ChunkRequest(request), false) => self.on_chunk_request(&from, request),
+            _ => return Err(Refused::Misplaced),
+        }
+        Ok(())
+    }
+
+    fn answer_status_request(&mut self, from: &Name, lobby: bool) {
+        let mut status = self.status();
+        // Clients go to whichever leader is named, and are to find that of the cluster that goes on.
+        status.leader.take_if(|_| self.senior().is_some());
+        self.answer_where_asked(from, lobby, &Body::Status(status));
+    }
+
+    /// Tells what our own copy says; before anything is applied, it would deny what is there.
+    fn answer_stale_read(&mut self, from: &Name, read: StaleRead, lobby: bool) {
+        if self.raft.is_none() || self.store.applied() == raft::Index(0) {
+            return;
+        }
+        let reading = self.store.get(&read.key);
+        let key = read.key;
+        self.answer_where_asked(from, lobby, &Body::Stale(Stale { key, reading }));
+    }
+
+    fn answer_where_asked(&mut self, from: &Name, lobby: bool, answer: &Body) {
+        match lobby {
+            true => self.endpoint.send_in_lobby(from, answer),
+            false => self.endpoint.send(from, answer),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The settings of a node, and why it may not start with them.
+
+use std::time::Duration;
+
+use raft::{NodeKey, Settings};
+
+use crate::channel::frame::VERSION;
+use crate::channel::keys::{ClusterKey, KeyRing};
+use crate::formation::Plan;
+use crate::name::{Metric, Name};
+use crate::state::bounds::Bounds;
+use crate::tags::Tags;
+use crate::topic::PrefixError;
+
+/// The settings of a node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The node's name.
+    pub name: Name,
+    /// The node id: drawn when the data directory was made, and stored there.
+    pub key: NodeKey,
+    /// The prefix before the cluster's name in every topic.
+    pub prefix: String,
+    /// The cluster's name.
+    pub cluster: Name,
+    /// The nodes that form the cluster, if it is formed now.
+    pub plan: Plan,
+    /// The node's metric at start.
+    pub metric: Metric,
+    /// The node's tags.
+    pub tags: Tags,
+    /// The cluster's settings, if it is formed now.
+    pub settings: Settings,
+    /// The node's own timing and bounds.
+    pub raft: raft::Options,
+    /// The cluster keys.
+    pub ring: KeyRing,
+    /// The program's version, shown in its status.
+    pub version: String,
+    /// When a leader hands over to a voter with a better metric; `None`: only when asked.
+    pub hand_over: Option<HandOver>,
+    /// How a leader keeps the number of voters; `None`: only operators change it.
+    pub autopilot: Option<Autopilot>,
+    /// How long a leader that hands over waits for [`Input::Relinquished`]. Without it its
+    /// successor waits for the lease to run out. Default 10 s.
+    pub relinquish_timeout: Duration,
+    /// The newest frame version to speak, for an upgrade or a downgrade node by node. Default:
+    /// the newest that this build knows.
+    pub frame_version: u8,
+    /// The node holds the log for others, applies nothing and never leads but to hand over.
+    pub witness: bool,
+    /// The brokers that it uses at once, in the order of their [`Link`](crate::Link)s, as people write them; its
+    /// status names those that are out of reach.
+    pub brokers: Vec<String>,
+    /// How much the replicated state holds. For tests: see [`Bounds`].
+    pub bounds: Bounds,
+}
+
+impl Config {
+    /// A node that forms its cluster with `voters`, an observer if it is not among them; it runs
+    /// in insecure mode until a key is given.
+    pub fn new(name: Name, key: NodeKey, cluster: Name, voters: Vec<Name>) -> Config {
+        Config {
+            name,
+            key,
+            prefix: "raft".to_owned(),
+            cluster,
+            plan: Plan::Voters(voters),
+            metric: Metric::default(),
+            tags: Tags::default(),
+            settings: Settings::default(),
+            raft: raft::Options {
+                follows_link: true,
+                ..raft::Options::default()
+            },
+            ring: KeyRing::insecure(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            hand_over: Some(HandOver::default()),
+            autopilot: None,
+            relinquish_timeout: Duration::from_secs(10),
+            frame_version: VERSION,
+            witness: false,
+            brokers: Vec::new(),
+            bounds: Bounds::default(),
+        }
+    }
+
+    /// Seals frames with `key`.
+    pub fn with_key(self, key: ClusterKey) -> Config {
+        Config {
+            ring: KeyRing::of(key),
+            ..self
+        }
+    }
+}
+
+/// When a leader hands over to a voter with a better metric.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct HandOver {
+    /// By how much the other's metric must be lower, in the metric's own unit. Default 0: any
+    /// better one will do.
+    pub hysteresis: f64,
+    /// For how long without a break. Default 5 s.
+    pub hold: Duration,
+    /// How long a leader leads at least. Doubled with each change of the leader in the last
+    /// hour, up to 64 times. Default 10 s.
+    pub tenure: Duration,
+}
+
+impl Default for HandOver {
+    fn default() -> HandOver {
+        HandOver {
+            hysteresis: 0.0,
+            hold: Duration::from_secs(5),
+            tenure: Duration::from_secs(10),
+        }
+    }
+}
+
+/// How the number of voters is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Autopilot {
+    /// How many voters there are to be: 3, 5 or 7.
+    pub target: usize,
+    /// For how long a voter must have been silent, and its successor there. Default 5 min.
+    pub dwell: Duration,
+}
+
+impl Autopilot {
+    /// Keeps `target` voters, after five minutes' silence.
+    pub fn of(target: usize) -> Autopilot {
+        let dwell = Duration::from_secs(300);
+        Autopilot { target, dwell }
+    }
+
+    /// So many voters must answer before anything is done: a majority of the target.
+    pub(crate) fn floor(self) -> usize {
+        self.target / 2 + 1
+    }
+}
+
+/// Why a node cannot be started.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The prefix cannot stand in a topic.
+    #[error(transparent)]
+    Prefix(#[from] PrefixError),
+    /// The formation record on disk cannot be read.
+    #[error("the formation record in the data directory cannot be read: {0}")]
+    Formation(String),
+    /// The disk holds a log of no formed cluster: the program that made it did not finish.
+    #[error("the data directory holds a log but no record of its cluster")]
+    Unfinished,
+    /// The node agreed to form its cluster as a witness and is a data node now, or the reverse.
+    #[error(
+        "this node has promised to form a cluster as a witness and was started as a data node, or the reverse: start it as before (`mqraft witness` or `mqraft node`)"
+    )]
+    Witness,
+    /// The disk holds what the frame version that the node is to speak does not have.
+    #[error(
+        "the data directory holds data that is newer than frame version {0}: an older build cannot use it any more. Start this build without --frame-version"
+    )]
+    FrameVersion(u8),
+}

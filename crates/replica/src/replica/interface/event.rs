@@ -1,0 +1,225 @@
+//! The events that a node reports to its runtime and its operator.
+
+use std::time::Duration;
+
+use raft::Measured;
+
+use crate::channel::refused::Refused;
+use crate::name::Name;
+use crate::presence::PresenceEvent;
+use crate::trouble::Trouble;
+
+/// An event that a node reports.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// Role, term, leader or lease changed; read them from the node.
+    StatusChanged,
+    /// A node came, changed or went.
+    Presence(PresenceEvent),
+    /// The agreed list of nodes has changed: read [`Replica::agreed`].
+    Agreed,
+    /// A message was not taken.
+    Refused {
+        /// The topic it came on.
+        topic: String,
+        /// The reason for ignoring the message.
+        reason: Refused,
+    },
+    /// A member said what no correct member says.
+    Rejected {
+        /// The member.
+        from: String,
+        /// The rule that the message broke.
+        reason: raft::Rejection,
+    },
+    /// A problem needs an operator.
+    Trouble(Trouble),
+    /// A trouble that was reported has ended.
+    TroubleEnded(Trouble),
+    /// The node is now of a formed cluster.
+    Joined {
+        /// The names of the cluster's voters; none where this node has yet to hear of them.
+        voters: Vec<String>,
+        /// This node's part in the cluster.
+        part: Part,
+        /// The node was in it before, and has been restarted.
+        is_restart: bool,
+    },
+    /// The first start needs all voters, and waits for these.
+    Waiting {
+        /// The voters' names, or how many more nodes are needed. Empty: this node forms no cluster, and hears none.
+        missing: Vec<String>,
+    },
+    /// A voter went offline or came back.
+    Voter {
+        /// The voter's name.
+        name: String,
+        /// The voter's presence now.
+        state: VoterState,
+        /// How many voters are online now, this node included.
+        online: usize,
+        /// The number of all voters.
+        voters: usize,
+    },
+    /// The members changed.
+    Members {
+        /// All voters by name.
+        voters: Vec<String>,
+        /// All members without a vote.
+        learners: Vec<String>,
+        /// This is the first report since the node started.
+        is_first: bool,
+    },
+    /// This node, the leader, is shutting down, and no other voter can take over from it.
+    NoSuccessor,
+    /// This node, the leader, begins to transfer leadership. [`Event::Relinquish`] follows.
+    Transfer {
+        /// The successor.
+        to: String,
+        /// The reason for the transfer.
+        reason: TransferReason,
+    },
+    /// The transfer failed, and this node goes on as leader.
+    TransferFailed {
+        /// The intended successor.
+        to: String,
+    },
+    /// The lead is being handed over, and the claim to be the only leader is withdrawn. Stop what
+    /// rests on it, then say [`Input::Relinquished`].
+    Relinquish,
+    /// This node, the leader, has proposed another lease, because the link has become slower or faster.
+    LeaseFitted {
+        /// The new lease.
+        lease: Duration,
+        /// The measured round trip between voters.
+        round_trip: Duration,
+    },
+    /// A limit that a user has set is too short for the link or the disk.
+    TooShort(TooShort),
+    /// The autopilot takes a step, for this reason.
+    Autopilot(String),
+    /// The node's cluster was empty and has ended in favour of another, to which this node belongs. The node
+    /// has stopped: its data directory is to be emptied, and started on as a new node.
+    Retired(Name),
+    /// The node must stop.
+    Stop(StopReason),
+}
+
+/// Why a node must stop.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StopReason {
+    /// Another process runs under its name.
+    #[error(
+        "another process is running as {0}: give this node another --id, or stop the other one"
+    )]
+    NameTaken(Name),
+    /// The node was removed from the cluster.
+    #[error(
+        "this node is no longer a member of the cluster: it was removed. Started again, it follows without a vote; with --auto it joins anew"
+    )]
+    Removed,
+    /// Another process has its node id, and this one cannot go on.
+    #[error(
+        "{0} has the same node id as this node: one data directory is a copy of the other. Empty the copy before you start it again, and start only the original"
+    )]
+    Twin(Name),
+    /// The node was started as a witness, and the cluster counts on its state.
+    #[error(
+        "this node was started as a witness, but the cluster lists it as a data node: start it with `mqraft node`"
+    )]
+    NoWitness,
+    /// The node was started as a data node, and the cluster knows it as a witness.
+    #[error(
+        "this node was started as a data node, but the cluster lists it as a witness: start it with `mqraft witness`"
+    )]
+    Witness,
+    /// A snapshot that this build cannot read.
+    #[error("the leader's snapshot cannot be read: {0}; is this node older than the leader?")]
+    Snapshot(String),
+}
+
+/// Why a leader transfers its leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferReason {
+    /// An operator asked for it.
+    Requested,
+    /// The successor has the better metric.
+    Metric,
+    /// The leader is being shut down.
+    ShutDown,
+    /// The leader is being removed, or loses its vote.
+    Removal,
+    /// The leader's disk finishes no write.
+    HungDisk,
+}
+
+impl std::fmt::Display for TransferReason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            TransferReason::Requested => "requested by an operator",
+            TransferReason::Metric => "it has the better metric",
+            TransferReason::ShutDown => "this node is shutting down",
+            TransferReason::Removal => "this node is to lose its vote",
+            TransferReason::HungDisk => "this node's disk hangs",
+        })
+    }
+}
+
+/// A voter's presence, as one node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoterState {
+    /// The voter is online.
+    Online,
+    /// The voter was stopped by its operator.
+    Stopped,
+    /// The voter failed, or cannot be reached.
+    Offline,
+    /// The voter has not been heard since this node started or reconnected.
+    NotSeen,
+}
+
+/// A node's part in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// A member that votes and holds the state.
+    Voter,
+    /// A member that votes and holds the log alone.
+    Witness,
+    /// A member without a vote.
+    Learner,
+    /// Not a member; holds the state.
+    Observer,
+}
+
+impl std::fmt::Display for Part {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Part::Voter => "voter",
+            Part::Witness => "witness",
+            Part::Learner => "learner",
+            Part::Observer => "observer",
+        })
+    }
+}
+
+/// A time limit that a user can set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Limit {
+    /// This node's election timeout.
+    ElectionTimeout,
+    /// The cluster's lease.
+    Lease,
+}
+
+/// A limit that a user has set too short for the link or the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooShort {
+    /// The limit that is too short.
+    pub limit: Limit,
+    /// The value that the user has set.
+    pub set: Duration,
+    /// A value that would do.
+    pub needed: Duration,
+    /// The times that it is too short for.
+    pub measured: Measured,
+}

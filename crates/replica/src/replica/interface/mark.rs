@@ -1,0 +1,105 @@
+//! Recognising a write that is asked for again, by a record in the state.
+
+use bytes::Bytes;
+
+use crate::hash::digest;
+use crate::state::pair::PAIR_OVERHEAD;
+use crate::state::{Action, LeaseId};
+
+/// The prefix of the keys of records.
+const RECORDS: &[u8] = b"_/request/";
+
+/// The size of a record in the state.
+pub(crate) const RECORD_BYTES: usize = RECORDS.len() + 16 + 17 + PAIR_OVERHEAD;
+
+/// The identity of a write, by which its copies are recognised.
+#[derive(Clone, Copy, Debug, Eq)]
+pub struct Mark {
+    /// A hash of the sender's name for the write. A sender may call several writes the same.
+    pub name: [u8; 16],
+    /// A hash of the write's contents.
+    pub words: [u8; 16],
+    /// Another name under which the same write may have been recorded.
+    pub other_name: Option<[u8; 16]>,
+    /// Another name under which it is recorded too.
+    pub also_recorded_as: Option<[u8; 16]>,
+}
+
+impl PartialEq for Mark {
+    fn eq(&self, other: &Mark) -> bool {
+        (self.name, self.words) == (other.name, other.words)
+    }
+}
+
+pub(crate) fn record_key(name: [u8; 16]) -> Bytes {
+    [RECORDS, &name].concat().into()
+}
+
+impl Mark {
+    /// The mark with these hashes of name and contents.
+    pub(crate) fn of(name: [u8; 32], words: [u8; 32]) -> Mark {
+        let half = |digest: [u8; 32]| digest[..16].try_into().expect("half of 32 bytes");
+        Mark {
+            name: half(name),
+            words: half(words),
+            other_name: None,
+            also_recorded_as: None,
+        }
+    }
+
+    /// This mark, also looked for under this name.
+    pub(crate) fn or_called(self, other: [u8; 32]) -> Mark {
+        let other_name = Some(Mark::of(other, other).name);
+        Mark { other_name, ..self }
+    }
+
+    /// This mark, also recorded under this name.
+    pub(crate) fn also_recorded_as(self, other: [u8; 32]) -> Mark {
+        let also_recorded_as = Some(Mark::of(other, other).name);
+        Mark {
+            also_recorded_as,
+            ..self
+        }
+    }
+
+    /// Whether the records of one are looked at for the other.
+    pub(crate) fn may_be(self, other: Mark) -> bool {
+        self.name == other.name
+            || self.other_name == Some(other.name)
+            || other.other_name == Some(self.name)
+    }
+
+    /// The mark of a request with this `id` that did not come over MQTT.
+    pub fn of_request(sender: &str, id: &str, request: &[u8]) -> Mark {
+        Mark::of(
+            digest(&[sender.as_bytes(), id.as_bytes()]),
+            digest(&[request]),
+        )
+    }
+
+    /// The key of its record.
+    pub fn record_key(self) -> Bytes {
+        record_key(self.name)
+    }
+
+    pub(crate) fn record_keys(self) -> impl Iterator<Item = Bytes> {
+        let names = [Some(self.name), self.also_recorded_as];
+        names.into_iter().flatten().map(record_key)
+    }
+
+    /// Keeps what came of a write.
+    pub fn records(self, applied: bool, lease: LeaseId) -> impl Iterator<Item = Action> {
+        let value: Bytes = [&[u8::from(applied)], &self.words[..]].concat().into();
+        self.record_keys().map(move |key| Action::Put {
+            key,
+            value: value.clone(),
+            lease: Some(lease),
+        })
+    }
+
+    /// Whether this write was applied, by its record; `None` if the record is of another write with this name.
+    pub fn recorded(self, record: &[u8]) -> Option<bool> {
+        let (applied, words) = record.split_first()?;
+        (words == self.words).then_some(*applied == 1)
+    }
+}

@@ -1,0 +1,124 @@
+//! The vocabulary of a node: what it is started with, what goes in, what comes out.
+
+pub(super) mod config;
+pub(super) mod event;
+pub(super) mod mark;
+pub(super) mod task;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::{Persist, PersistSeq};
+
+use crate::channel::endpoint::Publish;
+use crate::channel::keys::KeyRing;
+use crate::channel::link::{Link, Session};
+use crate::client::requests::{RequestError, Token};
+use crate::name::Metric;
+use crate::replica::{Event, LeaderTask, TaskEnd};
+use crate::state::{Cursor, KeyRange, Watched};
+use crate::wire::{Answer, Operation};
+
+/// An input to a node.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// A session with a broker is up and subscribed.
+    Connected(Session),
+    /// The session with this broker is gone.
+    Disconnected(Link),
+    /// The brokers that there are sessions with all take packets of so many bytes.
+    PacketLimit(usize),
+    /// This broker does not let the node publish on this topic.
+    Forbidden(Link, String),
+    /// A broker delivered a message.
+    Received {
+        /// The broker that delivered the message.
+        over: Link,
+        /// The message's topic.
+        topic: String,
+        /// The message's payload.
+        payload: Bytes,
+        /// Whether the broker had kept it from before.
+        retained: bool,
+    },
+    /// All writes up to this one are durable.
+    Persisted(PersistSeq),
+    /// The record of [`Effect::SaveFormation`] is durable.
+    FormationSaved,
+    /// A caller in this process wants something.
+    Request {
+        /// The caller's token, given back with the result.
+        token: Token,
+        /// The requested operation.
+        operation: Operation,
+        /// How long the caller waits.
+        timeout: Duration,
+    },
+    /// A caller wants something of this node as the leader, and of no other.
+    Task(LeaderTask),
+    /// A caller wants to know of changes of the state.
+    Watch {
+        /// The caller's token.
+        token: Token,
+        /// The keys to watch.
+        range: KeyRange,
+        /// The first change to report.
+        from: Cursor,
+    },
+    /// A caller ends its watch.
+    Unwatch(Token),
+    /// A warning for the operator about a disk that still takes writes;
+    /// `None`: nothing any more.
+    Disk(Option<String>),
+    /// The node's metric changed.
+    SetMetric(Metric),
+    /// The cluster keys changed: the first seals, all are accepted. The sessions to come need a new
+    /// [`SessionPlan`]; the present one's will stays as it was left at the broker.
+    SetKeys(KeyRing),
+    /// The callers that acted on this node's being the only leader have stopped: the answer to
+    /// [`Event::Relinquish`].
+    Relinquished,
+    /// The node is to stop: if it leads, it hands the lead over first. [`Replica::has_stopped`]
+    /// tells when it is done.
+    Leave,
+    /// The node is to stop at once: it says farewell.
+    Shutdown,
+    /// Time has passed.
+    Tick,
+}
+
+/// An action that the runtime has to carry out, in order.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect {
+    /// Publish this in every session that is up.
+    Publish(Publish),
+    /// Publish this in the session with this broker.
+    PublishOver(Link, Publish),
+    /// Make this durable, then say [`Input::Persisted`].
+    Persist(Persist),
+    /// Make the formation record durable, then say [`Input::FormationSaved`].
+    SaveFormation(Bytes),
+    /// A caller's request has come to an end.
+    Done {
+        /// The caller's token.
+        token: Token,
+        /// The answer or the error.
+        result: Result<Answer, RequestError>,
+    },
+    /// A leader's task has come to an end.
+    TaskDone {
+        /// The caller's token.
+        token: Token,
+        /// The task's result.
+        end: TaskEnd,
+    },
+    /// A caller's watch has a result; the caller asks again for later changes.
+    Watched {
+        /// The caller's token.
+        token: Token,
+        /// The changes, or why there are none.
+        watched: Watched,
+    },
+    /// Report this event.
+    Event(Event),
+}

@@ -1,0 +1,7 @@
+//! Leadership: the order of candidates, transfers, stopping in good order, and time limits on slow links.
+
+pub(super) mod hand_over;
+mod leaving;
+pub(super) mod pace;
+mod rank;
+pub(super) mod transfer;

@@ -1,0 +1,141 @@
+//! Adapting to a slow link or disk outside consensus: longer time limits, a longer lease, and a warning for
+//! each setting that is too short. The measurements are those of `raft`.
+//!
+//! A leader changes the lease as an operator does, by an entry in the log. So a wrong measurement can cost time, and
+//! never exclusivity.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{ChangeId, Measured, Raft, Settings, Time};
+
+use crate::replica::{Event, Limit, Phase, Replica, TooShort};
+
+/// How often the measurements are compared with the settings, at most.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a lease must have been too short before it is lengthened, and too long before it is shortened.
+const LENGTHEN_AFTER: Duration = Duration::from_secs(3);
+const SHORTEN_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct Pace {
+    /// The last round trip to the broker.
+    pub(crate) broker: Duration,
+    look_at: Time,
+    lease_short_since: Option<Time>,
+    lease_long_since: Option<Time>,
+    /// The value that was last recommended for each limit.
+    recommended: BTreeMap<Limit, Duration>,
+}
+
+impl Replica {
+    /// How long a message to another node, a write to a disk and the answer take, as lately measured.
+    pub fn commit_time(&self) -> Duration {
+        let raft = self.raft.as_ref();
+        raft.map_or(self.link_time(), Raft::commit_time)
+    }
+
+    /// How long a message to another node and the answer take.
+    pub(crate) fn link_time(&self) -> Duration {
+        let raft = self.raft.as_ref();
+        raft.map_or(2 * self.pace.broker, Raft::link_time)
+    }
+
+    /// The time limit of an election or a transfer.
+    pub fn campaign_timeout(&self) -> Duration {
+        let raft = self.raft.as_ref();
+        raft.map_or(self.options.election_timeout, Raft::campaign_timeout)
+    }
+
+    /// The limit for something that takes up to so many commits: `least`, or more on a slow link or disk.
+    pub(crate) fn time_limit(&self, least: Duration, commits: u32) -> Duration {
+        least.max(commits * self.commit_time())
+    }
+
+    pub(crate) fn follow_pace(&mut self) {
+        if self.now < self.pace.look_at || self.phase != Phase::Running {
+            return;
+        }
+        self.pace.look_at = self.now + LOOK_INTERVAL;
+        let Some(raft) = &self.raft else { return };
+        let (measured, settings) = (raft.measured(), raft.configuration().settings);
+        self.presence.set_link_time(raft.link_time());
+        if !self.options.follows_link {
+            let (set, sync) = (self.options.election_timeout, measured.sync);
+            self.warn_if_short(Limit::ElectionTimeout, set, sync, measured);
+        }
+        let follows = self.lease_follows_link(settings);
+        if self.leads() && follows {
+            return self.fit_lease(settings, measured);
+        }
+        (self.pace.lease_short_since, self.pace.lease_long_since) = (None, None);
+        if self.leads() {
+            self.warn_if_short(Limit::Lease, settings.lease(), Duration::ZERO, measured);
+        }
+    }
+
+    /// An election timeout that a user has set is also the lease of a new cluster, even if that is the default.
+    fn lease_follows_link(&self, settings: Settings) -> bool {
+        let options = &self.options;
+        let is_set = !options.follows_link && options.election_timeout == settings.lease();
+        settings.has_automatic_lease() && !is_set
+    }
+
+    fn fit_lease(&mut self, settings: Settings, measured: Measured) {
+        let fitted = settings.fitted_to(measured.longest_round_trip);
+        let is_short = settings.lease() < 3 * measured.round_trip;
+        let is_long = settings.lease() > fitted.lease() * 3 / 2;
+        let now = self.now;
+        let lasts = |since: &mut Option<Time>, is_so: bool, least: Duration| {
+            *since = is_so.then(|| since.unwrap_or(now));
+            since.is_some_and(|since| now.since(since) >= least)
+        };
+        let lengthens = lasts(&mut self.pace.lease_short_since, is_short, LENGTHEN_AFTER);
+        let shortens = lasts(&mut self.pace.lease_long_since, is_long, SHORTEN_AFTER);
+        if (lengthens || shortens) && fitted != settings {
+            self.propose_lease(fitted, measured.longest_round_trip);
+        }
+    }
+
+    /// A proposal that consensus refuses is made again at the next look.
+    fn propose_lease(&mut self, settings: Settings, round_trip: Duration) {
+        if self.leaving.is_some() || self.is_retiring() || self.older_build().is_some() {
+            return;
+        }
+        self.consensus(raft::Input::Reconfigure {
+            id: ChangeId(0),
+            members: Vec::new(),
+            settings: Some(settings),
+        });
+        let raft = self.raft.as_ref();
+        if raft.is_some_and(|raft| raft.configuration().settings == settings) {
+            let lease = settings.lease();
+            self.event(Event::LeaseFitted { lease, round_trip });
+        }
+    }
+
+    /// Warns once, and again if the value that was recommended has become too short as well.
+    fn warn_if_short(&mut self, limit: Limit, set: Duration, sync: Duration, measured: Measured) {
+        let least = 2 * measured.round_trip + sync;
+        let recommended = self.pace.recommended.get(&limit).copied();
+        if least <= set.max(recommended.unwrap_or_default()) {
+            return;
+        }
+        let needed = rounded_up(3 * (measured.longest_round_trip + sync));
+        self.pace.recommended.insert(limit, needed);
+        self.event(Event::TooShort(TooShort {
+            limit,
+            set,
+            needed,
+            measured,
+        }));
+    }
+}
+
+/// Whole seconds, or tenths below one.
+fn rounded_up(time: Duration) -> Duration {
+    let millis = time.as_millis() as u64 + 1;
+    let step = if millis < 1_000 { 100 } else { 1_000 };
+    Duration::from_millis(millis.next_multiple_of(step))
+}

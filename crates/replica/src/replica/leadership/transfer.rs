@@ -1,0 +1,204 @@
+//! Transfers of leadership to another node, as operators ask for them or the leader decides.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raft::{NodeKey, Raft, Refusal, TransferRefusal};
+
+use crate::replica::serve::asked::Asked;
+use crate::replica::{Event, Replica, TransferReason};
+use crate::wire::{Answer, Transfer};
+
+/// The transfer that is under way.
+#[derive(Default)]
+pub(crate) struct Transfers {
+    /// The successor, and the requests that wait for the end of the transfer.
+    under_way: Option<(NodeKey, Vec<Asked>)>,
+    /// The start of the transfer was reported.
+    is_reported: bool,
+    /// How long a transfer waits for the code that acts on the lead.
+    pub(super) relinquish_timeout: Duration,
+}
+
+impl Transfers {
+    pub(crate) fn new(relinquish_timeout: Duration) -> Transfers {
+        Transfers {
+            relinquish_timeout,
+            ..Transfers::default()
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.under_way.is_none()
+    }
+
+    pub(super) fn successor(&self) -> Option<NodeKey> {
+        self.under_way.as_ref().map(|(to, _)| *to)
+    }
+}
+
+impl Replica {
+    pub(crate) fn on_transfer(&mut self, asked: Asked, transfer: &Transfer) {
+        let me = self.endpoint.name.to_string();
+        if transfer.from.as_ref().is_some_and(|from| *from != me) {
+            return self.reply(&asked, Answer::Transferred(me));
+        }
+        if let Some(why) = self.older_build() {
+            return self.reply(&asked, Answer::NotYet(why));
+        }
+        let to = match transfer.to.as_deref() {
+            None => match self.best_successor() {
+                Some(key) => key,
+                None => {
+                    let why = "no other voter is there that could lead".to_owned();
+                    return self.reply(&asked, Answer::NotYet(why));
+                }
+            },
+            Some(who) => match self.voter_or_member(who) {
+                Ok(Some(key)) => key,
+                Ok(None) => {
+                    let why = format!("there is no member {who}");
+                    return self.reply(&asked, Answer::Refused(why));
+                }
+                Err(why) => return self.reply(&asked, Answer::Refused(why)),
+            },
+        };
+        if to == self.endpoint.key {
+            return self.reply(&asked, Answer::Transferred(me));
+        }
+        match &mut self.transfers.under_way {
+            Some((under_way, waiting)) if *under_way == to => {
+                waiting
+                    .retain(|other| (other.client, other.number) != (asked.client, asked.number));
+                waiting.push(asked);
+            }
+            Some(_) => {
+                let why = "the lead is just being handed to another node".to_owned();
+                self.reply(&asked, Answer::NotYet(why));
+            }
+            None => {
+                self.transfers.under_way = Some((to, vec![asked]));
+                self.begin_transfer(to, TransferReason::Requested);
+            }
+        }
+    }
+
+    /// Hands the lead to `to`, unless that is not possible: then nothing happens.
+    pub(crate) fn hand_over(&mut self, to: NodeKey, reason: TransferReason) {
+        if self.transfers.under_way.is_none() && self.older_build().is_none() {
+            self.transfers.under_way = Some((to, Vec::new()));
+            self.begin_transfer(to, reason);
+        }
+    }
+
+    /// How long a transfer waits from now on for the code that acts on the lead.
+    pub fn set_relinquish_timeout(&mut self, timeout: Duration) {
+        self.transfers.relinquish_timeout = timeout;
+    }
+
+    fn begin_transfer(&mut self, to: NodeKey, reason: TransferReason) {
+        let patience = self.transfers.relinquish_timeout;
+        self.transfers.is_reported = false;
+        self.consensus(raft::Input::Transfer { to, patience });
+        self.transfers.is_reported = self.transfers.under_way.is_some();
+        if self.transfers.is_reported {
+            let to = self.called(to);
+            self.event(Event::Transfer { to, reason });
+            self.event(Event::Relinquish);
+        }
+    }
+
+    /// Reports that this node goes on as leader, if the transfer was reported to have begun.
+    pub(super) fn report_failed_transfer(&mut self, to: NodeKey) {
+        if std::mem::take(&mut self.transfers.is_reported) {
+            let to = self.called(to);
+            self.event(Event::TransferFailed { to });
+        }
+    }
+
+    /// The voter with the best metric among those that the leader hears and that hold its log.
+    pub(crate) fn best_successor(&self) -> Option<NodeKey> {
+        self.best_successor_but(&BTreeSet::new())
+    }
+
+    /// The best successor that is not among `others`.
+    pub(crate) fn best_successor_but(&self, others: &BTreeSet<NodeKey>) -> Option<NodeKey> {
+        let raft = self.raft.as_ref()?;
+        let configuration = raft.configuration();
+        let could_lead = |key: NodeKey| {
+            key != self.endpoint.key
+                && !others.contains(&key)
+                && !configuration.is_witness(key)
+                && raft.follower(key).is_some_and(|f| f.is_caught_up)
+        };
+        let nodes = self.presence.active();
+        let rank = |key: NodeKey| {
+            let node = nodes.clone().find(|node| node.key == key);
+            node.map_or((true, None), |node| {
+                (false, Some((node.metric, node.name.clone())))
+            })
+        };
+        let candidates = configuration.voters.keys().copied();
+        candidates
+            .filter(|key| could_lead(*key))
+            .min_by_key(|key| rank(*key))
+    }
+
+    pub(crate) fn on_transfer_refused(&mut self, to: NodeKey, refusal: TransferRefusal) {
+        let Some((_, waiting)) = self
+            .transfers
+            .under_way
+            .take_if(|(under_way, _)| *under_way == to)
+        else {
+            return self.hand_over_failed();
+        };
+        // A requested transfer that never began does not delay the next automatic one.
+        if self.transfers.is_reported || waiting.is_empty() {
+            self.hand_over_failed();
+        }
+        if self.leads() {
+            self.report_failed_transfer(to);
+        }
+        let name = self.called(to);
+        let not_yet = |why: String| Answer::NotYet(why);
+        let answer = match refusal {
+            TransferRefusal::NotLeader { leader } => self.refusal(Refusal::NotLeader { leader }),
+            TransferRefusal::Leader => Answer::Transferred(name),
+            TransferRefusal::NotAVoter => {
+                Answer::Refused(format!("{name} is no voter that could lead"))
+            }
+            TransferRefusal::NotHeard => not_yet(format!("{name} is not heard")),
+            TransferRefusal::InProgress => not_yet("a change is under way".to_owned()),
+            TransferRefusal::TimedOut => not_yet(format!("{name} did not take over in time")),
+        };
+        for asked in waiting {
+            self.reply(&asked, answer.clone());
+        }
+    }
+
+    /// The leader has changed: once there is one, the requests that wait for a transfer learn how it ended.
+    pub(crate) fn on_leader_changed(&mut self) {
+        let leader = self.raft.as_ref().and_then(Raft::leader);
+        self.hand_over.observe(leader, self.endpoint.key, self.now);
+        if leader.is_none() {
+            return;
+        }
+        let Some((to, waiting)) = self.transfers.under_way.take() else {
+            return;
+        };
+        let name = self.called(to);
+        let answer = match leader {
+            Some(leader) if leader == to => Answer::Transferred(name),
+            // This node leads again: the other asked for votes in vain.
+            Some(leader) if leader == self.endpoint.key => {
+                self.hand_over_failed();
+                self.report_failed_transfer(to);
+                Answer::NotYet(format!("{name} did not win the election"))
+            }
+            Some(_) | None => Answer::NotLeader(leader.map(|key| self.called(key))),
+        };
+        for asked in waiting {
+            self.reply(&asked, answer.clone());
+        }
+    }
+}

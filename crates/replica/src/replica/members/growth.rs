@@ -1,0 +1,608 @@
+//! Votes in a cluster that a node founded by itself (`--auto`): which nodes get one, and which give it up.
+//!
+//! The founder votes alone. Every other node that was started so asks to be a learner, and the leader
+//! gives votes to learners that are there:
+//!
+//! ```text
+//! nodes   1   2   3   4   5   6 ...
+//! voters  1   1   3   3   5   5       never two or four: they survive no more than one or three
+//! ```
+//!
+//! An even number of voters without a learner that could get a vote gives one up: four survive no more than
+//! three, and two stop if either does. So a cluster that a leader left with two voters, because its successor
+//! stopped with it, mends itself once both are back.
+//!
+//! Votes go where they are of use. An empty newcomer takes the vote of the voter whose name it bears, if
+//! that is gone. A voter that is gone for long gives its vote to a learner, or just loses it where an odd
+//! number of three voters or more is left. A node that is stopped passes its vote on first, if a learner is
+//! there or the others could not decide without it: of two that are left one alone then has the vote. But
+//! voters that stop within seconds of each other keep their votes, since the last one is about to stop too.
+//!
+//! Nothing here is safe or unsafe by itself: each step is a change of members like an operator's.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raft::{ChangeId, Configuration, Follower, MemberChange, NodeKey, Raft, Time};
+
+use crate::client::requests::Token;
+use crate::name::Metric;
+use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
+use crate::replica::serve::asked::{Asked, Origin};
+use crate::replica::{Autopilot, Effect, Phase, Replica, TransferReason};
+use crate::wire::{Change, MemberOperation, Operation};
+
+/// To how many voters a cluster grows by itself.
+const TARGET: usize = 5;
+
+/// For how long a learner must have been there to get a vote.
+const STEADY: Duration = Duration::from_secs(2);
+
+/// How long a node tries to become a learner, or to pass its vote on while it stops: then the process may
+/// be killed.
+const JOINING: Duration = Duration::from_secs(5);
+const LEAVING: Duration = Duration::from_millis(1_500);
+
+/// These times on a slow link or disk, in commits: a change of voters takes two, and may have to wait for an election.
+const JOINING_COMMITS: u32 = 4;
+const LEAVING_COMMITS: u32 = 10;
+
+/// Voters that stop within this time of each other are being shut down together, as by a UPS.
+const TOGETHER: Duration = Duration::from_secs(10);
+
+/// How many members without a vote are kept that are gone.
+const MAX_GONE: usize = 8;
+
+/// The mark on requests of the node's own.
+const OWN_REQUEST: Token = Token(u64::MAX);
+
+#[derive(Default)]
+pub(crate) struct Growth {
+    /// When to ask for membership again.
+    ask_at: Option<Time>,
+    /// How often others were left to ask first, while there was room.
+    waited: u32,
+    /// The node stops, and passes its vote on first.
+    departure: Option<Departure>,
+    /// The voter that last asked to lose its own vote, since it stops, and when.
+    farewell: Option<(NodeKey, Time)>,
+    /// When another voter was last seen to go.
+    voter_stopped_at: Option<Time>,
+    /// The machine shuts down, as all do under a UPS.
+    is_system_stopping: bool,
+}
+
+struct Departure {
+    since: Time,
+    /// The departure began while this node led.
+    leads: bool,
+    /// The leader was asked to take the vote.
+    is_asked: bool,
+}
+
+/// The voters that keep their vote, those that are to lose it, and learners that could get one, each best first.
+#[derive(Default)]
+struct Votes {
+    stay: Vec<NodeKey>,
+    leave: Vec<NodeKey>,
+    spares: Vec<NodeKey>,
+}
+
+impl Votes {
+    /// The next voters: as many as there are, up to `target`, and an odd number if that is possible. It is
+    /// better to count one that is gone than to have an even number: two of three decide as well as two
+    /// of two. Where none is gone the last one gives its vote up.
+    fn next(&self, target: usize) -> BTreeSet<NodeKey> {
+        let here = (self.stay.len() + self.spares.len()).min(target);
+        let odd = here.saturating_sub(usize::from(here.is_multiple_of(2)));
+        let added = odd.saturating_sub(self.stay.len());
+        let spares = self.spares.iter().take(added);
+        let mut next: BTreeSet<NodeKey> = self.stay.iter().chain(spares).copied().collect();
+        if next.len().is_multiple_of(2) {
+            match (self.leave.first(), self.stay.last()) {
+                (Some(gone), _) => drop(next.insert(*gone)),
+                (None, Some(last)) => drop(next.remove(last)),
+                (None, None) => {}
+            }
+        }
+        next
+    }
+}
+
+impl Replica {
+    /// Whether this cluster gives votes to new nodes by itself: a node founded it alone, or it was restored or
+    /// recovered, and so was told no voters either, and this node runs with `--auto`.
+    pub fn grows(&self) -> bool {
+        self.lobby.formation().is_some_and(|formation| {
+            formation.is_auto() || (formation.origin.is_some() && self.lobby.is_auto())
+        })
+    }
+
+    // A learner.
+
+    /// Whether this node is to be a member and is none. In a cluster that was told its voters it stays an
+    /// observer.
+    fn is_to_join(&self) -> bool {
+        let me = self.endpoint.key;
+        let raft = self.raft.as_ref();
+        let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
+        is_outside && self.lobby.is_auto() && self.grows() && self.phase == Phase::Running
+    }
+
+    /// Asks the leader to be a learner while the cluster has use for one.
+    pub(crate) fn ask_to_join(&mut self) {
+        if !self.is_to_join() || !self.is_led() || self.growth.departure.is_some() {
+            self.growth.ask_at = None;
+            return;
+        }
+        let ask_at = *self.growth.ask_at.get_or_insert(self.now);
+        if self.now < ask_at {
+            return;
+        }
+        let joining = self.time_limit(JOINING, JOINING_COMMITS);
+        self.growth.ask_at = Some(self.now + joining);
+        let room = self.room();
+        // Where many start together, as many ask as there is room for; if these do not join, twice as many.
+        let asks = self.before_us() < room.saturating_mul(1 << self.growth.waited.min(16));
+        self.growth.waited = match room {
+            0 => 0,
+            _ => self.growth.waited.saturating_add(1),
+        };
+        if asks || self.is_missed() {
+            let who = self.exactly(self.endpoint.key);
+            let witness = self.witness;
+            self.request_change(vec![MemberOperation::Add { who, witness }], joining);
+        }
+    }
+
+    /// How many more members could vote than are there.
+    fn room(&self) -> usize {
+        let Some(raft) = &self.raft else { return 0 };
+        let there: BTreeSet<NodeKey> = self.active_nodes().iter().map(|node| node.key).collect();
+        let members = raft.configuration().all_members();
+        let there = members.filter(|key| there.contains(key)).count();
+        self.most_voters().saturating_sub(there)
+    }
+
+    /// How many others are there that may want to join too, and whose names come before ours.
+    fn before_us(&self) -> usize {
+        let Some(raft) = &self.raft else { return 0 };
+        let me = &self.endpoint.name;
+        let nodes = self.active_nodes();
+        let before = nodes.iter().take_while(|node| node.name < *me);
+        let may_join =
+            |node: &&ActiveNode| node.role != OBSERVER && !raft.configuration().is_member(node.key);
+        before.filter(may_join).count()
+    }
+
+    /// Whether a voter has our name: we come in its place.
+    pub(crate) fn is_missed(&self) -> bool {
+        let configuration = self.raft.as_ref().map(Raft::configuration);
+        configuration.is_some_and(|configuration| {
+            let mut voters = configuration.all_voters();
+            voters.any(|key| configuration.name(key) == Some(self.endpoint.name.as_str()))
+        })
+    }
+
+    pub(crate) fn growth_deadline(&self) -> Option<Time> {
+        self.growth.ask_at
+    }
+
+    fn most_voters(&self) -> usize {
+        self.autopilot.plan().map_or(TARGET, |plan| plan.target)
+    }
+
+    // The leader.
+
+    /// The next change of the voters, and why.
+    pub(super) fn next_votes(&self) -> Option<(Vec<MemberChange>, String)> {
+        let raft = self.raft.as_ref()?;
+        let configuration = raft.configuration();
+        let settled = raft.commit_index() >= raft.configuration_index();
+        // A leader that is about to stop passes its vote on, and begins nothing that it may not see to its end.
+        let is_leaving = self.leaving.is_some();
+        if configuration.is_joint() || !settled || !self.transfers.is_idle() || is_leaving {
+            return None;
+        }
+        let target = self.most_voters();
+        let dwell = self.autopilot.plan().unwrap_or(Autopilot::of(target)).dwell;
+        let is = |key: NodeKey, well, time| self.autopilot.has_been(key, well, time, self.now);
+        let follower = |key: NodeKey| raft.follower(key);
+        let is_spare = |key: &NodeKey| is(*key, true, STEADY) && self.could_take_vote(raft, *key);
+        let spares: Vec<NodeKey> = configuration.learners.keys().copied().collect();
+        let spares: Vec<NodeKey> = spares.into_iter().filter(is_spare).collect();
+        let is_replaced = |key: NodeKey| {
+            let name = configuration.name(key);
+            let is_gone = !follower(key).is_some_and(|f: Follower| f.is_heard);
+            // The newcomer may have got another voter's place already.
+            let voters = configuration
+                .voters
+                .keys()
+                .filter(|voter| is(**voter, true, STEADY));
+            let mut there = spares.iter().chain(voters);
+            is_gone && there.any(|other| *other != key && configuration.name(*other) == name)
+        };
+        let is_lost = |key: &NodeKey| is(*key, false, dwell) || is_replaced(*key);
+        let voters = configuration.voters.keys().copied();
+        let (leave, mut stay): (Vec<NodeKey>, Vec<NodeKey>) = voters.partition(is_lost);
+        stay.sort_by_cached_key(|key| {
+            let is_other = *key != self.endpoint.key;
+            let is_silent = is_other && !follower(*key).is_some_and(|f| f.is_heard);
+            let is_witness = configuration.is_witness(*key);
+            (is_other, is_silent, is_witness, self.preference(*key))
+        });
+        let votes = Votes {
+            spares: self.ranked(configuration, spares.clone(), &leave),
+            stay,
+            leave,
+        };
+        let next = votes.next(target);
+        let mut changes = Vec::new();
+        let mut why = Vec::new();
+        for key in next
+            .iter()
+            .filter(|key| !configuration.voters.contains_key(key))
+        {
+            changes.push(MemberChange::Promote(*key));
+            why.push(format!("{} gets a vote", self.called(*key)));
+        }
+        for key in configuration
+            .voters
+            .keys()
+            .filter(|key| !next.contains(key))
+        {
+            let name = self.called(*key);
+            if is_replaced(*key) {
+                changes.push(MemberChange::Remove(*key));
+                why.push(format!(
+                    "{name} lost its data directory, its former vote ends"
+                ));
+            } else {
+                changes.push(MemberChange::Demote(*key));
+                why.push(match is_lost(key) {
+                    true => format!("{name} loses its vote, silent for {} s", dwell.as_secs()),
+                    false => format!("{name} gives up its vote, an odd number of voters is safer"),
+                });
+            }
+        }
+        if changes.is_empty() {
+            // Where names are new at each start, members that never come back would fill the list.
+            let learners = configuration.learners.keys().copied();
+            let gone: Vec<NodeKey> = learners.filter(|key| is(*key, false, dwell)).collect();
+            let key = *gone.first().filter(|_| gone.len() > MAX_GONE)?;
+            changes.push(MemberChange::Remove(key));
+            why.push(format!(
+                "{} is forgotten, it was not heard for long",
+                self.called(key)
+            ));
+        }
+        Some((changes, why.join("; ")))
+    }
+
+    /// The learners in the order in which they get votes: first one that bears the name of a voter that loses
+    /// its vote, then by metric and name. One witness at most has a vote, since witnesses do not lead: one that
+    /// loses its vote makes room for another.
+    fn ranked(
+        &self,
+        configuration: &Configuration,
+        mut spares: Vec<NodeKey>,
+        leaving: &[NodeKey],
+    ) -> Vec<NodeKey> {
+        spares.sort_by_cached_key(|key| {
+            let is_witness = configuration.is_witness(*key);
+            let name = configuration.name(*key);
+            let replaces = leaving.iter().any(|gone| configuration.name(*gone) == name);
+            (!replaces, is_witness, self.preference(*key))
+        });
+        let is_witness = |key: &NodeKey| configuration.is_witness(*key);
+        let stays = |key: &NodeKey| !leaving.contains(key);
+        let mut voters = configuration.voters.keys();
+        let mut has_witness = voters.any(|key| is_witness(key) && stays(key));
+        spares.retain(|key| !is_witness(key) || !std::mem::replace(&mut has_witness, true));
+        spares
+    }
+
+    /// Orders members by metric and name, and those whose metric is not known behind the others.
+    fn preference(&self, key: NodeKey) -> (bool, Option<Metric>, String) {
+        let mut nodes = self.presence.active();
+        let metric = match key == self.endpoint.key {
+            true => Some(self.metric),
+            false => nodes.find(|node| node.key == key).map(|node| node.metric),
+        };
+        (metric.is_none(), metric, self.called(key))
+    }
+
+    /// Whether a learner is there and holds the log. One that has just stopped still counts as heard for a
+    /// while, and a vote for it would never be committed.
+    fn could_take_vote(&self, raft: &Raft, key: NodeKey) -> bool {
+        let name = raft.configuration().name(key).unwrap_or_default();
+        let follower = raft.follower(key);
+        self.reaches(key, name) && follower.is_some_and(|f: Follower| f.is_heard && f.is_caught_up)
+    }
+
+    // A node that stops.
+
+    /// Passes the vote on before the node stops. Whether there is still something to wait for.
+    pub(crate) fn passes_vote_on(&mut self) -> bool {
+        let is_voter = self.is_voter(self.endpoint.key);
+        let is_heard = !self.live.is_empty() && self.is_led();
+        if !self.grows() || !is_voter || !is_heard || self.older_build().is_some() {
+            return false;
+        }
+        let answered = self.own_request_has_ended();
+        let begun = Departure {
+            since: self.now,
+            leads: self.leads(),
+            is_asked: false,
+        };
+        // Finding a successor and passing the vote on have their time each: programs that act on the lead may have
+        // taken long to stop.
+        let is_over = |departure: &Departure| departure.leads && !begun.leads;
+        if self.growth.departure.as_ref().is_none_or(is_over) {
+            self.growth.departure = Some(begun);
+        }
+        let Some(departure) = &self.growth.departure else {
+            return false;
+        };
+        let leaving = self.leaving_time();
+        let (until, is_asked) = (departure.since + leaving, departure.is_asked);
+        if self.now >= until || (is_asked && answered) {
+            return false;
+        }
+        if self.leads() {
+            return self.promotes_successor();
+        }
+        if is_asked {
+            return true;
+        }
+        let changes = self.farewell_changes();
+        if changes.is_empty() {
+            return false;
+        }
+        // A leader had to find its successor before.
+        self.growth.departure = Some(Departure {
+            since: self.now,
+            leads: false,
+            is_asked: true,
+        });
+        self.leaves_by(self.now + leaving);
+        self.request_change(changes, leaving);
+        self.send_requests();
+        true
+    }
+
+    /// When passing the vote on is given up.
+    pub(crate) fn departure_deadline(&self) -> Option<Time> {
+        self.growth
+            .departure
+            .as_ref()
+            .map(|departure| departure.since + self.leaving_time())
+    }
+
+    fn leaving_time(&self) -> Duration {
+        self.time_limit(LEAVING, LEAVING_COMMITS)
+    }
+
+    /// The voter that gave this node the lead and is about to stop. In a cluster that grows there are two voters
+    /// only while one of them passes its vote on.
+    pub(super) fn predecessor_that_stops(&self) -> Option<NodeKey> {
+        let raft = self.raft.as_ref()?;
+        let voters = &raft.configuration().voters;
+        let giver = self.hand_over.giver()?;
+        let are_two = self.grows() && self.leads() && voters.len() == 2;
+        (are_two && voters.contains_key(&giver)).then_some(giver)
+    }
+
+    /// Takes note of a node that is to lose its vote by its own request: it stops.
+    pub(super) fn note_farewell(&mut self, asked: &Asked, leave: &BTreeSet<NodeKey>) {
+        let Origin::Remote(from) = &asked.origin else {
+            return;
+        };
+        let mut leave = leave.iter();
+        let own = leave.find(|key| self.name_of(**key).as_ref() == Some(from));
+        if let Some(key) = own {
+            self.growth.farewell = Some((*key, self.now));
+        }
+    }
+
+    /// Whether a node is about to stop, as far as this one knows.
+    fn is_stopping(&self, key: NodeKey) -> bool {
+        let farewell = self.growth.farewell;
+        farewell
+            .is_some_and(|(stops, at)| stops == key && self.now.since(at) < 2 * self.leaving_time())
+    }
+
+    /// The voter that takes over from a leader that is about to stop.
+    pub(crate) fn heir(&self) -> Option<NodeKey> {
+        let but = self.predecessor_that_stops().into_iter().collect();
+        self.best_successor_but(&but)
+    }
+
+    /// A leader without another voter that could lead gives a learner a vote first. If all stop together, it takes
+    /// the vote of the one that stopped before it, so that it can decide alone when it is back.
+    fn promotes_successor(&mut self) -> bool {
+        if !self.transfers.is_idle() {
+            return true;
+        }
+        if let Some(to) = self.heir() {
+            self.hand_over(to, TransferReason::ShutDown);
+            return true;
+        }
+        let Some(raft) = &self.raft else { return false };
+        let configuration = raft.configuration();
+        if configuration.is_joint() || raft.commit_index() < raft.configuration_index() {
+            return true;
+        }
+        let could_lead = |key: &NodeKey| {
+            let stays = !configuration.is_witness(*key) && !self.is_stopping(*key);
+            stays && self.could_take_vote(raft, *key)
+        };
+        let learners = configuration.learners.keys().copied();
+        let spares = self.ranked(configuration, learners.filter(could_lead).collect(), &[]);
+        let stops = self.predecessor_that_stops();
+        let stops = stops.filter(|key| self.could_take_vote(raft, *key));
+        let change = match (spares.first(), stops) {
+            (Some(successor), _) => MemberChange::Promote(*successor),
+            (None, Some(stops)) => MemberChange::Demote(stops),
+            (None, None) => return false,
+        };
+        let members = vec![change];
+        self.consensus(raft::Input::Reconfigure {
+            id: ChangeId(0),
+            members,
+            settings: None,
+        });
+        true
+    }
+
+    /// The changes that let the other voters decide without this node; none where they do anyway.
+    fn farewell_changes(&self) -> Vec<MemberOperation> {
+        let Some(raft) = &self.raft else {
+            return Vec::new();
+        };
+        let configuration = raft.configuration();
+        let me = self.endpoint.key;
+        let nodes = self.active_nodes();
+        let is_there = |key: &NodeKey| *key != me && nodes.iter().any(|node| node.key == *key);
+        let learners = configuration.learners.keys().copied();
+        let spares = self.ranked(configuration, learners.filter(is_there).collect(), &[]);
+        let others = || {
+            configuration
+                .voters
+                .keys()
+                .copied()
+                .filter(|key| *key != me)
+        };
+        let votes = Votes {
+            stay: others().collect(),
+            leave: vec![me],
+            spares: spares.clone(),
+        };
+        let size = configuration.voters.len();
+        let mut next = votes.next(size);
+        if 2 * next.iter().filter(|key| is_there(key)).count() <= next.len() {
+            if self.is_shut_down_with_others() {
+                return Vec::new();
+            }
+            // Voters that are gone already may not come back before they are needed.
+            let (stay, gone): (Vec<NodeKey>, Vec<NodeKey>) = others().partition(is_there);
+            let leave = std::iter::once(me).chain(gone).collect();
+            next = Votes {
+                stay,
+                leave,
+                spares,
+            }
+            .next(size);
+        }
+        if next.iter().eq(configuration.voters.keys()) {
+            return Vec::new();
+        }
+        // Every member is named: another voter's request may come first, and the two differences together could
+        // leave too few voters.
+        let operation = |key: NodeKey| match next.contains(&key) {
+            true => MemberOperation::Promote(self.exactly(key)),
+            false => MemberOperation::Demote(self.exactly(key)),
+        };
+        configuration.all_members().map(operation).collect()
+    }
+
+    /// Takes note of a voter that has gone. Its will may overtake its farewell, and its network be down before it stops,
+    /// so any end counts.
+    pub(crate) fn note_stopped_voter(&mut self, event: &PresenceEvent) {
+        if matches!(event, PresenceEvent::Departed(node) if self.is_voter(node.key)) {
+            self.growth.voter_stopped_at = Some(self.now);
+        }
+    }
+
+    fn is_shut_down_with_others(&self) -> bool {
+        let stopped_at = self.growth.voter_stopped_at;
+        self.growth.is_system_stopping || stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
+    }
+
+    /// Whether a voter is offline in a cluster whose votes follow the nodes: a stop may then leave fewer voters.
+    pub fn misses_voter(&self) -> bool {
+        let voters = self.voters();
+        self.grows() && voters.iter().any(|(key, name)| !self.reaches(*key, name))
+    }
+
+    /// Tells a node, before [`Input::Leave`], that its machine shuts down. It then gives its vote to a learner as usual,
+    /// but does not leave a last voter to decide alone: that one may be next.
+    pub fn set_system_stopping(&mut self) {
+        self.growth.is_system_stopping = true;
+    }
+
+    // Requests of the node's own.
+
+    /// A member as a request names it, where two may share a name.
+    fn exactly(&self, key: NodeKey) -> String {
+        format!("{}#{:032x}", self.called(key), key.0)
+    }
+
+    fn request_change(&mut self, members: Vec<MemberOperation>, timeout: Duration) {
+        let operation = Operation::Change(Change {
+            members,
+            settings: None,
+        });
+        // Where too many are under way it is asked for again later.
+        let _ = self
+            .requests
+            .submit(OWN_REQUEST, operation, timeout, self.now);
+    }
+
+    fn own_request_has_ended(&self) -> bool {
+        let is_own =
+            |effect: &Effect| matches!(effect, Effect::Done { token, .. } if *token == OWN_REQUEST);
+        self.effects.iter().any(is_own)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(text: &str) -> Vec<NodeKey> {
+        text.bytes().map(|byte| NodeKey(byte.into())).collect()
+    }
+
+    /// The voters that stay, those that are to lose their vote, the learners, and up to five next voters.
+    #[test]
+    fn an_odd_number_votes() {
+        let table = [
+            ("a", "", "", "a"),
+            ("a", "", "b", "a"),
+            ("a", "", "bc", "abc"),
+            ("a", "", "bcd", "abc"),
+            ("abc", "", "d", "abc"),
+            ("abc", "", "de", "abcde"),
+            ("abcde", "", "fg", "abcde"),
+            // Two voters: of a leader that stopped while its successor did, or made by an operator.
+            ("ab", "", "", "a"),
+            ("ab", "", "c", "abc"),
+            ("abcd", "", "", "abc"),
+            ("bcda", "", "", "bcd"),
+            // One goes: a learner takes its place, or it goes on counting.
+            ("ab", "c", "d", "abd"),
+            ("ab", "c", "", "abc"),
+            ("abcd", "e", "", "abcde"),
+            ("abc", "de", "", "abc"),
+            ("abc", "de", "f", "abc"),
+            ("abc", "de", "fg", "abcfg"),
+            ("a", "bc", "", "a"),
+            ("a", "bc", "d", "a"),
+            ("", "a", "b", "b"),
+        ];
+        for (stay, leave, spares, expected) in table {
+            let votes = Votes {
+                stay: keys(stay),
+                leave: keys(leave),
+                spares: keys(spares),
+            };
+            let next: Vec<NodeKey> = votes.next(TARGET).into_iter().collect();
+            assert_eq!(
+                next,
+                keys(expected),
+                "{stay}, without {leave}, and {spares}"
+            );
+        }
+    }
+}

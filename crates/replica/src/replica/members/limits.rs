@@ -1,0 +1,65 @@
+//! How large messages may be, by what the brokers take that members are connected to.
+//!
+//! Each process tells those it speaks with what its own brokers take (`endpoint.rs`). A leader cuts
+//! appends and snapshots to what reaches every member, so that ordinary traffic needs no parts and is
+//! understood by older builds; a single entry that is larger goes in parts (`parts.rs`).
+
+use raft::NodeKey;
+
+use crate::channel::endpoint::TooLarge;
+use crate::channel::parts::{ANY_PACKET, body_room};
+use crate::name::MAX_NAME;
+use crate::replica::Replica;
+use crate::wire::{Write, to_vec};
+
+/// The bytes of a consensus message beside entries or a snapshot's data and configuration: numbers of at
+/// most nine bytes each.
+const MESSAGE_HEAD: usize = 160;
+
+/// The bytes of each member in the configuration that a snapshot begins with.
+const MEMBER: usize = 24 + MAX_NAME;
+
+impl Replica {
+    pub(crate) fn update_limits(&mut self) {
+        self.outdated.limits |= self.endpoint.heard_takes() || self.outdated.versions;
+        let Some(raft) = self.raft.as_mut().filter(|_| self.outdated.limits) else {
+            return;
+        };
+        self.outdated.limits = false;
+        let peers = &self.endpoint.peers;
+        let members = raft.configuration().all_members();
+        let taken = members.filter_map(|key| peers.takes(key).flatten());
+        let least = taken.min().map_or(ANY_PACKET, |bytes| bytes as usize);
+        self.endpoint.set_all_take(least);
+        let packet = least.min(self.endpoint.takes());
+        let topic = self.endpoint.topics.root().len() + "/rpc//".len() + 2 * MAX_NAME;
+        let members = raft.configuration().member_count();
+        let room = body_room(packet, topic).saturating_sub(MESSAGE_HEAD);
+        // Many long names leave little; what does not fit then goes in parts.
+        raft.set_message_room(room.saturating_sub(members * MEMBER).max(room / 2));
+    }
+
+    /// Why a write is not logged now: a member that is there runs an older build, which takes no parts,
+    /// and the write is larger than a packet to it.
+    pub(crate) fn too_large_for_older(&self, write: &Write) -> Option<TooLarge> {
+        let packet = self.endpoint.packet_to_all();
+        if packet >= ANY_PACKET {
+            return None;
+        }
+        let raft = self.raft.as_ref()?;
+        let size = to_vec(write).len() + MESSAGE_HEAD;
+        let topic = self.endpoint.topics.root().len() + "/rpc//".len() + 2 * MAX_NAME;
+        if size <= body_room(packet, topic) {
+            return None;
+        }
+        let members = raft.configuration().all_members();
+        let is_older = |key: &NodeKey| self.endpoint.peers.takes(*key) == Some(None);
+        let mut older = members.filter(|key| is_older(key) && self.is_there(*key));
+        let receiver = older.find_map(|key| self.name_of(key))?;
+        Some(TooLarge {
+            size,
+            max: packet,
+            receiver,
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! A majority that is not there: since when, which voters are missing, and what to try first.
+//!
+//! A node cannot tell voters that restart from voters that burned. So it never calls a majority lost for
+//! good: it says how long it has been away, and names the way out that loses nothing before the one that
+//! may.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{NodeKey, Raft, Time};
+
+use crate::name::Name;
+use crate::replica::{Event, Replica};
+use crate::trouble::Trouble;
+
+/// How long a majority is away before it is told: voters that restart side by side take less.
+const TOLD_AFTER: Duration = Duration::from_secs(2);
+
+/// Since when a majority is missing, and whether that was reported.
+#[derive(Default)]
+pub(crate) struct Quorum {
+    missing_since: Option<Time>,
+    /// The start of the outage by the reports on voters: a leader notices only after a while that it is alone.
+    pub(super) offline_since: Option<Time>,
+    told: Option<Trouble>,
+}
+
+impl Replica {
+    /// Notices when a majority goes or comes back. With a leader there is one; without, each step that
+    /// the search for one takes looks again.
+    pub(crate) fn watch_quorum(&mut self) {
+        if self.is_led() || self.has_quorum() {
+            self.quorum.missing_since = None;
+            if let Some(trouble) = self.quorum.told.take() {
+                self.event(Event::TroubleEnded(trouble));
+            }
+            return;
+        }
+        let since = self.quorum.offline_since.unwrap_or(self.now);
+        self.quorum.missing_since.get_or_insert(since);
+        if self.quorum.told.is_none()
+            && let Some(trouble) = self.no_quorum()
+        {
+            self.quorum.told = Some(trouble.clone());
+            self.event(Event::Trouble(trouble));
+        }
+    }
+
+    /// When to tell: a node without a vote looks for no leader, and nothing else may happen to it.
+    pub(crate) fn quorum_deadline(&self) -> Option<Time> {
+        let since = self.quorum.missing_since?;
+        self.quorum
+            .told
+            .is_none()
+            .then_some(since + self.told_after())
+    }
+
+    /// This node was cut off from every broker: how long others were missing meanwhile is unknown.
+    pub(crate) fn count_quorum_anew(&mut self) {
+        self.quorum.offline_since = None;
+        if self.quorum.told.is_none() {
+            self.quorum.missing_since = None;
+        }
+    }
+
+    /// The trouble, once it has lasted.
+    pub(crate) fn no_quorum(&self) -> Option<Trouble> {
+        let since = self.quorum.missing_since?;
+        if self.now.since(since) < self.told_after() {
+            return None;
+        }
+        let voters = self.voters();
+        let missing = voters
+            .iter()
+            .filter(|(key, name)| !self.reaches(**key, name));
+        let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
+        Some(Trouble::NoQuorum {
+            voters: voters.len(),
+            missing,
+            since: self.seconds(since),
+        })
+    }
+
+    /// Voters that have just connected take two link times to prove that they are there.
+    fn told_after(&self) -> Duration {
+        TOLD_AFTER.max(4 * self.pace.broker)
+    }
+
+    fn has_quorum(&self) -> bool {
+        let Some(raft) = &self.raft else {
+            return true; // There is no cluster yet that could have lost it.
+        };
+        let voters = self.voters();
+        let there = |key: NodeKey| {
+            let name = voters.get(&key);
+            name.is_some_and(|name| self.reaches(key, name))
+        };
+        match raft.configuration().voters.is_empty() {
+            true => 2 * voters.keys().filter(|key| there(**key)).count() > voters.len(),
+            false => raft.configuration().has_quorum(there),
+        }
+    }
+
+    pub(crate) fn reaches(&self, key: NodeKey, name: &str) -> bool {
+        let other = Name::new(name).ok();
+        let other = other.and_then(|name| self.presence.get(&name));
+        key == self.endpoint.key || other.is_some_and(|node| node.key == key)
+    }
+
+    /// All that vote, by key. Before anything has come in, what was formed is all that is known.
+    pub(crate) fn voters(&self) -> BTreeMap<NodeKey, String> {
+        let configuration = self.raft.as_ref().map(Raft::configuration);
+        let voters = configuration.into_iter().flat_map(|configuration| {
+            let name = |key| Some((key, configuration.name(key)?.to_owned()));
+            configuration.all_voters().filter_map(name)
+        });
+        let voters: BTreeMap<NodeKey, String> = voters.collect();
+        match self.lobby.formation() {
+            Some(formation) if voters.is_empty() => formation.voters.clone(),
+            _ => voters,
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The members' frame versions, and the operations that wait until all speak the newest.
+//!
+//! A cluster is upgraded node by node. As long as a member that is there runs an older build, nothing
+//! is begun that it would not understand: no change of members or settings, and no transfer of the
+//! lead. A member that is offline holds up nothing: it may never come back, and if it comes back with its old
+//! build, it refuses what it cannot read and says so.
+
+use raft::{Durable, NodeKey};
+
+use crate::channel::frame::{OLDEST, USUAL};
+use crate::replica::Replica;
+use crate::wire::{payload_version, snapshot_version};
+
+impl Replica {
+    /// Why what frame version 1 lacks cannot be used now.
+    pub(crate) fn older_build(&self) -> Option<String> {
+        if self.endpoint.speaks() < USUAL {
+            let me = &self.endpoint.name;
+            return Some(format!("{me} is kept at an older frame version"));
+        }
+        let raft = self.raft.as_ref()?;
+        let members = raft.configuration().all_members();
+        let others = members.filter(|key| *key != self.endpoint.key);
+        others.into_iter().find_map(|key| self.older_build_of(key))
+    }
+
+    /// Why this one node keeps newer frames from being used.
+    pub(super) fn older_build_of(&self, key: NodeKey) -> Option<String> {
+        if !self.is_there(key) {
+            return None;
+        }
+        let name = self.called(key);
+        match self.endpoint.peers.speaks(key) {
+            Some(speaks) if speaks >= USUAL => None,
+            Some(_) => Some(format!("{name} runs an older build: upgrade it first")),
+            None => Some(format!("{name} has not said yet which build it runs")),
+        }
+    }
+
+    /// Whether a member that is online would not understand all that this node can log. Asked for each write,
+    /// so the members are looked at only if an older build was found when their versions last changed.
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.membership.mixed && self.older_build().is_some()
+    }
+
+    /// Whether this node and all members that are online speak this frame version.
+    pub(crate) fn all_speak(&self, version: u8) -> bool {
+        let Some(raft) = &self.raft else { return false };
+        let is_behind = |key: NodeKey| {
+            let speaks = self.endpoint.peers.speaks(key);
+            key != raft.me() && speaks.is_none_or(|speaks| speaks < version) && self.is_there(key)
+        };
+        let mut members = raft.configuration().all_members();
+        self.endpoint.speaks() >= version && !members.any(is_behind)
+    }
+
+    pub(super) fn is_there(&self, key: NodeKey) -> bool {
+        let follower = self.raft.as_ref().and_then(|raft| raft.follower(key));
+        follower.is_some_and(|follower| follower.is_heard) || self.presence.has_spoken(key)
+    }
+
+    /// Broadcasts go in a version that all their receivers read: all members, and all admitted processes.
+    pub(crate) fn update_broadcast_version(&mut self) {
+        if !std::mem::take(&mut self.outdated.versions) {
+            return;
+        }
+        let Some(raft) = &self.raft else { return };
+        let members = raft.configuration().all_members();
+        let peers = &self.endpoint.peers;
+        let spoken = members
+            .filter(|key| *key != self.endpoint.key)
+            .map(|key| peers.speaks(key).unwrap_or(OLDEST))
+            .chain(peers.all_speak());
+        let lowest = spoken.min().unwrap_or(USUAL);
+        self.endpoint.set_broadcast_version(lowest);
+        self.membership.mixed = self.older_build().is_some();
+    }
+
+    /// Whether the disk holds data that needs a newer frame version than `newest`.
+    pub(crate) fn beyond(durable: &Durable, newest: u8) -> bool {
+        let snapshot = durable.snapshot.iter();
+        let snapshot = snapshot.map(|snapshot| snapshot_version(&snapshot.meta));
+        let entries = durable.entries.iter();
+        let entries = entries.map(|entry| payload_version(&entry.payload));
+        snapshot.chain(entries).any(|version| version > newest)
+    }
+}

@@ -1,0 +1,572 @@
+//! Watches for changes of the state: those of our own callers, and those of clients over the broker.
+//!
+//! A caller of our own asks for the next changes each time. A client asks once for each range and is sent
+//! piece after piece, as far ahead of its receipts as it has room; a piece that is not confirmed is sent
+//! again. Both keep their place themselves, so nothing is missed or told twice whatever is lost, and a
+//! client may go on at another node. What a slow one has not taken stands in the history and nowhere else.
+//!
+//! `changes.rs` notes which keys were changed, and `interest.rs` finds the watches that this concerns; `stream.rs`
+//! knows what is on its way to a client.
+//! A change that thousands watch goes out in portions: consensus needs the node's time, and room in the queue to
+//! the broker.
+
+mod changes;
+mod interest;
+mod stream;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use raft::Time;
+
+use crate::channel::endpoint::Endpoint;
+use crate::client::requests::Token;
+use crate::name::Name;
+use crate::replica::{Effect, Replica};
+use crate::state::history::cost;
+use crate::state::store::Store;
+use crate::state::{Cursor, KeyRange, Watched};
+use crate::wire::{Body, WatchReply, WatchRequest};
+use changes::{Changed, Changes};
+use interest::Interest;
+use stream::Stream;
+
+/// How many may wait at once.
+const MAX_WATCHES: usize = 16_384;
+
+/// How many ranges of one client a node knows: twice what a client asks for, since it may learn late of
+/// those that have ended.
+const MAX_WATCHES_OF_ONE: usize = 2 * crate::client::watches::MAX_RANGES;
+
+/// How long a question may wait.
+const MAX_HOLD: Duration = Duration::from_secs(60);
+
+/// How long a caller of our own waits before it is told that nothing has changed.
+const LOCAL_HOLD: Duration = Duration::from_secs(30);
+
+/// How many pieces go out to clients at once, and how long the others wait then.
+const PORTION: usize = 128;
+const PAUSE: Duration = Duration::from_millis(4);
+
+/// How many changes one step copies for callers of our own, but for those of the last caller.
+const COPIED: usize = 16_384;
+
+/// A client that was told its place unasked asks again so much later, at the latest. One of an older build does
+/// not confirm it, and is to ask before its question is forgotten.
+const ASKS_AGAIN: Duration = Duration::from_secs(21);
+
+/// All watches.
+#[derive(Default)]
+pub(crate) struct Watches {
+    waiting: BTreeMap<Watcher, Waiting>,
+    interest: Interest<Watcher>,
+    /// The watchers for which the state has to be read.
+    callers: VecDeque<Watcher>,
+    clients: VecDeque<Watcher>,
+    /// The watchers that are to be told their places, when no change waits to be sent.
+    places: VecDeque<Watcher>,
+    /// Clients are not served before this.
+    paused_until: Time,
+    /// When a watch is to be looked at though nothing has changed.
+    timers: BTreeSet<(Time, Watcher)>,
+    changes: Changes,
+    /// The revision up to which changes were matched with the watches.
+    seen: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Watcher {
+    Local(Token),
+    Remote(Name, u64),
+}
+
+struct Waiting {
+    range: KeyRange,
+    /// How far there was nothing more for it.
+    cursor: Cursor,
+    /// The watch has missed none of the changes that were last matched with the watches.
+    is_caught_up: bool,
+    /// A client is to be told how far that is.
+    tells_place: bool,
+    until: Time,
+    /// The pieces on their way to the client; `None` for a caller of our own.
+    stream: Option<Stream>,
+    is_queued: bool,
+    wakes_at: Option<Time>,
+}
+
+impl Watches {
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Notes the changes of an applied entry.
+    pub(crate) fn note_changes(&mut self, store: &Store) {
+        self.changes.note(store);
+    }
+
+    fn add(&mut self, watcher: Watcher, waiting: Waiting) {
+        self.remove(&watcher);
+        self.interest.add(watcher.clone(), &waiting.range);
+        let until = waiting.until;
+        self.waiting.insert(watcher.clone(), waiting);
+        self.wake_at(&watcher, until);
+        self.wake(&watcher);
+    }
+
+    fn remove(&mut self, watcher: &Watcher) {
+        if let Some(waiting) = self.waiting.remove(watcher) {
+            self.interest.remove(watcher, &waiting.range);
+            if let Some(at) = waiting.wakes_at {
+                self.timers.remove(&(at, watcher.clone()));
+            }
+        }
+    }
+
+    /// Queues a watcher to be served in this step, or soon.
+    fn wake(&mut self, watcher: &Watcher) {
+        let Some(waiting) = self.waiting.get_mut(watcher) else {
+            return;
+        };
+        // Other changes may have taken its old place out of the history.
+        waiting.cursor = waiting.place(self.seen);
+        waiting.is_caught_up = false;
+        if !std::mem::replace(&mut waiting.is_queued, true) {
+            let queue = match watcher {
+                Watcher::Local(_) => &mut self.callers,
+                Watcher::Remote(..) => &mut self.clients,
+            };
+            queue.push_back(watcher.clone());
+        }
+    }
+
+    /// Has a watcher served by this time at the latest.
+    fn wake_at(&mut self, watcher: &Watcher, at: Time) {
+        let Some(waiting) = self.waiting.get_mut(watcher) else {
+            return;
+        };
+        match waiting.wakes_at {
+            Some(before) if before <= at => return,
+            Some(before) => self.timers.remove(&(before, watcher.clone())),
+            None => false,
+        };
+        waiting.wakes_at = Some(at);
+        self.timers.insert((at, watcher.clone()));
+    }
+
+    /// Wakes the watches that a change concerns, and those whose time has come.
+    fn look(&mut self, store: &Store, now: Time) {
+        while let Some((at, watcher)) = self.timers.pop_first() {
+            if at > now {
+                self.timers.insert((at, watcher));
+                break;
+            }
+            if let Some(waiting) = self.waiting.get_mut(&watcher) {
+                waiting.wakes_at = None;
+            }
+            self.wake(&watcher);
+        }
+        let concerned: BTreeSet<Watcher> = match self.changes.take(store) {
+            Changed::Keys(keys) => self.interest.in_keys(&keys).cloned().collect(),
+            Changed::Any => self.waiting.keys().cloned().collect(),
+        };
+        for watcher in concerned {
+            self.wake(&watcher);
+        }
+        self.seen = Some(store.revision());
+        if self
+            .changes
+            .places_due_at(store)
+            .is_some_and(|at| at <= now)
+        {
+            self.changes.places_told(now);
+            self.tell_places(now);
+        }
+    }
+
+    /// Clients that wait learn how far there was nothing for them: another node that leads may no longer keep what
+    /// follows the place that they know.
+    fn tell_places(&mut self, now: Time) {
+        if self.places.is_empty() {
+            let told = self.waiting.iter();
+            let told = told.filter(|(_, waiting)| waiting.may_be_told_its_place(now));
+            self.places = told.map(|(watcher, _)| watcher.clone()).collect();
+        }
+    }
+
+    /// The next client that is to be looked at. Changes go first: thousands of places would hold them up.
+    fn next_client(&mut self, now: Time) -> Option<Watcher> {
+        loop {
+            if let Some(watcher) = self.next(|watches| &mut watches.clients) {
+                return Some(watcher);
+            }
+            let watcher = self.places.pop_front()?;
+            if let Some(waiting) = self.waiting.get_mut(&watcher)
+                && waiting.may_be_told_its_place(now)
+            {
+                waiting.tells_place = true;
+                self.wake(&watcher);
+            }
+        }
+    }
+
+    /// The next that is to be looked at.
+    fn next(&mut self, queue: impl Fn(&mut Watches) -> &mut VecDeque<Watcher>) -> Option<Watcher> {
+        loop {
+            let watcher = queue(self).pop_front()?;
+            if let Some(waiting) = self.waiting.get_mut(&watcher)
+                && std::mem::take(&mut waiting.is_queued)
+            {
+                return Some(watcher);
+            }
+        }
+    }
+}
+
+impl Waiting {
+    fn may_be_told_its_place(&self, now: Time) -> bool {
+        let pushes = self.stream.as_ref().is_some_and(Stream::pushes);
+        pushes && self.is_caught_up && now + ASKS_AGAIN < self.until
+    }
+
+    /// Where it goes on, if changes up to `seen` were matched with the watches.
+    fn place(&self, seen: Option<u64>) -> Cursor {
+        let matched = seen.filter(|_| self.is_caught_up);
+        let behind = matched.map(|seen| Cursor::from(seen + 1));
+        self.cursor.max(behind.unwrap_or(self.cursor))
+    }
+}
+
+impl Replica {
+    fn has_state(&self) -> bool {
+        self.raft.is_some() && self.store.applied() > raft::Index(0)
+    }
+
+    /// A caller of our own asks.
+    pub(crate) fn watch(&mut self, token: Token, range: KeyRange, from: Cursor) {
+        let watched = match () {
+            () if self.witness => Watched::Unavailable,
+            () if self.watches.waiting.len() >= MAX_WATCHES => full(),
+            () => {
+                let until = self.now + LOCAL_HOLD;
+                return self.wait_for(Watcher::Local(token), range, from, until, None);
+            }
+        };
+        self.effects.push(Effect::Watched { token, watched });
+    }
+
+    pub(crate) fn unwatch(&mut self, token: Token) {
+        self.watches.remove(&Watcher::Local(token));
+    }
+
+    /// A client asks, or says how far it is.
+    pub(crate) fn on_watch(&mut self, client: &Name, request: WatchRequest) {
+        let watcher = Watcher::Remote(client.clone(), request.id);
+        if request.hold_ms == 0 {
+            return self.watches.remove(&watcher);
+        }
+        let hold = Duration::from_millis(request.hold_ms.into()).min(MAX_HOLD);
+        let until = self.now + hold;
+        if request.receipt
+            && let Some(waiting) = self.watches.waiting.get_mut(&watcher)
+            && let Some(stream) = &mut waiting.stream
+        {
+            stream.confirm(request.from, request.room, self.now);
+            waiting.cursor = waiting.cursor.max(request.from);
+            waiting.until = until;
+            return self.watches.wake(&watcher);
+        }
+        if let Some(refusal) = self.refuse_watch(client, &watcher, &request) {
+            return tell(&mut self.endpoint, &watcher, request.from, refusal, false);
+        }
+        let pushes = request.room.is_some();
+        if !pushes {
+            self.forget_what_is_followed(client, &request);
+        }
+        let mut place = self.place_of(&watcher, &request);
+        // Where there is nothing yet, it learns at least that it is being waited for.
+        let quiet = self.store.changes(&request.range, place);
+        if let Watched::Events { events, next } = &quiet
+            && events.is_empty()
+        {
+            place = *next;
+            tell(&mut self.endpoint, &watcher, request.from, quiet, pushes);
+        }
+        let stream = Stream::new(&request, self.now);
+        self.wait_for(watcher, request.range, place, until, Some(stream));
+    }
+
+    /// Where a client goes on that asks again: the place that it names may no longer be kept, because of changes
+    /// that do not concern it.
+    fn place_of(&self, watcher: &Watcher, request: &WatchRequest) -> Cursor {
+        let known = self.watches.waiting.get(watcher);
+        let known = known.filter(|waiting| waiting.range == request.range);
+        let Some((waiting, stream)) = known.and_then(|known| Some((known, known.stream.as_ref()?)))
+        else {
+            return request.from;
+        };
+        match stream.next() <= request.from {
+            true => request.from.max(waiting.place(self.watches.seen)),
+            false => stream.read_again(request.from),
+        }
+    }
+
+    fn refuse_watch(
+        &self,
+        client: &Name,
+        watcher: &Watcher,
+        request: &WatchRequest,
+    ) -> Option<Watched> {
+        let fits = request.range.keys_fit(crate::wire::MAX_KEY);
+        if self.witness || !self.has_state() || !fits {
+            return Some(Watched::Unavailable);
+        }
+        let waiting = &self.watches.waiting;
+        let of_it = Watcher::Remote(client.clone(), 0)..=Watcher::Remote(client.clone(), u64::MAX);
+        let is_full =
+            waiting.len() >= MAX_WATCHES || waiting.range(of_it).count() >= MAX_WATCHES_OF_ONE;
+        if !is_full || waiting.contains_key(watcher) {
+            return None;
+        }
+        // An older build does not know the words.
+        Some(match request.room {
+            Some(_) => full(),
+            None => Watched::Unavailable,
+        })
+    }
+
+    /// A client of an older build asks under a new mark for what follows an answer, and so confirms it.
+    fn forget_what_is_followed(&mut self, client: &Name, request: &WatchRequest) {
+        let of_it = Watcher::Remote(client.clone(), 0)..=Watcher::Remote(client.clone(), u64::MAX);
+        let is_followed = |waiting: &Waiting| {
+            let stream = waiting.stream.as_ref();
+            waiting.range == request.range
+                && stream.is_some_and(|stream| stream.is_followed_by(request.from))
+        };
+        let told = self.watches.waiting.range(of_it);
+        let told = told.filter(|(_, waiting)| is_followed(waiting));
+        for watcher in told.map(|(watcher, _)| watcher.clone()).collect::<Vec<_>>() {
+            self.watches.remove(&watcher);
+        }
+    }
+
+    fn wait_for(
+        &mut self,
+        watcher: Watcher,
+        range: KeyRange,
+        cursor: Cursor,
+        until: Time,
+        stream: Option<Stream>,
+    ) {
+        let waiting = Waiting {
+            range,
+            cursor,
+            is_caught_up: false,
+            tells_place: false,
+            until,
+            stream,
+            is_queued: false,
+            wakes_at: None,
+        };
+        self.watches.add(watcher, waiting);
+    }
+
+    /// Tells callers and clients the changes that they watch for.
+    pub(crate) fn serve_watches(&mut self) {
+        if self.watches.waiting.is_empty() {
+            // Watches that ended in the step in which they were woken still stand in the queues.
+            self.watches.places.clear();
+            self.watches.callers.clear();
+            self.watches.clients.clear();
+            self.watches.changes.stop();
+            self.watches.seen = None;
+            return;
+        }
+        // Before anything is applied there is no telling what was changed.
+        if !self.has_state() {
+            return;
+        }
+        self.watches.look(&self.store, self.now);
+        let mut copied = 0;
+        while copied < COPIED
+            && let Some(watcher) = self.watches.next(|watches| &mut watches.callers)
+        {
+            copied += self.serve_caller(watcher);
+        }
+        if self.now < self.watches.paused_until {
+            return;
+        }
+        let mut sent = 0;
+        while sent < PORTION {
+            let Some(watcher) = self.watches.next_client(self.now) else {
+                return;
+            };
+            sent += self.serve_client(&watcher);
+        }
+        self.watches.paused_until = self.now + PAUSE;
+    }
+
+    /// Tells a caller what has changed, or lets it wait; how many changes.
+    fn serve_caller(&mut self, watcher: Watcher) -> usize {
+        let (Watcher::Local(token), Some(waiting)) =
+            (&watcher, self.watches.waiting.get_mut(&watcher))
+        else {
+            return 0;
+        };
+        let watched = self.store.changes(&waiting.range, waiting.cursor);
+        if let Watched::Events { events, next } = &watched
+            && events.is_empty()
+            && waiting.until > self.now
+        {
+            waiting.cursor = *next;
+            waiting.is_caught_up = true;
+            let until = waiting.until;
+            self.watches.wake_at(&watcher, until);
+            return 0;
+        }
+        let copied = match &watched {
+            Watched::Events { events, .. } => events.len(),
+            _ => 0,
+        };
+        let token = *token;
+        self.effects.push(Effect::Watched { token, watched });
+        self.watches.remove(&watcher);
+        copied
+    }
+
+    /// Sends a client what it has room for; how many pieces.
+    fn serve_client(&mut self, watcher: &Watcher) -> usize {
+        let now = self.now;
+        let Some(waiting) = self.watches.waiting.get_mut(watcher) else {
+            return 0;
+        };
+        let Some(stream) = &mut waiting.stream else {
+            return 0;
+        };
+        let goes_on = match stream.again_at() {
+            Some(at) if at <= now => stream.go_back(now),
+            _ => Some(waiting.cursor),
+        };
+        // A client that still watches asks again by itself.
+        let Some(cursor) = goes_on.filter(|_| now < waiting.until) else {
+            self.watches.remove(watcher);
+            return 0;
+        };
+        waiting.cursor = cursor;
+        let mut sent = 0;
+        let opens_at = loop {
+            if let Err(opens_at) = stream.is_open(now) {
+                break opens_at;
+            }
+            let watched = self.store.changes(&waiting.range, waiting.cursor);
+            let from = stream.next();
+            match &watched {
+                Watched::Events { events, next } => {
+                    let start = std::mem::replace(&mut waiting.cursor, *next);
+                    if events.is_empty() {
+                        waiting.is_caught_up = true;
+                        if std::mem::take(&mut waiting.tells_place) {
+                            tell(&mut self.endpoint, watcher, from, watched, true);
+                            sent += 1;
+                        }
+                        break None;
+                    }
+                    let bytes = events.iter().map(cost).sum();
+                    stream.sent(start, *next, bytes, now);
+                }
+                Watched::Compacted { oldest } => {
+                    stream.lost(waiting.cursor, Cursor::from(*oldest), now);
+                }
+                Watched::Unavailable | Watched::Refused(_) => break None,
+            }
+            tell(&mut self.endpoint, watcher, from, watched, stream.pushes());
+            sent += 1;
+        };
+        let wakes = [opens_at, stream.again_at(), Some(waiting.until)];
+        let wakes_at = wakes.into_iter().flatten().min();
+        self.watches.wake_at(watcher, wakes_at.unwrap_or(now));
+        sent
+    }
+
+    pub(crate) fn watches_deadline(&self) -> Option<Time> {
+        let Watches {
+            timers,
+            callers,
+            clients,
+            places,
+            paused_until,
+            changes,
+            ..
+        } = &self.watches;
+        let portion = (!clients.is_empty() || !places.is_empty()).then_some(*paused_until);
+        let timer = timers.first().map(|(at, _)| *at);
+        let places = changes.places_due_at(&self.store);
+        let places = places.filter(|_| !self.watches.waiting.is_empty());
+        let callers = (!callers.is_empty()).then_some(self.now);
+        let next = [callers, portion, timer, places]
+            .into_iter()
+            .flatten()
+            .min();
+        next.filter(|_| self.has_state())
+    }
+}
+
+fn tell(endpoint: &mut Endpoint, to: &Watcher, from: Cursor, watched: Watched, pushes: bool) {
+    if let Watcher::Remote(client, id) = to {
+        let reply = WatchReply {
+            id: *id,
+            from,
+            watched,
+            pushes,
+        };
+        endpoint.send(client, &Body::Watched(reply));
+    }
+}
+
+fn full() -> Watched {
+    let why = format!("a node takes at most {MAX_WATCHES} watches at once");
+    Watched::Refused(why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_goes_before_thousands_of_places() {
+        const QUIET: u64 = 10_000;
+        let (mut watches, now) = (Watches::default(), Time(0));
+        let watcher = |id| Watcher::Remote(Name::new("client").expect("a name"), id);
+        for id in 0..=QUIET {
+            let request = WatchRequest {
+                id,
+                range: KeyRange::Key(id.to_string().into()),
+                from: Cursor::from(1),
+                hold_ms: 60_000,
+                room: Some(1 << 16),
+                receipt: false,
+            };
+            let waiting = Waiting {
+                stream: Some(Stream::new(&request, now)),
+                range: request.range,
+                cursor: request.from,
+                is_caught_up: false,
+                tells_place: false,
+                until: now + MAX_HOLD,
+                is_queued: false,
+                wakes_at: None,
+            };
+            watches.add(watcher(id), waiting);
+        }
+        while let Some(served) = watches.next_client(now) {
+            let waiting = watches.waiting.get_mut(&served).expect("it waits");
+            waiting.is_caught_up = true;
+        }
+        watches.tell_places(now);
+        assert_eq!(watches.next_client(now), Some(watcher(0)));
+        watches.wake(&watcher(QUIET));
+        assert_eq!(watches.next_client(now), Some(watcher(QUIET)));
+        let others = std::iter::from_fn(|| watches.next_client(now));
+        assert_eq!(others.count() as u64, QUIET - 1);
+    }
+}

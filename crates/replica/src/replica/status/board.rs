@@ -1,0 +1,151 @@
+//! This node's retained status: published in each session, kept up to date, and put back when it is replaced.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::{Role, Time};
+
+use crate::channel::endpoint::{Endpoint, Publish};
+use crate::channel::link::{Live, Session};
+use crate::presence::{Condition, Status};
+use crate::replica::status::WITNESS;
+use crate::replica::status::hint::LeaderHint;
+use crate::replica::{Effect, Phase, Replica};
+use crate::tags::Tags;
+
+/// How often a status is published at most.
+const STATUS_GAP: Duration = Duration::from_millis(100);
+
+/// How often a status is put back at most, where another MQTT client keeps replacing it.
+const MAX_STATUS_GAP: Duration = Duration::from_secs(30);
+
+/// The contents of this node's status, and when it is published.
+#[derive(Default)]
+pub(crate) struct StatusBoard {
+    pub(crate) tags: Tags,
+    /// The program's version.
+    pub(super) version: String,
+    /// The node's brokers, in the order of their links.
+    pub(super) brokers: Vec<String>,
+    /// The sessions in which a birth of this node was published.
+    pub(crate) born: Live,
+    /// How many different births were published.
+    statuses: u64,
+    pub(crate) published: Option<Condition>,
+    /// No status is published before this.
+    pub(crate) next_at: Time,
+    /// The pause after a status that was put back.
+    gap: Duration,
+    /// Another MQTT client has replaced the status.
+    is_replaced: bool,
+    pub(crate) hint: LeaderHint,
+}
+
+impl StatusBoard {
+    pub(crate) fn new(tags: Tags, version: String, brokers: Vec<String>) -> StatusBoard {
+        StatusBoard {
+            tags,
+            version,
+            brokers,
+            gap: STATUS_GAP,
+            ..StatusBoard::default()
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn condition(&self) -> Condition {
+        let role = match self.role() {
+            None => "starting",
+            Some(_) if self.witness => WITNESS,
+            Some(Role::Learner) => "learner",
+            Some(Role::Follower) => "follower",
+            Some(Role::PreCandidate) => "pre-candidate",
+            Some(Role::Candidate) => "candidate",
+            Some(Role::Leader) => "leader",
+        };
+        Condition {
+            role,
+            term: self.term().0,
+            metric: self.metric,
+            tags: self.board.tags.clone(),
+        }
+    }
+
+    /// The birth of this process's session, as it is now.
+    pub(crate) fn birth(&self) -> Bytes {
+        self.birth_in(self.live.any())
+    }
+
+    fn birth_in(&self, session: Session) -> Bytes {
+        let Endpoint { ring, .. } = &self.endpoint;
+        let speaker = self.endpoint.speaker(session);
+        Status::online(ring, speaker, self.board.statuses, &self.condition())
+    }
+
+    pub(crate) fn status_is_due(&self) -> bool {
+        let running = self.phase == Phase::Running && !self.live.is_empty();
+        running && (self.board.is_replaced || self.unborn() || self.status_is_old())
+    }
+
+    /// A session is up whose birth has yet to be published.
+    fn unborn(&self) -> bool {
+        self.live
+            .iter()
+            .any(|session| !self.board.born.contains(session))
+    }
+
+    fn status_is_old(&self) -> bool {
+        let Some(published) = &self.board.published else {
+            return true;
+        };
+        let mut condition = self.condition();
+        // Every node hears every status: an election must not make a thousand observers speak at once.
+        if !self.is_voter(self.endpoint.key) {
+            condition.term = published.term;
+        }
+        *published != condition
+    }
+
+    /// Another MQTT client replaced our status: put it back, less often each time it happens again.
+    pub(crate) fn put_status_back(&mut self) {
+        let quiet = self.now.since(self.board.next_at) > 2 * MAX_STATUS_GAP;
+        self.board.gap = if quiet {
+            STATUS_GAP
+        } else {
+            (2 * self.board.gap).min(MAX_STATUS_GAP)
+        };
+        self.board.is_replaced = true;
+    }
+
+    pub(crate) fn publish_status(&mut self) {
+        if !self.status_is_due() || self.now < self.board.next_at {
+            return;
+        }
+        let gap = if self.board.is_replaced {
+            self.board.gap
+        } else {
+            STATUS_GAP
+        };
+        self.board.next_at = self.now + gap;
+        let everywhere = std::mem::take(&mut self.board.is_replaced) || self.status_is_old();
+        if everywhere {
+            self.board.statuses += 1;
+            self.board.published = Some(self.condition());
+        }
+        let due = |session: &Session| everywhere || !self.board.born.contains(*session);
+        let due: Vec<Session> = self.live.iter().filter(due).collect();
+        for session in due {
+            self.board.born.open(session);
+            let payload = self.birth_in(session);
+            let Endpoint { name, topics, .. } = &self.endpoint;
+            let publish = Publish {
+                topic: topics.status(name),
+                payload,
+                retain: true,
+            };
+            self.effects
+                .push(Effect::PublishOver(session.link, publish));
+        }
+    }
+}

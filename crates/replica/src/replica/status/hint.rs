@@ -1,0 +1,109 @@
+//! The retained message on the topic `leader`, which names the leader to other MQTT clients.
+
+use std::time::Duration;
+
+use raft::{LeadershipToken, Role, Term, Time};
+
+use crate::channel::endpoint::Publish;
+use crate::name::Metric;
+use crate::replica::{Effect, Phase, Replica};
+
+/// A wall clock that moved by more than this against ours was set.
+const CLOCK_STEP: Duration = Duration::from_secs(2);
+
+/// This node's message on the topic `leader`.
+#[derive(Default)]
+pub(crate) struct LeaderHint {
+    /// The retained hint, while it is ours.
+    pub(crate) published: Option<Hint>,
+    /// This node led when it was cut off, and another may lead by now. No hint is published until the lease reaches
+    /// beyond this time, which takes a quorum that has confirmed the node since.
+    pub(crate) doubtful_until: Option<Time>,
+    /// The last term that this node led, and when that began in unix seconds.
+    led_since: (Term, Option<u64>),
+    /// The wall clock when `now` is zero, in microseconds; `None`: there is no wall clock.
+    wall_clock: Option<i128>,
+}
+
+/// The contents of the retained hint.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Hint {
+    term: Term,
+    metric: Metric,
+    token: Option<LeadershipToken>,
+}
+
+impl Replica {
+    /// Tells the node what the wall clock showed at `at`, since the Unix epoch. It rests nothing on
+    /// it: MQTT clients are told by it since when a leader leads. Where it was set meanwhile, as on a
+    /// machine that begins in 1970, they are told again.
+    pub fn set_wall_clock(&mut self, shown: Duration, at: Time) {
+        let shown = i128::try_from(shown.as_micros()).unwrap_or(i128::MAX);
+        let zero = shown.saturating_sub(at.0.into());
+        let before = self.board.hint.wall_clock.replace(zero);
+        let was_set = before.is_none_or(|before| before.abs_diff(zero) > CLOCK_STEP.as_micros());
+        if was_set && self.board.hint.led_since.0 == self.term() {
+            self.board.hint.led_since.1 = self.seconds(self.tasks.leads_since);
+            self.board.hint.published = None;
+        }
+    }
+
+    /// The wall clock at this time, in seconds since the Unix epoch.
+    pub(crate) fn seconds(&self, at: Time) -> Option<u64> {
+        let micros = self.board.hint.wall_clock? + i128::from(at.0);
+        u64::try_from(micros / 1_000_000).ok()
+    }
+
+    pub(crate) fn begin_leadership(&mut self) {
+        let term = self.term();
+        if self.board.hint.led_since.0 == term {
+            return;
+        }
+        self.tasks.leads_since = self.now;
+        self.board.hint.led_since = (term, self.seconds(self.now));
+    }
+
+    /// Names the leader to MQTT clients: a hint, which no node reads but one that may found a cluster
+    /// (`--auto`). A changed metric goes with the status, and so no more often.
+    pub(crate) fn publish_leader(&mut self) {
+        let leads = self.role() == Some(Role::Leader);
+        if !leads || self.phase != Phase::Running || self.live.is_empty() || self.yields() {
+            return;
+        }
+        if let Some(until) = self.board.hint.doubtful_until {
+            if self.lease().is_none_or(|lease| lease.until <= until) {
+                return;
+            }
+            self.board.hint.doubtful_until = None;
+        }
+        let told = self
+            .board
+            .published
+            .as_ref()
+            .map(|condition| condition.metric);
+        let hint = Hint {
+            term: self.term(),
+            metric: told.unwrap_or(self.metric),
+            token: self.lease().map(|lease| lease.epoch.token()),
+        };
+        if self.board.hint.published.as_ref() == Some(&hint) {
+            return;
+        }
+        let json = serde_json::json!({
+            "v": 1,
+            "leader": self.endpoint.name.as_str(),
+            "term": hint.term.0,
+            "metric": hint.metric.value(),
+            "since": self.board.hint.led_since.1,
+            "token": hint.token.map(|token| token.0),
+        });
+        self.board.hint.published = Some(hint);
+        let payload = json.to_string().into_bytes().into();
+        let topic = self.endpoint.topics.leader();
+        self.effects.push(Effect::Publish(Publish {
+            topic,
+            payload,
+            retain: true,
+        }));
+    }
+}

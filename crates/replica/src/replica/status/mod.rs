@@ -1,0 +1,215 @@
+//! A node's status: for its operator at any time, and retained on the broker for all MQTT clients.
+
+pub(super) mod board;
+pub(super) mod hint;
+pub(super) mod sizes;
+
+use raft::{Lease, Raft, Role, Term, Time};
+
+use crate::channel::keys::{Incarnation, KeyRing};
+use crate::name::{Metric, Name};
+use crate::presence::ActiveNode;
+use crate::replica::{Phase, Replica};
+use crate::state::store::Store;
+use crate::trouble::Trouble;
+use crate::wire::NodeStatus;
+
+/// The roles of voters, as a status spells them.
+pub(super) const SOURCES: [&str; 5] = ["follower", "pre-candidate", "candidate", "leader", WITNESS];
+
+/// The role of a node that was started as a witness, whatever it is to consensus.
+pub(super) const WITNESS: &str = "witness";
+
+impl Replica {
+    /// The node's name.
+    pub fn name(&self) -> &Name {
+        &self.endpoint.name
+    }
+
+    /// The node's role in consensus; `None` while its cluster is not formed.
+    pub fn role(&self) -> Option<Role> {
+        self.raft.as_ref().map(Raft::role)
+    }
+
+    /// Whether its role is [`Role::Leader`].
+    pub(super) fn leads(&self) -> bool {
+        self.raft.as_ref().is_some_and(Raft::leads)
+    }
+
+    /// Whether these are the cluster keys that the node has.
+    pub fn has_keys(&self, ring: &KeyRing) -> bool {
+        self.endpoint.ring.is_same(ring)
+    }
+
+    /// Whether the node was started as a witness: it holds the log for others and no state.
+    pub fn is_witness(&self) -> bool {
+        self.witness
+    }
+
+    /// The newest term that the node has taken part in.
+    pub fn term(&self) -> Term {
+        self.raft.as_ref().map(Raft::term).unwrap_or_default()
+    }
+
+    /// The leader, as far as this node knows.
+    pub fn leader(&self) -> Option<Name> {
+        let raft = self.raft.as_ref()?;
+        self.name_of(raft.leader()?)
+    }
+
+    /// Whether [`Replica::leader`] names a node.
+    pub(super) fn is_led(&self) -> bool {
+        let leader = self.raft.as_ref().and_then(Raft::leader);
+        leader.is_some_and(|key| self.has_name(key))
+    }
+
+    /// The time in which this node is the only leader for certain.
+    ///
+    /// `None` also while a node of another cluster of our name is there, or another process under
+    /// our key.
+    pub fn lease(&self) -> Option<Lease> {
+        // A node that has stopped hears no more that its session ended.
+        let claims = self.phase == Phase::Running && !self.is_barred();
+        let raft = self.raft.as_ref().filter(|_| claims);
+        raft.and_then(Raft::lease)
+    }
+
+    /// The node's metric.
+    pub fn metric(&self) -> Metric {
+        self.metric
+    }
+
+    /// The leader's metric, as it last said.
+    pub fn leader_metric(&self) -> Option<Metric> {
+        let leader = self.leader()?;
+        if leader == self.endpoint.name {
+            return Some(self.metric);
+        }
+        self.presence.get(&leader).map(|node| node.metric)
+    }
+
+    /// The replicated state as it stands here; may be behind the leader's.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// All nodes that are online, this one among them, by name.
+    pub fn active_nodes(&self) -> Vec<ActiveNode> {
+        let mut nodes = self.others_there();
+        if self.phase == Phase::Running && !self.live.is_empty() {
+            let condition = self.condition();
+            nodes.push(ActiveNode {
+                name: self.endpoint.name.clone(),
+                key: self.endpoint.key,
+                role: condition.role.to_owned(),
+                term: condition.term,
+                metric: self.metric,
+                tags: self.board.tags.clone(),
+            });
+        }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        nodes
+    }
+
+    /// The voters that this node still waits for to form its cluster.
+    pub fn missing_voters(&self) -> Vec<Name> {
+        match self.lobby.formation() {
+            Some(_) => Vec::new(),
+            None => self.lobby.missing(),
+        }
+    }
+
+    /// Whether the node knows the cluster that it belongs to, from its disk or since.
+    pub fn is_formed(&self) -> bool {
+        self.lobby.formation().is_some()
+    }
+
+    /// Consensus, for inspection by tests and the simulator.
+    pub fn raft(&self) -> Option<&Raft> {
+        self.raft.as_ref()
+    }
+
+    /// The process.
+    pub fn incarnation(&self) -> Incarnation {
+        self.endpoint.incarnation
+    }
+
+    #[cfg(test)]
+    pub(crate) fn peers(&self) -> &crate::channel::peers::Peers {
+        &self.endpoint.peers
+    }
+
+    /// How the node is.
+    pub fn status(&self) -> NodeStatus {
+        let raft = self.raft.as_ref();
+        let voters = raft.map(|raft| raft.configuration().voters.values().cloned().collect());
+        NodeStatus {
+            node: self.endpoint.name.to_string(),
+            key: self.endpoint.key,
+            role: self.role_for_operators().to_owned(),
+            term: self.term().0,
+            leader: self.leader().map(|name| name.to_string()),
+            metric: self.metric.sent(),
+            last_index: raft.map_or(0, |raft| raft.last_index().0),
+            commit_index: raft.map_or(0, |raft| raft.commit_index().0),
+            applied_index: self.store.applied().0,
+            applied_digest: self.store.digest(),
+            revision: self.store.revision(),
+            voters: voters.unwrap_or_default(),
+            is_leader: self.is_leader_at(self.now),
+            version: self.board.version.clone(),
+            incarnation: self.endpoint.incarnation.0,
+            keys: Some(self.endpoint.ring.ids()).filter(|ids| !ids.is_empty()),
+            trouble: self.trouble(),
+        }
+    }
+
+    /// A status lists voters by name. So a witness that lost its disk is called a learner until it has its vote again,
+    /// or it would be counted as the voter of its name. A node whose disk hangs cannot vote either.
+    fn role_for_operators(&self) -> &'static str {
+        if self.disk.trouble().is_some() && !self.leads() {
+            return "stalled";
+        }
+        match self.witness && !self.is_voter(self.endpoint.key) && self.is_missed() {
+            true => "learner",
+            false => self.condition().role,
+        }
+    }
+
+    /// All present troubles, in words.
+    fn trouble(&self) -> Option<String> {
+        let forming = self.lobby.standing_trouble().map(Trouble::to_string);
+        let met = self
+            .conflict_troubles()
+            .into_iter()
+            .map(|met| met.to_string());
+        let quorum = self.no_quorum().map(|trouble| trouble.to_string());
+        let filling = self.filling().map(|trouble| trouble.to_string());
+        let disk = self.disk.troubles().map(|trouble| trouble.to_string());
+        let troubles = quorum.into_iter().chain(forming).chain(met).chain(filling);
+        let troubles = troubles.chain(disk);
+        let troubles = troubles.chain(self.lost_brokers());
+        let troubles: Vec<String> = troubles.collect();
+        (!troubles.is_empty()).then(|| troubles.join("; also, "))
+    }
+
+    /// As long as one is left nothing else shows that the others are not there.
+    fn lost_brokers(&self) -> Option<String> {
+        let reached: Vec<usize> = self.live.iter().map(|up| up.link.place()).collect();
+        let all = self.board.brokers.len();
+        let brokers = self.board.brokers.iter().enumerate();
+        let lost = brokers.filter(|(place, _)| !reached.contains(place));
+        let mut lost: Vec<&str> = lost.map(|(_, broker)| broker.as_str()).collect();
+        // Nodes may list them in different orders, and a status shows equal words once.
+        lost.sort_unstable();
+        (!reached.is_empty() && !lost.is_empty()).then(|| {
+            let (count, lost) = (all - lost.len(), lost.join(" and "));
+            format!("connected to {count} of {all} brokers, not to {lost}")
+        })
+    }
+
+    pub(super) fn is_leader_at(&self, now: Time) -> bool {
+        self.lease()
+            .is_some_and(|lease| lease.from <= now && now < lease.until)
+    }
+}

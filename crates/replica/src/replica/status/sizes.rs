@@ -1,0 +1,62 @@
+//! How much a node holds and serves, for monitoring.
+
+use bytes::Bytes;
+
+use crate::replica::Replica;
+use crate::state::KeyRange;
+use crate::state::queue::Queue;
+
+/// The prefixes of the keys of locks, semaphores and elections.
+const QUEUES: [&[u8]; 2] = [
+    Queue::Lock.root().as_bytes(),
+    Queue::Election.root().as_bytes(),
+];
+
+/// Sizes of a node's copy of the state, and how many watch it here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sizes {
+    /// The size of the state as it counts against its limit, in bytes.
+    pub state_bytes: usize,
+    /// The limit.
+    pub max_state_bytes: usize,
+    /// The state's revision.
+    pub revision: u64,
+    /// Leases that have not ended.
+    pub leases: usize,
+    /// Locks and elections that have a holder.
+    pub locks: usize,
+    /// Places in their queues, those of the holders included.
+    pub lock_entries: usize,
+    /// Watches that this node answers.
+    pub watches: usize,
+}
+
+impl Replica {
+    /// Sizes at this moment. Takes the longer the more locks there are.
+    pub fn sizes(&self) -> Sizes {
+        let (mut locks, mut lock_entries) = (0, 0);
+        for prefix in QUEUES {
+            let mut last: &[u8] = &[];
+            let entries = KeyRange::Prefix(Bytes::from_static(prefix));
+            for (key, _) in self.store.pairs_of(&entries) {
+                lock_entries += 1;
+                // A name holds no slash.
+                let end = key.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+                if key[..end] != *last {
+                    locks += 1;
+                    last = &key[..end];
+                }
+            }
+        }
+        Sizes {
+            state_bytes: self.store.bytes(),
+            max_state_bytes: self.store.bounds().user_bytes(),
+            revision: self.store.revision(),
+            leases: self.store.leases().len(),
+            locks,
+            lock_entries,
+            watches: self.watches.len(),
+        }
+    }
+}
