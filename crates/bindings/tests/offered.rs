@@ -86,6 +86,7 @@ kv.rs         compare_and_swap    cas
 kv.rs         transact            txn
 kv.rs         add                 add
 kv.rs         get                 get
+kv.rs         read                - get says the same
 kv.rs         range               - list reads a whole range, however many answers that takes
 kv.rs         list                list
 kv.rs         watch               watch
@@ -134,6 +135,7 @@ session.rs    end                 release
 client/mod.rs connect             connect
 client/mod.rs kv                  put
 client/mod.rs timeout             - for commands, which share one timeout among their requests
+client/mod.rs with_one_deadline   - as `timeout`
 client/mod.rs members             members
 client/mod.rs change              - for operators: `mqraft member` does it
 client/mod.rs transfer            transfer

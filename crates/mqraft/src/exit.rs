@@ -54,15 +54,12 @@ impl Failure {
         Failure::new(Exit::Usage, message)
     }
 
-    /// Says why the answer may have stayed away: the session with the broker ended on the way.
-    pub(crate) fn with_disconnect(mut self, reason: Option<DisconnectReason>) -> Failure {
-        if let (Exit::NoAnswer | Exit::OutcomeUnknown, Some(reason)) = (self.exit, reason) {
-            self.message += &format!("; the session with the broker had ended: {reason}");
-        }
-        self
+    /// Succeeds if the answer that was printed is yes.
+    pub(crate) fn unless(is_yes: bool) -> Result<(), Failure> {
+        is_yes.then_some(()).ok_or_else(Failure::negative)
     }
 
-    /// The answer was given, and it is no.
+    /// The answer was printed, and it is no.
     pub(crate) fn negative() -> Failure {
         Failure::new(Exit::Negative, "")
     }

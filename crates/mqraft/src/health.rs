@@ -21,26 +21,9 @@ pub(crate) struct Answers<'a> {
 }
 
 impl Answers<'_> {
-    /// All voters, and those of them that are offline.
-    fn voters(&self) -> (BTreeSet<&str>, Vec<&str>) {
-        let newest = self
-            .statuses
-            .iter()
-            .max_by_key(|status| status.applied_index);
-        let voters: BTreeSet<&str> = newest
-            .iter()
-            .flat_map(|status| status.voters.iter().map(String::as_str))
-            .collect();
-        let votes = |status: &&NodeStatus| voters.contains(&*status.node) && can_vote(status);
-        let online = self.statuses.iter().filter(votes);
-        let online: BTreeSet<&str> = online.map(|status| &*status.node).collect();
-        let offline = voters.difference(&online).copied().collect();
-        (voters, offline)
-    }
-
     /// Whether the cluster is well.
     pub(crate) fn verdict(&self) -> Verdict {
-        let (voters, offline) = self.voters();
+        let (voters, offline) = voters(self.statuses);
         let health = Health {
             leader: self.leader,
             is_exclusive: self.statuses.iter().any(|status| status.is_leader),
@@ -54,6 +37,20 @@ impl Answers<'_> {
     }
 }
 
+/// All voters, and those of them that are offline.
+pub(crate) fn voters(statuses: &[NodeStatus]) -> (BTreeSet<&str>, Vec<&str>) {
+    let newest = statuses.iter().max_by_key(|status| status.applied_index);
+    let voters: BTreeSet<&str> = newest
+        .iter()
+        .flat_map(|status| status.voters.iter().map(String::as_str))
+        .collect();
+    let votes = |status: &&NodeStatus| voters.contains(&*status.node) && can_vote(status);
+    let online = statuses.iter().filter(votes);
+    let online: BTreeSet<&str> = online.map(|status| &*status.node).collect();
+    let offline = voters.difference(&online).copied().collect();
+    (voters, offline)
+}
+
 /// Whether a node with the name of a voter can vote: one that lost its disk is starting or a learner, and one whose
 /// disk hangs is stalled.
 pub(crate) fn can_vote(status: &NodeStatus) -> bool {
@@ -65,7 +62,7 @@ pub(crate) fn page(answers: &Answers<'_>, agreed: Option<&AgreedMembers>) -> Str
     let Answers {
         statuses, leader, ..
     } = answers;
-    let (_, offline) = answers.voters();
+    let (_, offline) = voters(statuses);
     let head = [
         "node",
         "role",

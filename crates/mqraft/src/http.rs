@@ -1,4 +1,4 @@
-//! The HTTP server: of a node that was started with `--http`, or of `mqraft ui`.
+//! The HTTP server of a node that was started with `--http`.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -6,26 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqraft_http::{Connect, Door, Settings, Source, Token};
-use raft_over_mqtt::{RaftNode, Timeout, WriteAccess, generate_cluster_key, input};
-use tokio::signal::unix::{SignalKind, signal};
+use raft_over_mqtt::{RaftNode, Timeout, WriteAccess, input};
 use tokio::task::JoinSet;
 
-use crate::cli::Format;
-use crate::exit::{Exit, Failure};
-use crate::output;
-use crate::settings::{Connection, HttpSettings, Layer, NodeSettings, places, read_key_file};
+use crate::exit::Failure;
+use crate::settings::{Connection, HttpSettings, NodeSettings, places, read_key_file};
 
-/// The default address of `mqraft ui`. If a node has that port, any free port is taken.
-const USUAL: &str = "127.0.0.1:7373";
-
-/// How long a request through `mqraft ui` may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request of the server to the cluster may take.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often to try an address that this machine does not have yet.
 const RETRY: Duration = Duration::from_millis(500);
 
 impl HttpSettings {
-    fn token(&self) -> Result<Option<Token>, Failure> {
+    pub(crate) fn token(&self) -> Result<Option<Token>, Failure> {
         let Some(file) = &self.token_file else {
             return Ok(None);
         };
@@ -40,7 +34,7 @@ impl HttpSettings {
         Ok(Some(token))
     }
 
-    fn cannot_listen(&self, why: &io::Error) -> Failure {
+    pub(crate) fn cannot_listen(&self, why: &io::Error) -> Failure {
         let address = self.address;
         Failure::usage(format!("--http: cannot listen on {address}: {why}"))
     }
@@ -143,64 +137,6 @@ async fn retry<T>(mut open: impl FnMut() -> io::Result<T>) -> T {
             }
         }
     }
-}
-
-/// Shows a cluster until it is interrupted. A client with the cluster's key may do what an operator may:
-/// the page gets a token of its own, in the part of its address that browsers send to no server.
-pub(crate) async fn ui(mut layer: Layer, format: Format) -> Result<(), Failure> {
-    let (address, token_file) = (layer.http.take(), layer.http_token_file.take());
-    let http = HttpSettings::of(address.as_deref().unwrap_or(USUAL), token_file.as_deref())?;
-    let (token, fragment) = match http.token()? {
-        Some(token) => (token, String::new()),
-        None => {
-            let drawn = generate_cluster_key()?.to_text();
-            // The key's digits alone: it is none of a cluster, and is not to look like one.
-            let drawn = drawn.rsplit(':').next().unwrap_or_default();
-            let token = Token::new(drawn).map_err(|error| Failure::usage(error.to_string()))?;
-            (token, format!("#{drawn}"))
-        }
-    };
-    let connection = Connection::resolve(&layer)?;
-    let client = connection
-        .client(Timeout::each(TIMEOUT).or_longer())
-        .await?;
-    let mut settings = Settings {
-        address: http.address,
-        token: Some(token),
-        access: WriteAccess::read_only(),
-        cluster: connection.cluster.clone(),
-    };
-    let source = Source::Client(client.clone());
-    let opened = match mqraft_http::open(settings.clone(), source.clone()) {
-        Err(error) if address.is_none() && error.kind() == ErrorKind::AddrInUse => {
-            settings.address.set_port(0);
-            mqraft_http::open(settings, source)
-        }
-        opened => opened,
-    };
-    let door = opened.map_err(|error| http.cannot_listen(&error))?;
-    let url = format!("http://{}/{fragment}", door.address());
-    output::answer(
-        format,
-        || format!("Open {url}\nCtrl-C ends it."),
-        || serde_json::json!({ "url": url }),
-    )?;
-    let listen = |kind| {
-        signal(kind).map_err(|error| {
-            Failure::new(Exit::Stopped, format!("cannot listen to signals: {error}"))
-        })
-    };
-    let (mut interrupt, mut terminate) = (
-        listen(SignalKind::interrupt())?,
-        listen(SignalKind::terminate())?,
-    );
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
-    drop(door);
-    client.close().await;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,21 +1,17 @@
-//! What ends a command that would go on.
+//! Signals, the terminal and stdin: the events that end a long-running command.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{self, SignalKind, signal};
+use tokio::sync::oneshot;
 
 use crate::exit::{Exit, Failure};
 
 /// SIGINT, SIGTERM or SIGHUP, also one that comes before this is awaited. Under `nohup` SIGHUP ends nothing.
 pub(crate) fn interrupted() -> Result<impl Future<Output = Signal>, Failure> {
     let hang_up_ends = !ignores_hang_up();
-    let listen = |kind| {
-        signal(kind).map_err(|error| {
-            Failure::new(Exit::Stopped, format!("cannot listen to signals: {error}"))
-        })
-    };
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
     let mut hang_up = listen(SignalKind::hangup())?;
@@ -26,6 +22,22 @@ pub(crate) fn interrupted() -> Result<impl Future<Output = Signal>, Failure> {
             _ = hang_up.recv(), if hang_up_ends => Signal::HUP,
         }
     })
+}
+
+/// Begins to catch a signal.
+pub(crate) fn listen(kind: SignalKind) -> Result<unix::Signal, Failure> {
+    signal(kind)
+        .map_err(|error| Failure::new(Exit::Stopped, format!("cannot listen to signals: {error}")))
+}
+
+/// Completes when stdin ends. It uses a thread, since tokio would wait at shutdown for the read to return.
+pub(crate) fn watch_stdin() -> oneshot::Receiver<()> {
+    let (closed, is_closed) = oneshot::channel();
+    std::thread::spawn(move || {
+        let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
+        let _ = closed.send(());
+    });
+    is_closed
 }
 
 /// Whether SIGHUP was ignored when this process started, as `nohup` has it. Call it before

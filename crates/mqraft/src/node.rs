@@ -1,20 +1,17 @@
-//! `mqraft node`: a node as a process. `mqraft run` has one as well, where it is told to be a node.
+//! The node inside `mqraft node` and `mqraft run --node`: its start, its reloading of files and its shutdown.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use raft_over_mqtt::{Error, LegacyStatus, Mqtt, RaftNode, Role, Status};
-use serde_json::{Value, json};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::oneshot;
+use raft_over_mqtt::{Error, Mqtt, RaftNode, Role};
+use tokio::signal::unix::{Signal, SignalKind};
 
-use crate::cli::Format;
 use crate::exit::{Exit, Failure};
 #[cfg(feature = "http")]
 use crate::http;
-use crate::interrupt::Terminal;
+use crate::interrupt::listen;
 use crate::key_file::FollowedKeyFile;
+use crate::service;
 use crate::settings::{NodeSettings, unlisted};
-use crate::{output, service};
 
 /// A broker that does not take the farewell must not hold up the end.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -28,28 +25,6 @@ const STOP_COMMITS: u32 = 20;
 
 /// An election timeout that was not given.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Runs a node until it is told to end or must stop. With JSON output, a line per change of its
-/// status goes to stdout.
-pub(crate) async fn run(
-    settings: NodeSettings,
-    witness: bool,
-    until_stdin_closes: bool,
-    format: Format,
-) -> Result<(), Failure> {
-    let mut ending = Ending::new(until_stdin_closes, reads_files(&settings))?;
-    let cluster = settings.connection.cluster.clone();
-    let running = Running::start(settings, witness).await?;
-    service::ready(Some(running.node.clone()));
-    tokio::spawn(service::follow(running.node.watch_status(), cluster));
-    if format == Format::Json {
-        tokio::spawn(report(running.node.clone()));
-    }
-    tokio::select! {
-        stopped = running.node.stopped() => Ok(stopped?),
-        why = ending.wait() => running.end(why).await,
-    }
-}
 
 /// A node in this process, which reads its files again on SIGHUP.
 pub(crate) struct Running {
@@ -151,59 +126,8 @@ async fn wait_or_longer(node: &RaftNode, least: Duration) {
     }
 }
 
-/// What ends a node from outside.
-struct Ending {
-    interrupt: Signal,
-    terminate: Signal,
-    /// Where it only reads files again, as long as the terminal is there.
-    hang_up: Option<Signal>,
-    terminal: Terminal,
-    stdin_closed: Option<oneshot::Receiver<()>>,
-}
-
-impl Ending {
-    fn new(until_stdin_closes: bool, reads_files: bool) -> Result<Ending, Failure> {
-        Ok(Ending {
-            terminal: Terminal::at_start(),
-            hang_up: match reads_files {
-                true => Some(listen(SignalKind::hangup())?),
-                false => None,
-            },
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            stdin_closed: until_stdin_closes.then(watch_stdin),
-        })
-    }
-
-    async fn wait(&mut self) -> &'static str {
-        let stdin_closed = async {
-            match &mut self.stdin_closed {
-                Some(closed) => drop(closed.await),
-                None => std::future::pending().await,
-            }
-        };
-        let terminal_gone = async {
-            let Some(hang_up) = &mut self.hang_up else {
-                return std::future::pending().await;
-            };
-            while hang_up.recv().await.is_some() {
-                if self.terminal.has_gone().await {
-                    return;
-                }
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            () = terminal_gone => "the terminal has gone",
-            _ = self.interrupt.recv() => "received SIGINT",
-            _ = self.terminate.recv() => "received SIGTERM",
-            () = stdin_closed => "stdin was closed",
-        }
-    }
-}
-
 /// Whether there is anything to read again on SIGHUP.
-fn reads_files(settings: &NodeSettings) -> bool {
+pub(crate) fn reads_files(settings: &NodeSettings) -> bool {
     settings.key_file.is_some() || settings.connection.mqtt.has_files()
 }
 
@@ -267,79 +191,5 @@ impl Reload {
                 "certificates or password not reloaded, the old ones stay in use: {error}"
             ),
         }
-    }
-}
-
-fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind)
-        .map_err(|error| Failure::new(Exit::Stopped, format!("cannot listen to signals: {error}")))
-}
-
-/// Told when stdin ends. A thread of its own, since tokio would wait at its end for the read to return.
-pub(crate) fn watch_stdin() -> oneshot::Receiver<()> {
-    let (closed, is_closed) = oneshot::channel();
-    std::thread::spawn(move || {
-        let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-        let _ = closed.send(());
-    });
-    is_closed
-}
-
-async fn report(node: RaftNode) {
-    let mut watch = node.watch_status();
-    loop {
-        let line = status_json(&watch.borrow_and_update()).to_string();
-        // The node goes on without a reader, and while one hangs: that one gets the newest status next.
-        let printed = tokio::task::spawn_blocking(move || output::line(&line)).await;
-        if let Ok(Err(failure)) = printed {
-            if !failure.message.is_empty() {
-                tracing::error!("status output stopped: {}", failure.message);
-            }
-            return;
-        }
-        if watch.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-fn status_json(status: &Status) -> Value {
-    json!({
-        "connected": status.connected,
-        "role": status.role.map(|role| if status.witness { "witness" } else { role_name(role) }),
-        "term": status.term,
-        "leader": status.leader,
-        "metric": status.metric,
-        "leader_metric": status.leader_metric,
-        "is_leader": status.is_leader,
-        "last_index": status.last_index,
-        "commit_index": status.commit_index,
-        "applied_index": status.applied_index,
-        "applied_digest": status.applied_digest,
-        "voters": status.voters,
-        "missing_voters": status.missing_voters,
-        "trouble": status.trouble,
-        "legacy": status.legacy.as_ref().map(legacy_json),
-    })
-}
-
-fn legacy_json(legacy: &LegacyStatus) -> Value {
-    let leader = legacy.leader.as_ref();
-    let heard_at = leader.and_then(|led| led.heard_at.duration_since(SystemTime::UNIX_EPOCH).ok());
-    json!({
-        "nodes": legacy.nodes,
-        "follows": legacy.follows,
-        "leader": leader.map(|led| &led.node),
-        "leader_heard_at": heard_at.map(|at| at.as_secs()),
-    })
-}
-
-fn role_name(role: Role) -> &'static str {
-    match role {
-        Role::Learner => "learner",
-        Role::Follower => "follower",
-        Role::PreCandidate => "pre-candidate",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
     }
 }

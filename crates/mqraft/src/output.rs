@@ -3,11 +3,21 @@
 use std::io::{self, IsTerminal, Write};
 
 use base64::Engine;
+use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 
-use crate::cli::Format;
 use crate::exit::{Exit, Failure};
 use crate::log;
+
+/// The format of answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    /// Text for people.
+    #[default]
+    Text,
+    /// One JSON document per answer.
+    Json,
+}
 
 /// Prints one answer.
 ///

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use crate::cli::Format;
+use crate::output::Format;
 
 /// How what goes on is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

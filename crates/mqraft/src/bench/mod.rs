@@ -4,6 +4,7 @@
 //! take without a cluster (`floor.rs`) beside what the cluster takes, and leaves nothing behind. What
 //! the figures mean, and what to compare, is in docs/bench.md.
 
+mod args;
 mod failover;
 mod fanout;
 mod floor;
@@ -16,45 +17,57 @@ mod thread;
 mod throughput;
 mod view;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
 
-pub(crate) use presence::observers;
+pub(crate) use args::{BenchCommand, OBSERVERS, Observers};
 
-use crate::cli::bench::ValueArgs;
-use crate::cli::{BenchCommand, Format};
+use crate::context::Context;
 use crate::exit::Failure;
 use crate::interrupt::interrupted;
+use crate::settings::{Connection, Reader};
+use args::ValueArgs;
 use report::Report;
 use stage::Stage;
 
 /// The fewest voters of which one can die.
 const MIN_VOTERS: u8 = 3;
 
-pub(crate) async fn run(
-    mut command: BenchCommand,
-    config: Option<PathBuf>,
-    format: Format,
-) -> Result<(), Failure> {
-    let interrupted = interrupted()?;
-    let args = command.take_common();
-    let kills = matches!(command, BenchCommand::Failover { .. });
-    if kills && args.voters < MIN_VOTERS {
-        return Err(Failure::usage(
-            "of a single voter none may die, since a majority must remain: give --voters 3 or more",
-        ));
+impl BenchCommand {
+    pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
+        let interrupted = interrupted()?;
+        let args = self.take_common();
+        let kills = matches!(self, BenchCommand::Failover { .. });
+        if kills && args.voters < MIN_VOTERS {
+            return Err(Failure::usage(
+                "a single voter cannot be killed, since a majority must remain: use --voters 3 or more",
+            ));
+        }
+        // Only a measurement that kills the leader has to know which node it is.
+        let mut stage = Stage::set(
+            self.name(),
+            args,
+            context.config.clone(),
+            kills,
+            context.format,
+        )
+        .await?;
+        describe(&self, &mut stage.report);
+        let complete = tokio::select! {
+            measured = measure(&mut stage, self) => measured.map(|()| true),
+            _ = interrupted => Ok(false),
+        };
+        let struck = stage.strike(complete.as_ref().ok().copied()).await;
+        complete.and(struck)
     }
-    // Only a measurement that kills the leader has to know which node it is.
-    let mut stage = Stage::set(command.name(), args, config, kills, format).await?;
-    describe(&command, &mut stage.report);
-    let complete = tokio::select! {
-        measured = measure(&mut stage, command) => measured.map(|()| true),
-        _ = interrupted => Ok(false),
-    };
-    let struck = stage.strike(complete.as_ref().ok().copied()).await;
-    complete.and(struck)
+}
+
+impl Observers {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let layer = context.settings(self.connection.layer(), Reader::Client)?;
+        presence::observers(self.count, &self.name, Connection::resolve(&layer)?).await
+    }
 }
 
 /// Says in the answer how much is measured.

@@ -12,13 +12,13 @@ use raft_over_mqtt::{AgreedChange, AgreedChanges, AgreedMembers, Mqtt, Observer,
 use tokio::process::Child;
 use tokio::task::JoinSet;
 
+use super::args::OBSERVERS;
 use super::failover::says_offline;
 use super::report::{What, floor, ours};
 use super::stage::Stage;
-use crate::cli::OBSERVERS;
 use crate::exit::{Exit, Failure};
+use crate::interrupt::watch_stdin;
 use crate::local;
-use crate::node::watch_stdin;
 use crate::settings::Connection;
 
 const SESSIONS: What = floor("sessions", "as many sessions, each heard");

@@ -14,18 +14,17 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
+use super::args::BenchArgs;
 use super::floor::Floor;
 use super::report::{Report, What};
 use super::samples::Samples;
 use super::thread::Thread;
 use super::view::View;
-use crate::cli::Format;
-use crate::cli::bench::BenchArgs;
 use crate::exit::{Exit, Failure};
-use crate::keygen;
 use crate::local::{Cluster, News, Node};
-use crate::settings;
-use crate::settings::Span;
+use crate::output::Format;
+use crate::secret_file;
+use crate::settings::{self, Span};
 
 /// How long a cluster may take to be formed, or to have a leader again.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
@@ -96,7 +95,7 @@ impl Stage {
         let dir = directory(dir.as_deref())?;
         let key = raft_over_mqtt::generate_cluster_key()?;
         let key_file = key_file(&dir);
-        keygen::write(&key_file, &key.to_text())?;
+        secret_file::write_key(&key_file, &key.to_text())?;
         let drawn = drawn()?;
         let own_prefix = || format!("mqraft-bench-{drawn}");
         let prefix = prefix.unwrap_or_else(own_prefix);

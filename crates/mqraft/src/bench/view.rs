@@ -4,9 +4,8 @@
 use std::time::{Duration, Instant};
 
 use super::report::Report;
-use crate::cli::Format;
 use crate::exit::Failure;
-use crate::output::Lines;
+use crate::output::{Format, Lines};
 use crate::screen::{Mode, Screen};
 
 /// How often the picture is drawn: each time takes some microseconds off what is measured.

@@ -9,7 +9,9 @@ use std::io;
 use rustix::process::Pid;
 use rustix::termios::tcgetpgrp;
 
-use super::{Repeat, Settings, family};
+use super::family;
+use super::settings::Settings;
+use super::supervisor::Repeat;
 use crate::interrupt::Terminal;
 
 #[derive(Clone, Copy, Debug)]

@@ -15,8 +15,8 @@ use raft_over_mqtt::{Client, Error, Held, Kv, LockToken, Outage, RaftNode, Sessi
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::Settings;
 use super::holder::{lock_holders, name_lock_holders, name_winners, sign_lock};
+use super::settings::{Settings, Wanted};
 use super::supervisor::{Grant, Input};
 use super::timing::{Moment, Timing};
 use crate::exit::{Exit, Failure};
@@ -219,15 +219,6 @@ impl Contact {
     }
 }
 
-/// What is contended for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// To win the election of the name.
-    Election,
-    /// One of so many places of the lock of the name; with `wait` unset only if one is free now.
-    Lock { permits: u32, wait: bool },
-}
-
 impl Wanted {
     /// How long to try for the claim; `None`: until it is ours.
     fn patience(self, access: &Access) -> Option<Timeout> {
@@ -236,14 +227,6 @@ impl Wanted {
                 Some(connection.timeout)
             }
             _ => None,
-        }
-    }
-
-    /// The claim in messages.
-    pub(super) fn called(self, name: &str) -> String {
-        match self {
-            Wanted::Election => format!("election {name:?}"),
-            Wanted::Lock { .. } => format!("lock {name:?}"),
         }
     }
 }

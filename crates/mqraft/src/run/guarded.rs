@@ -18,11 +18,12 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 use super::attachment::Attachment;
+use super::family;
 use super::order::{Order, RECORD, Report};
+use super::settings::Settings;
+use super::supervisor::Repeat;
 use super::timing::{Limits, Moment};
-use super::watchdog::OWN_PROGRAM;
-use super::{Repeat, Settings, family};
-use crate::cli::WATCHDOG;
+use super::watchdog::{OWN_PROGRAM, WATCHDOG};
 use crate::service::VARIABLES;
 
 /// How long the watchdog may take to report the end of what was killed; then it is killed itself,

@@ -22,20 +22,17 @@ mod holder;
 mod order;
 mod program;
 mod promotion;
+mod settings;
 mod signals;
 mod supervisor;
 mod timing;
 pub(crate) mod watchdog;
 
 use std::collections::VecDeque;
-use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use rustix::process::{Signal, kill_current_process_group};
 
-use crate::cli::Program;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::{Terminal, ignores_hang_up};
 use crate::key_file::FollowedKeyFile;
@@ -43,96 +40,17 @@ use crate::node::Running;
 use crate::service;
 use crate::settings::{Connection, NodeSettings};
 use attachment::Attachment;
-pub(crate) use claim::Wanted;
 use claim::{Access, Claim, Cluster, Contact, Present};
 use guarded::Event;
 use order::Order;
-use program::{must_exist, shell_line_fault};
+use program::must_exist;
 use promotion::Promotion;
+use settings::USUAL_DRIFT_PPM;
+pub(crate) use settings::{Settings, Wanted};
 use signals::{Arrival, Signals};
 pub(crate) use supervisor::Repeat;
 use supervisor::{Grant, Input, Output, Rules, Supervisor};
-use timing::{Limits, Moment, Timing};
-
-/// The drift that a cluster assumes unless it has settled another.
-const USUAL_DRIFT_PPM: u32 = 1_000;
-
-/// What to run, and how.
-#[derive(Clone)]
-pub(crate) struct Settings {
-    /// What the program is to have before it runs.
-    pub(crate) claim: Wanted,
-    pub(crate) name: String,
-    /// This site.
-    pub(crate) node: String,
-    pub(crate) command: Vec<OsString>,
-    pub(crate) on_demote: Option<OsString>,
-    pub(crate) grace: Duration,
-    pub(crate) ttl: Option<Duration>,
-    pub(crate) repeat: Repeat,
-    /// Followed while the program runs.
-    pub(crate) key_file: Option<PathBuf>,
-    /// The end of stdin is as good as SIGTERM.
-    pub(crate) until_stdin_closes: bool,
-}
-
-impl Settings {
-    fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
-        match self.on_demote {
-            Some(_) => Timing::with_demotion(self.grace, self.ttl, drift_ppm),
-            None => Timing::new(self.grace, self.ttl, drift_ppm),
-        }
-    }
-
-    /// Warns of what `--on-demote` lacks. The program can run all the same, so nothing is refused.
-    fn check_demotion(&self, timing: Timing) {
-        let Some(line) = &self.on_demote else { return };
-        if let Some(why) = shell_line_fault(line) {
-            tracing::warn!("--on-demote will fail, correct the command: {why}");
-        }
-        if let Some(warning) = timing.too_short_to_demote(USUAL_DRIFT_PPM) {
-            tracing::warn!("{warning}");
-        }
-    }
-}
-
-impl Program {
-    /// On the site of this name, with the cluster's key in this file.
-    pub(crate) fn settings(self, node: String, key_file: Option<PathBuf>) -> Settings {
-        match self {
-            Program::Run(run) => Settings {
-                claim: Wanted::Election,
-                name: run.name,
-                node,
-                command: run.command,
-                on_demote: run.on_demote,
-                grace: run.grace.0,
-                ttl: run.ttl.map(|ttl| ttl.0),
-                repeat: match run.once {
-                    true => Repeat::UntilItEnds,
-                    false => Repeat::Always,
-                },
-                key_file,
-                until_stdin_closes: false,
-            },
-            Program::Lock(lock) => Settings {
-                claim: Wanted::Lock {
-                    permits: lock.permits,
-                    wait: !lock.no_wait,
-                },
-                name: lock.name,
-                node,
-                command: lock.command,
-                on_demote: None,
-                grace: lock.grace.0,
-                ttl: lock.ttl.map(|ttl| ttl.0),
-                repeat: Repeat::Never,
-                key_file,
-                until_stdin_closes: false,
-            },
-        }
-    }
-}
+use timing::{Limits, Moment};
 
 /// What this process is in the cluster.
 pub(crate) enum Site {

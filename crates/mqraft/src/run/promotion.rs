@@ -7,12 +7,13 @@
 use std::io;
 
 use super::attachment::Attachment;
+use super::family;
 use super::guarded::{Event, Guarded};
 use super::order::Order;
 use super::program::must_exist;
+use super::settings::Settings;
 use super::supervisor::{Grant, Input, Repeat};
 use super::timing::{Limits, Moment};
-use super::{Settings, family};
 
 pub(super) struct Promotion {
     settings: Settings,

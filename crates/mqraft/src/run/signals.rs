@@ -12,8 +12,7 @@ use tokio::sync::oneshot;
 
 use super::supervisor::ends_us;
 use super::timing::Moment;
-use crate::interrupt::ignores_hang_up;
-use crate::node::watch_stdin;
+use crate::interrupt::{ignores_hang_up, watch_stdin};
 
 /// What a terminal sends to its whole foreground group.
 const OF_TERMINALS: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];

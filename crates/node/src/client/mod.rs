@@ -104,9 +104,10 @@ impl Client {
         })
     }
 
-    /// The same, with every request to be done by the end of an overall timeout that a user has set. Otherwise the
-    /// nodes' links and disks decide how long a change of several steps takes.
-    pub(crate) fn bounded_for_good(mut self) -> Client {
+    /// Makes a fixed [`Timeout::overall`] the deadline of all requests, not only of the first. For a task of several
+    /// steps. A timeout that [follows the link](Timeout::or_longer) stays as it is.
+    #[must_use]
+    pub fn with_one_deadline(mut self) -> Client {
         if !self.timeout.follows_link() {
             self.first_answer = self.first_answer.map(FirstAnswer::and_all_others);
         }

@@ -51,7 +51,7 @@ impl Remote {
     ) -> Result<Remote> {
         let client = Client::connect(mqtt, prefix, cluster, keys, timeout).await?;
         Ok(Remote {
-            client: client.bounded_for_good(),
+            client: client.with_one_deadline(),
             new_keys: None,
             not_formed: OnceLock::new(),
         })

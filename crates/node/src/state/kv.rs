@@ -362,8 +362,11 @@ impl Kv {
         Ok(self.range(request).await?.pairs.pop())
     }
 
-    /// The same as nodes of every version answer it.
-    pub(crate) async fn read(&self, key: impl Into<Bytes>) -> Result<Reading> {
+    /// Reads a key linearizably, together with the revision of the whole state. Nodes of every version answer this.
+    ///
+    /// # Errors
+    /// As [`Kv::get`].
+    pub async fn read(&self, key: impl Into<Bytes>) -> Result<Reading> {
         match self.request(Operation::Get(key.into())).await? {
             Done::Read(reading) => Ok(reading),
             _ => Err(Error::Unexpected),

@@ -7,8 +7,8 @@ use std::process::{Command, ExitCode};
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
 
-use super::say;
-use crate::cli::EXEC;
+use super::args::{EXEC, ExecArgs};
+use super::stderr::say;
 
 /// This program, even if its file has been replaced meanwhile.
 pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
@@ -29,13 +29,13 @@ pub(super) fn stage(command: &[OsString]) -> Command {
 }
 
 /// Becomes `command`, which dies if its parent, the watchdog, does. Returns only on failure.
-pub(crate) fn exec(parent: i32, command: &[OsString]) -> ExitCode {
+pub(crate) fn exec(ExecArgs { parent, command }: ExecArgs) -> ExitCode {
     let bound = set_parent_process_death_signal(Some(Signal::KILL));
     // The watchdog may have died before the signal was asked for.
     if bound.is_err() || getppid() != Pid::from_raw(parent) {
         return ExitCode::from(CANNOT_RUN);
     }
-    let [program, arguments @ ..] = command else {
+    let [program, arguments @ ..] = &command[..] else {
         return ExitCode::from(NOT_FOUND);
     };
     let error = Command::new(program).args(arguments).exec();

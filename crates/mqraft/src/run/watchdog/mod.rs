@@ -23,28 +23,30 @@
 //! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage.
 
 mod alarm;
+mod args;
 mod control;
 mod daemon;
 mod exec;
 mod job;
+mod stderr;
 
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal};
 
 use super::family;
 use super::order::{Order, Report};
 use super::timing::{Limits, Moment};
-use crate::cli::WatchdogArgs;
 use alarm::Alarm;
+pub(crate) use args::{EXEC, ExecArgs, WATCHDOG, WatchdogArgs};
 use control::Control;
 use exec::CANNOT_RUN;
 pub(crate) use exec::{OWN_PROGRAM, exec};
 use job::{Job, Setup};
+use stderr::say;
 
 /// The exit code of a command that SIGTERM has ended.
 const TERMINATED: u8 = 143;
@@ -312,18 +314,5 @@ impl Watchdog {
         };
         let children = self.job().map(Job::awaited);
         self.alarm.wait(deadline, self.control.socket(), children);
-    }
-}
-
-/// A line on stderr, if that takes it at once: a reader that hangs must not keep this process alive.
-fn say(what: &str) {
-    let stderr = io::stderr();
-    let mut fds = [PollFd::new(&stderr, PollFlags::OUT)];
-    let at_once = Timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    if poll(&mut fds, Some(&at_once)).is_ok_and(|ready| ready > 0) {
-        let _ = (&stderr).write_all(format!("mqraft: {what}\n").as_bytes());
     }
 }

@@ -1,0 +1,256 @@
+//! The command line: the flags of all commands, and the list of commands.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
+
+#[cfg(feature = "demo")]
+use crate::bench;
+use crate::commands::{
+    cluster_settings, doctor, homeassistant, init, key, keygen, leader, member, node, nodes, run,
+    snapshot, state, status, transfer,
+};
+use crate::context::Context;
+use crate::exit::{EXIT_CODES, Exit, Failure};
+use crate::output::{self, Format};
+#[cfg(target_os = "linux")]
+use crate::run::watchdog;
+use crate::settings::LogFlags;
+
+/// Where settings come from, for `--help`.
+const SETTINGS: &str = "\
+Settings: flags override the environment, which overrides --config FILE and the defaults.
+  --data-dir DIR is MQRAFT_DATA_DIR=DIR in the environment and data-dir = \"DIR\" in the file, and
+  so on for every setting. Lists are comma-separated in the environment. Secrets come from files
+  (--cluster-key-file, --password-file) or from MQRAFT_CLUSTER_KEY and MQRAFT_PASSWORD.
+  Client commands without a broker read the file that `mqraft init` wrote.";
+
+/// Exactly one active node, and one agreed state, over the MQTT broker you already have.
+#[derive(Parser)]
+#[command(
+    name = "mqraft",
+    version,
+    propagate_version = true,
+    max_term_width = 100
+)]
+#[command(after_help = EXIT_CODES, after_long_help = format!("{SETTINGS}\n\n{EXIT_CODES}"))]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) general: General,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// Flags of all commands.
+#[derive(Args)]
+pub(crate) struct General {
+    /// Output format.
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "FORMAT"
+    )]
+    pub(crate) output: Format,
+    /// Log filter for stderr: error, warn, info, debug, trace or off, or a list such as
+    /// `warn,raft_over_mqtt=debug` [default: RUST_LOG, else info for a node and for `run`, warn for
+    /// `lock`, error for the rest]
+    #[arg(long, global = true, value_name = "FILTER")]
+    pub(crate) log: Option<String>,
+    #[command(flatten)]
+    pub(crate) log_format: LogFlags,
+    /// TOML file with settings; its keys are the names of the flags [default: client commands
+    /// without a broker read the file that `mqraft init` wrote]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+}
+
+/// The commands. The help of each is the doc comment of its arguments.
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    #[cfg(feature = "demo")]
+    Demo(crate::commands::demo::DemoArgs),
+    #[cfg(feature = "demo")]
+    #[command(subcommand)]
+    Bench(bench::BenchCommand),
+    /// Runs a node until it is interrupted.
+    Node(node::NodeArgs),
+    /// Runs a witness: a voter that stores the log and no state, for clusters with two other nodes.
+    /// It serves no reads, and leads only until another voter can take over.
+    Witness(node::NodeArgs),
+    #[cfg(feature = "http")]
+    Ui(crate::commands::ui::Ui),
+    Status(status::Status),
+    Leader(leader::Leader),
+    #[command(alias = "members")]
+    Nodes(nodes::Nodes),
+    #[command(subcommand)]
+    Member(member::MemberCommand),
+    Transfer(transfer::Transfer),
+    Settings(cluster_settings::ClusterSettings),
+    Put(state::Put),
+    Get(state::Get),
+    Delete(state::Delete),
+    Cas(state::Cas),
+    List(state::List),
+    Add(state::Add),
+    Txn(state::Txn),
+    #[command(subcommand)]
+    Lease(state::LeaseCommand),
+    Watch(state::Watch),
+    IsLeader(leader::IsLeader),
+    Events(state::Events),
+    Election(state::Election),
+    Barrier(state::Barrier),
+    Work(state::Work),
+    Run(run::RunArgs),
+    Lock(run::LockArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = watchdog::WATCHDOG, hide = true)]
+    Watchdog(watchdog::WatchdogArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = watchdog::EXEC, hide = true)]
+    Exec(watchdog::ExecArgs),
+    #[cfg(feature = "demo")]
+    #[command(name = bench::OBSERVERS, hide = true)]
+    Observers(bench::Observers),
+    Init(init::Init),
+    Keygen(keygen::Keygen),
+    #[command(subcommand)]
+    Key(key::KeyCommand),
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
+    Recover(snapshot::Recover),
+    #[command(subcommand)]
+    Homeassistant(homeassistant::HomeAssistantCommand),
+    Doctor(doctor::DoctorArgs),
+    /// Prints a completion script for a shell.
+    Completions {
+        /// The shell.
+        shell: Shell,
+    },
+    /// Writes a manual page for each command, for `man`.
+    Manual {
+        /// An existing directory, such as /usr/local/share/man/man1.
+        dir: PathBuf,
+    },
+    /// Prints the exit codes.
+    ExitCodes,
+}
+
+impl Command {
+    pub(crate) async fn run(self, context: Context) -> Result<ExitCode, Failure> {
+        let done = match self {
+            #[cfg(feature = "demo")]
+            Command::Demo(args) => args.run(&context).await,
+            #[cfg(feature = "demo")]
+            Command::Bench(args) => args.run(&context).await,
+            Command::Node(args) => args.run(&context, false).await,
+            Command::Witness(args) => args.run(&context, true).await,
+            #[cfg(feature = "http")]
+            Command::Ui(args) => args.run(&context).await,
+            Command::Status(args) => args.run(&context).await,
+            Command::Leader(args) => args.run(&context).await,
+            Command::Nodes(args) => args.run(&context).await,
+            Command::Member(args) => args.run(&context).await,
+            Command::Transfer(args) => args.run(&context).await,
+            Command::Settings(args) => args.run(&context).await,
+            Command::Put(args) => args.run(&context).await,
+            Command::Get(args) => args.run(&context).await,
+            Command::Delete(args) => args.run(&context).await,
+            Command::Cas(args) => args.run(&context).await,
+            Command::List(args) => args.run(&context).await,
+            Command::Add(args) => args.run(&context).await,
+            Command::Txn(args) => args.run(&context).await,
+            Command::Lease(args) => args.run(&context).await,
+            Command::Watch(args) => args.run(&context).await,
+            Command::IsLeader(args) => args.run(&context).await,
+            Command::Events(args) => args.run(&context).await,
+            Command::Election(args) => args.run(&context).await,
+            Command::Barrier(args) => args.run(&context).await,
+            Command::Work(args) => args.run(&context).await,
+            #[cfg(target_os = "linux")]
+            Command::Run(args) => return args.run(&context).await,
+            #[cfg(target_os = "linux")]
+            Command::Lock(args) => return args.run(&context).await,
+            #[cfg(target_os = "linux")]
+            Command::Watchdog(_) | Command::Exec(_) => {
+                unreachable!("`main` runs these without a runtime")
+            }
+            #[cfg(not(target_os = "linux"))]
+            Command::Run(_) | Command::Lock(_) => Err(Failure::usage(
+                "`mqraft run` and `mqraft lock` work on Linux only",
+            )),
+            #[cfg(feature = "demo")]
+            Command::Observers(args) => args.run(&context).await,
+            Command::Init(args) => args.run(&context),
+            Command::Keygen(args) => args.run(&context),
+            Command::Key(args) => args.run(&context).await,
+            Command::Snapshot(args) => args.run(&context).await,
+            Command::Recover(args) => args.run(&context),
+            Command::Homeassistant(args) => args.run(&context).await,
+            Command::Doctor(args) => args.run(&context).await,
+            Command::Completions { shell } => {
+                // Into memory first: the generator panics if the reader has closed the pipe.
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut Cli::command(), "mqraft", &mut script);
+                output::write(|stdout| std::io::Write::write_all(stdout, &script))
+            }
+            Command::Manual { dir } => {
+                clap_mangen::generate_to(Cli::command(), &dir).map_err(|error| {
+                    Failure::new(
+                        Exit::Disk,
+                        format!("cannot write to {}: {error}", dir.display()),
+                    )
+                })
+            }
+            Command::ExitCodes => output::line(EXIT_CODES),
+        };
+        context.finish(done).await.map(|()| ExitCode::SUCCESS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    /// Scripts written for a release keep working: each command and flag that it had is still taken, by its
+    /// own name or as an alias.
+    #[test]
+    fn commands_and_flags_of_releases_are_still_taken() {
+        let mut cli = Cli::command();
+        cli.build();
+        let recordings = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+        let files = std::fs::read_dir(recordings).expect("recordings");
+        let releases = files.map(|file| file.expect("a file").path());
+        let released: String = releases
+            .filter(|release| release.is_dir())
+            .map(|release| std::fs::read_to_string(release.join("flags.txt")).expect("its flags"))
+            .collect();
+        assert!(released.contains("\ninit --broker\n"));
+        for line in released.lines() {
+            let mut command = &cli;
+            for word in line.split_whitespace() {
+                let Some(flag) = word.strip_prefix("--") else {
+                    let found = command.find_subcommand(word);
+                    command = found.unwrap_or_else(|| panic!("{line}: no such command"));
+                    continue;
+                };
+                let is_taken = command.get_arguments().any(|argument| {
+                    let aliases = argument.get_all_aliases().unwrap_or_default();
+                    argument.get_long() == Some(flag) || aliases.contains(&flag)
+                });
+                assert!(is_taken, "{line}: no such flag");
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! `mqraft doctor`: is this broker fit for a node, and what has to change?
+//!
+//! The library examines ([`raft_over_mqtt::doctor`]); `words.rs` says what was found, and
+//! `mosquitto.rs` writes a configuration with which there is nothing to find. `service/` compares the
+//! settings with what MQTT services publish of their limits.
+
+mod args;
+mod mosquitto;
+mod node;
+mod service;
+mod words;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::interrupt::interrupted;
+use crate::output::{self, Format};
+use crate::settings::{Connection, Layer, Reader, Span, places};
+use args::BrokerKind;
+pub(crate) use args::DoctorArgs;
+use node::ELECTION_TIMEOUT;
+use words::Words;
+
+/// How long the examination of one broker may take, unless said otherwise.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The same with the will of a silent client.
+const THOROUGH_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl DoctorArgs {
+    pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
+        let format = context.format;
+        let flags = std::mem::take(&mut self.node.flags).layer();
+        match (self.print_acl, self.service) {
+            (Some(BrokerKind::Mosquitto), _) => {
+                mosquitto::print(context.settings(flags, Reader::Other)?, self, format)
+            }
+            (None, Some(name)) => {
+                service::run(context.settings(flags, Reader::Other)?, name, format)
+            }
+            (None, None) => {
+                let layer = context.settings(flags, Reader::Client)?;
+                let patient = Patient::of(&layer, self.thorough, self.force_login)?;
+                examine(layer, &patient, format).await
+            }
+        }
+    }
+}
+
+async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<(), Failure> {
+    // The examination stands for the node, and takes care not to end its session.
+    layer.is_own_client_id = true;
+    let Connection {
+        mqtt,
+        prefix,
+        cluster,
+        keys,
+        ..
+    } = Connection::resolve(&layer)?;
+    let words = Words::new(&prefix, &cluster, &patient.id);
+    let mut reports = Vec::new();
+    // What was retained is removed before it ends.
+    let interrupted = interrupted()?;
+    let mut stop = std::pin::pin!(async {
+        let _ = interrupted.await;
+    });
+    for broker in mqtt.split() {
+        let doctor = Doctor::new(broker, &prefix, &cluster, &patient.id, keys.clone());
+        let report = patient
+            .describe(doctor)
+            .examine_until(stop.as_mut())
+            .await?;
+        if format == Format::Text {
+            output::line(&words.report(&report))?;
+        }
+        let stopped = |finding: &Finding| matches!(finding, Finding::Interrupted);
+        let ends = report.findings.iter().any(stopped);
+        reports.push(report);
+        if ends {
+            break;
+        }
+    }
+    if format == Format::Json {
+        let brokers: Vec<Value> = reports.iter().map(|report| words.json(report)).collect();
+        output::line(&json!({ "id": patient.id, "brokers": brokers }).to_string())?;
+    }
+    verdict(&reports)
+}
+
+/// What a node's settings say of what it will do on the broker.
+struct Patient {
+    id: String,
+    voters: Vec<String>,
+    election_timeout: Option<Duration>,
+    heartbeat_interval: Option<Duration>,
+    auto: bool,
+    requests: bool,
+    mirror: bool,
+    thorough: bool,
+    data_dir: Option<PathBuf>,
+    one_session: bool,
+    force_login: bool,
+    timeout: Option<Duration>,
+}
+
+impl Patient {
+    fn of(layer: &Layer, thorough: bool, force_login: bool) -> Result<Patient, Failure> {
+        let id = match &layer.id {
+            Some(id) => id.clone(),
+            None => places::node_name()?,
+        };
+        let span = |span: Option<Span>| span.map(|span| span.0);
+        Ok(Patient {
+            id,
+            voters: layer.voters().to_vec(),
+            election_timeout: span(layer.election_timeout),
+            heartbeat_interval: span(layer.heartbeat_interval),
+            auto: layer.is_auto(),
+            requests: layer.requests == Some(true),
+            mirror: layer.mirror.is_some(),
+            thorough,
+            data_dir: layer.data_dir.clone(),
+            one_session: layer.one_session == Some(true),
+            force_login,
+            timeout: span(layer.timeout),
+        })
+    }
+
+    fn describe(&self, doctor: Doctor) -> Doctor {
+        let doctor = match &self.data_dir {
+            Some(dir) => doctor.data_dir(dir),
+            None => doctor,
+        };
+        let doctor = match (self.election_timeout, self.heartbeat_interval) {
+            (None, None) => doctor,
+            (timeout, heartbeat) => doctor.timing(timeout.unwrap_or(ELECTION_TIMEOUT), heartbeat),
+        };
+        let doctor = match self.timeout {
+            Some(timeout) => doctor.timeout(timeout),
+            None if self.thorough => doctor.timeout_or_longer(THOROUGH_TIMEOUT),
+            None => doctor.timeout_or_longer(TIMEOUT),
+        };
+        doctor
+            .one_session(self.one_session)
+            .force_login(self.force_login)
+            .voters(self.voters.iter().cloned())
+            .auto(self.auto)
+            .requests(self.requests)
+            .mirror(self.mirror)
+            .thorough(self.thorough)
+    }
+}
+
+/// What a script can go by: 0 where nothing stands in a node's way, 1 where something does, 3 where no
+/// broker let us in, 4 where it was not found out.
+fn verdict(reports: &[Report]) -> Result<(), Failure> {
+    let unreached =
+        |report: &Report| matches!(report.findings.as_slice(), [Finding::NotConnected(_)]);
+    if reports.iter().all(unreached) {
+        return Err(Failure::new(
+            Exit::Broker,
+            "no session came up with a broker",
+        ));
+    }
+    match reports.iter().map(Report::severity).max() {
+        Some(Severity::Fault) => Err(Failure::negative()),
+        _ if reports.iter().all(Report::is_complete) => Ok(()),
+        _ => Err(Failure::new(Exit::NoAnswer, "not examined to the end")),
+    }
+}

@@ -1,0 +1,568 @@
+//! A cluster's needs against a service's limits: what fits, what has to change, and to what.
+
+use std::time::Duration;
+
+use raft_over_mqtt::doctor::Severity;
+use serde_json::{Value, json};
+
+use super::limits::{Limit, Retained, Service, Source};
+use super::needs::Needs;
+
+/// The least packet that a cluster works with.
+const SMALLEST_PACKET: u64 = 4 << 10;
+
+/// The largest value of a key.
+const LARGEST_VALUE: u64 = 64 << 10;
+
+/// The keep alive that nodes promise, in seconds.
+const KEEP_ALIVE: u64 = 5;
+
+/// Writes a second, one after the other, below which a limit is worth a word.
+const SLOW: f64 = 20.0;
+
+const SECONDS_A_MONTH: f64 = 30.0 * 24.0 * 3600.0;
+
+/// What became of one limit.
+#[derive(Debug)]
+pub(super) struct Verdict {
+    pub(super) check: &'static str,
+    pub(super) severity: Severity,
+    pub(super) finding: String,
+    pub(super) remedy: Option<String>,
+    pub(super) sources: Vec<&'static Source>,
+    pub(super) data: Value,
+}
+
+impl Verdict {
+    fn new(check: &'static str, severity: Severity, finding: String) -> Verdict {
+        Verdict {
+            check,
+            severity,
+            finding,
+            remedy: None,
+            sources: Vec::new(),
+            data: Value::Null,
+        }
+    }
+
+    fn or(self, remedy: String) -> Verdict {
+        let remedy = Some(remedy);
+        Verdict { remedy, ..self }
+    }
+
+    fn from(mut self, source: &'static Source) -> Verdict {
+        if !self.sources.contains(&source) {
+            self.sources.push(source);
+        }
+        self
+    }
+
+    fn with(self, data: Value) -> Verdict {
+        Verdict { data, ..self }
+    }
+}
+
+/// All that can be said of this cluster on this service.
+pub(super) fn check(service: &Service, needs: &Needs) -> Vec<Verdict> {
+    let one_by_one = [
+        tls(service, needs),
+        topics(service, needs),
+        levels(service, needs),
+        counted(
+            service.filters_at_once,
+            needs.subscriptions,
+            "subscribe",
+            "topic filters in one SUBSCRIBE packet",
+        ),
+        counted(
+            service.subscriptions,
+            needs.subscriptions,
+            "subscriptions",
+            "subscriptions of one node",
+        ),
+        client_id(service, needs),
+        packets(service),
+        rate(service, needs),
+        keep_alive(service),
+        retained(service, needs),
+        wills(service),
+        mirror(service, needs),
+    ];
+    let mut verdicts: Vec<Verdict> = one_by_one.into_iter().flatten().collect();
+    for (note, source) in service.notes {
+        let note = Verdict::new("service", Severity::Advice, (*note).to_owned());
+        verdicts.push(note.from(source));
+    }
+    verdicts.extend(cost(service, needs));
+    verdicts.extend(not_found(service));
+    verdicts
+}
+
+fn tls(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let source = service.tls_only?;
+    let said = match needs.tls {
+        Some(false) => {
+            let finding = "it lets in TLS alone".to_owned();
+            Verdict::new("tls", Severity::Fault, finding)
+                .or("--broker mqtts://HOST:8883".to_owned())
+        }
+        _ => Verdict::new(
+            "tls",
+            Severity::Fine,
+            "by TLS, --broker mqtts://HOST:8883".to_owned(),
+        ),
+    };
+    Some(said.from(source))
+}
+
+fn topics(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let Limit { value, source } = service.topic_bytes?;
+    let (longest, bytes) = (&needs.longest_topic, needs.longest_topic.len());
+    let data = json!({ "needs": bytes, "allows": value });
+    let said = match excess(bytes, value) {
+        0 => Verdict::new(
+            "topic-length",
+            Severity::Fine,
+            format!("topics have up to {bytes} bytes, of {value}"),
+        ),
+        beyond => Verdict::new(
+            "topic-length",
+            Severity::Fault,
+            format!("topics may have {value} bytes; {longest} has {bytes}"),
+        )
+        .or(format!(
+            "{beyond} bytes less in --prefix, --cluster or the longest node name, which stands there twice"
+        )),
+    };
+    Some(said.from(source).with(data))
+}
+
+fn levels(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let Limit { value, source } = service.topic_levels?;
+    let levels = needs.longest_topic.split('/').count();
+    let data = json!({ "needs": levels, "allows": value });
+    let said = match excess(levels, value) {
+        0 => Verdict::new(
+            "topic-levels",
+            Severity::Fine,
+            format!("topics have up to {levels} levels, of {value}"),
+        ),
+        beyond => Verdict::new(
+            "topic-levels",
+            Severity::Fault,
+            format!(
+                "topics may have {value} levels; {} has {levels}",
+                needs.longest_topic
+            ),
+        )
+        .or(format!("a --prefix with {beyond} levels less")),
+    };
+    Some(said.from(source).with(data))
+}
+
+fn counted(
+    limit: Option<Limit>,
+    needed: usize,
+    check: &'static str,
+    what: &str,
+) -> Option<Verdict> {
+    let Limit { value, source } = limit?;
+    let said = match excess(needed, value) {
+        0 => Verdict::new(
+            check,
+            Severity::Fine,
+            format!("{needed} {what}, of {value}"),
+        ),
+        _ => Verdict::new(
+            check,
+            Severity::Fault,
+            format!("{needed} {what}; {value} are allowed"),
+        )
+        .or("leave out --requests, --mirror or --homeassistant-prefix".to_owned()),
+    };
+    let data = json!({ "needs": needed, "allows": value });
+    Some(said.from(source).with(data))
+}
+
+fn client_id(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let Limit { value, source } = service.client_id_bytes?;
+    let bytes = needs.client_id_bytes;
+    let said = match excess(bytes, value) {
+        0 => Verdict::new(
+            "client-id",
+            Severity::Fine,
+            format!("client ids have up to {bytes} bytes, of {value}"),
+        ),
+        beyond => Verdict::new(
+            "client-id",
+            Severity::Fault,
+            format!("client ids may have {value} bytes; these have up to {bytes}"),
+        )
+        .or(format!("node names with {beyond} bytes less")),
+    };
+    let data = json!({ "needs": bytes, "allows": value });
+    Some(said.from(source).with(data))
+}
+
+fn packets(service: &Service) -> Option<Verdict> {
+    let Limit { value, source } = service.payload?;
+    let said = if value < SMALLEST_PACKET {
+        Verdict::new(
+            "payload",
+            Severity::Fault,
+            format!("messages may have {value} bytes; a cluster needs {SMALLEST_PACKET}"),
+        )
+    } else {
+        let finding = format!("messages may have {value} bytes: nodes cut what is larger");
+        Verdict::new("payload", Severity::Fine, finding)
+    };
+    let data = json!({ "needs": SMALLEST_PACKET, "allows": value });
+    Some(said.from(source).with(data))
+}
+
+/// What is beyond the rate is thrown away, and has to be sent again.
+fn rate(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let source = service
+        .sent_per_second
+        .or(service.received_per_second)?
+        .source;
+    let unlimited = |limit: Option<Limit>| {
+        let value = limit.and_then(|limit| u32::try_from(limit.value).ok());
+        value.map_or(f64::INFINITY, f64::from)
+    };
+    let sent = unlimited(service.sent_per_second);
+    let received = unlimited(service.received_per_second);
+    let others = needs.others();
+    // An append and the notice that it is committed go out, an acknowledgement of each other node comes.
+    let (idle_out, idle_in) = (needs.sent_idle(), needs.received_idle());
+    let writes = ((sent - idle_out) / 2.0).min((received - idle_in) / others.max(1.0));
+    let idle = format!(
+        "nodes at rest send up to {} messages a second each and the leader is sent {}",
+        number(idle_out),
+        number(idle_in)
+    );
+    let allowed = match (sent.is_finite(), received.is_finite()) {
+        (true, true) => format!("{sent} and {received} are allowed"),
+        (true, false) => format!("{sent} are allowed"),
+        _ => format!("{received} may come"),
+    };
+    // Half of the rate is for writes.
+    let interval = (2.0 / sent).max(2.0 * needs.answers() / received);
+    let interval = Duration::from_millis(((interval * 20.0).ceil() * 50.0) as u64);
+    let slower = format!(
+        "--heartbeat-interval {}ms --election-timeout {}ms, on every voter",
+        interval.as_millis(),
+        4 * interval.as_millis()
+    );
+    let said = if writes <= 0.0 {
+        Verdict::new("rate", Severity::Fault, format!("{idle}; {allowed}")).or(slower)
+    } else {
+        let finding = format!(
+            "{idle}; {allowed}: that leaves room for about {} writes a second, one after the other",
+            number(writes)
+        );
+        let severity = match writes {
+            _ if writes < 1.0 => Severity::Warning,
+            _ if writes < SLOW => Severity::Advice,
+            _ => Severity::Fine,
+        };
+        let said = Verdict::new("rate", severity, finding);
+        match interval > needs.heartbeat_interval && severity > Severity::Fine {
+            true => said.or(slower),
+            false => said,
+        }
+    };
+    let finite = |rate: f64| rate.is_finite().then_some(rate);
+    let data = json!({
+        "sent_idle": idle_out, "received_idle": idle_in,
+        "allows_sent": finite(sent), "allows_received": finite(received), "writes": writes,
+    });
+    Some(said.from(source).with(data))
+}
+
+fn keep_alive(service: &Service) -> Option<Verdict> {
+    let Limit { value, source } = service.shortest_keep_alive?;
+    let data = json!({ "needs": KEEP_ALIVE, "allows": value });
+    let said = match value > KEEP_ALIVE {
+        false => Verdict::new("keep-alive", Severity::Fine, format!("a keep alive of {KEEP_ALIVE} s")),
+        true => Verdict::new(
+            "keep-alive",
+            Severity::Advice,
+            format!(
+                "the shortest keep alive is {value} s: the will of a node that falls silent comes after {} s",
+                value * 3 / 2
+            ),
+        )
+        .or("nothing has to change: until then --election-timeout decides".to_owned()),
+    };
+    Some(said.from(source).with(data))
+}
+
+fn retained(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let (retained, source) = service.retained?;
+    let said = match retained {
+        Retained::Kept => {
+            let finding = "retained messages are kept".to_owned();
+            Verdict::new("retain", Severity::Fine, finding)
+        }
+        Retained::WithoutWildcards => {
+            let finding = "retained messages reach only subscriptions without wildcards".to_owned();
+            let remedy = format!(
+                "a cluster works so; other clients subscribe to exact topics, such as {}/leader",
+                needs.root
+            );
+            Verdict::new("retain", Severity::Advice, finding).or(remedy)
+        }
+    };
+    Some(said.from(source))
+}
+
+fn wills(service: &Service) -> Option<Verdict> {
+    let source = service.wills?;
+    let finding = "wills are published".to_owned();
+    Some(Verdict::new("will", Severity::Fine, finding).from(source))
+}
+
+/// A mirrored key is a topic, and its value a retained message.
+fn mirror(service: &Service, needs: &Needs) -> Option<Verdict> {
+    if needs.mirrored.is_empty() {
+        return None;
+    }
+    let root = format!("{}/kv/", needs.root);
+    let bytes = service.topic_bytes.map(|limit| left(limit, root.len()));
+    let levels = service.topic_levels;
+    let levels = levels.map(|limit| left(limit, root.matches('/').count()));
+    let value = service
+        .retained_payload
+        .filter(|limit| limit.value < LARGEST_VALUE);
+    let limits: Vec<String> = [
+        bytes.map(|bytes| format!("keys of up to {bytes} bytes")),
+        levels.map(|levels| format!("keys of up to {levels} levels")),
+        value.map(|limit| format!("values of up to {} bytes", limit.value)),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
+    if limits.is_empty() {
+        return None;
+    }
+    let fits = |prefix: &String| {
+        let (length, depth) = (prefix.len(), prefix.split('/').count());
+        bytes.is_none_or(|bytes| excess(length, bytes) == 0)
+            && levels.is_none_or(|levels| excess(depth, levels) == 0)
+    };
+    let limits = format!("mirrored can be {}", limits.join(", "));
+    let mut said = match needs.mirrored.iter().find(|prefix| !fits(prefix)) {
+        None => Verdict::new("mirror", Severity::Advice, limits),
+        Some(prefix) => {
+            let remedy = format!("--mirror something shorter than {prefix}");
+            Verdict::new("mirror", Severity::Fault, limits).or(remedy)
+        }
+    };
+    for limit in [service.topic_bytes, service.topic_levels, value]
+        .into_iter()
+        .flatten()
+    {
+        said = said.from(limit.source);
+    }
+    Some(said)
+}
+
+/// What is paid by the message.
+fn cost(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let price = service.price?;
+    let month = needs.messages_idle() * SECONDS_A_MONTH;
+    let dollars = month / 1e6 * price.dollars_per_million;
+    let write = needs.messages_per_write();
+    let finding = format!(
+        "{} nodes at rest take about {} million messages a month, {} dollars; a thousand writes {} cents",
+        needs.nodes,
+        number(month / 1e6),
+        number(dollars),
+        number(write * 1e3 / 1e6 * price.dollars_per_million * 100.0)
+    );
+    let remedy = format!(
+        "half as many heartbeats cost half: --heartbeat-interval {}ms --election-timeout {}ms",
+        2 * needs.heartbeat_interval.as_millis(),
+        2 * needs.election_timeout.as_millis()
+    );
+    let said = Verdict::new("cost", Severity::Advice, finding).or(remedy);
+    let data = json!({
+        "messages_a_month": month.round(), "dollars_a_month": (dollars * 100.0).round() / 100.0,
+        "messages_a_write": write,
+    });
+    Some(said.from(price.source).from(price.metering).with(data))
+}
+
+/// Limits that no page was found for: to be asked of the service, or tried.
+fn not_found(service: &Service) -> Option<Verdict> {
+    let known = [
+        ("message size", service.payload.is_some()),
+        ("topic length", service.topic_bytes.is_some()),
+        ("topic levels", service.topic_levels.is_some()),
+        ("subscriptions", service.subscriptions.is_some()),
+        ("client id length", service.client_id_bytes.is_some()),
+        ("messages a second", service.sent_per_second.is_some()),
+        ("wills", service.wills.is_some()),
+        ("price of a message", service.price.is_some()),
+    ];
+    let unknown = known.iter().filter(|(_, known)| !known);
+    let unknown: Vec<&str> = unknown.map(|(what, _)| *what).collect();
+    if unknown.is_empty() {
+        return None;
+    }
+    let finding = format!("no published limit was found for: {}", unknown.join(", "));
+    let remedy = "mqraft doctor without --service tries the broker itself".to_owned();
+    let said = Verdict::new("not-found", Severity::Advice, finding).or(remedy);
+    Some(said.with(json!({ "limits": unknown })))
+}
+
+/// By how much it is too much.
+fn excess(needed: usize, allowed: u64) -> u64 {
+    u64::try_from(needed)
+        .unwrap_or(u64::MAX)
+        .saturating_sub(allowed)
+}
+
+fn left(limit: Limit, taken: usize) -> u64 {
+    let taken = u64::try_from(taken).unwrap_or(u64::MAX);
+    limit.value.saturating_sub(taken)
+}
+
+/// To two digits, and whole above ten.
+fn number(value: f64) -> String {
+    match value {
+        _ if value >= 9.95 => format!("{value:.0}"),
+        _ if value >= 0.995 => format!("{:.1}", value).trim_end_matches(".0").to_owned(),
+        _ => format!("{value:.2}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::limits::{
+        AWS_IOT, AZURE_EVENT_GRID, EMQX_DEDICATED, EMQX_SERVERLESS, HIVEMQ_CLOUD,
+    };
+    use super::*;
+    use crate::settings::{Layer, Span};
+
+    const ALL: [&Service; 5] = [
+        &AWS_IOT,
+        &AZURE_EVENT_GRID,
+        &EMQX_DEDICATED,
+        &EMQX_SERVERLESS,
+        &HIVEMQ_CLOUD,
+    ];
+
+    fn of(layer: Layer) -> Needs {
+        Needs::of(layer).expect("names that can stand in a topic")
+    }
+
+    fn voters(names: &[&str]) -> Layer {
+        Layer {
+            voters: Some(names.iter().map(|name| (*name).to_owned()).collect()),
+            ..Layer::default()
+        }
+    }
+
+    fn faults(service: &Service, needs: &Needs) -> Vec<&'static str> {
+        let verdicts = check(service, needs);
+        let faults = verdicts
+            .iter()
+            .filter(|said| said.severity == Severity::Fault);
+        faults.map(|said| said.check).collect()
+    }
+
+    #[test]
+    fn the_usual_settings_fit_everywhere() {
+        for service in ALL {
+            for layer in [Layer::default(), voters(&["gw-1", "gw-2", "gw-3"])] {
+                let needs = of(layer);
+                assert_eq!(needs.nodes, 3);
+                assert!(faults(service, &needs).is_empty(), "{}", service.name);
+            }
+        }
+    }
+
+    #[test]
+    fn each_number_has_the_page_on_which_it_stands() {
+        let mirrored = Layer {
+            mirror: Some(vec!["door/".to_owned()]),
+            ..Layer::default()
+        };
+        let needs = of(mirrored);
+        for service in ALL {
+            for said in check(service, &needs) {
+                let found = said.check != "not-found";
+                assert_eq!(!said.sources.is_empty(), found, "{said:?}");
+                assert!(
+                    said.sources
+                        .iter()
+                        .all(|source| source.url.starts_with("https://"))
+                );
+            }
+        }
+    }
+
+    /// What does not fit is named, and fits with what is advised.
+    #[test]
+    fn what_has_to_change_is_said_with_how_much() {
+        let long = "a".repeat(64);
+        let deep = Layer {
+            prefix: Some(format!("{}/{}", "p".repeat(50), "q".repeat(49))),
+            cluster: Some("c".repeat(40)),
+            ..voters(&[&long])
+        };
+        let needs = of(deep);
+        assert_eq!(needs.longest_topic.len(), 100 + 1 + 40 + 6 + 64 + 1 + 64);
+        let said = topics(&AWS_IOT, &needs).expect("a limit");
+        assert_eq!(said.severity, Severity::Fault);
+        let remedy = said.remedy.expect("a remedy");
+        assert!(remedy.starts_with("20 bytes less"), "{remedy}");
+        let shorter = Layer {
+            prefix: Some(format!("{}/{}", "p".repeat(50), "q".repeat(29))),
+            cluster: Some("c".repeat(40)),
+            ..voters(&[&long])
+        };
+        assert!(faults(&AWS_IOT, &of(shorter)).is_empty());
+    }
+
+    /// The slower heartbeats that are advised fit, for any number of nodes.
+    #[test]
+    fn heartbeats_beyond_the_rate_are_slowed_down_enough() {
+        for service in [&AWS_IOT, &AZURE_EVENT_GRID, &EMQX_SERVERLESS] {
+            for nodes in [3, 7, 30] {
+                let with = |interval: Duration| {
+                    let span = |time| Some(Span(time));
+                    of(Layer {
+                        expect: Some(nodes),
+                        heartbeat_interval: span(interval),
+                        election_timeout: span(4 * interval),
+                        ..Layer::default()
+                    })
+                };
+                let hurried = with(Duration::from_millis(9));
+                let said = rate(service, &hurried).expect("a limit");
+                assert_eq!(said.severity, Severity::Fault, "{said:?}");
+                let remedy = said.remedy.expect("a remedy");
+                let advised = remedy.trim_start_matches("--heartbeat-interval ");
+                let advised = advised.split("ms").next().and_then(|ms| ms.parse().ok());
+                let slower = with(Duration::from_millis(advised.expect("a time")));
+                let said = rate(service, &slower).expect("a limit");
+                assert!(said.severity < Severity::Fault, "{remedy}: {said:?}");
+            }
+        }
+    }
+
+    /// As counted at a broker: 12.5 messages a second of three nodes at rest with heartbeats each 400 ms,
+    /// and 11 of a write that a client asks for.
+    #[test]
+    fn what_is_paid_is_what_a_broker_counts() {
+        let needs = of(voters(&["gw-1", "gw-2", "gw-3"]));
+        assert_eq!(needs.messages_idle(), 12.5);
+        assert_eq!(needs.messages_per_write(), 11.0);
+        let said = cost(&AWS_IOT, &needs).expect("a price");
+        assert_eq!(said.data["dollars_a_month"], 32.4);
+        assert!(cost(&HIVEMQ_CLOUD, &needs).is_none());
+    }
+}

@@ -1,0 +1,114 @@
+//! The cluster key that `mqraft init` keeps, copies or creates.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::paths::cannot;
+use crate::exit::{Exit, Failure};
+use crate::secret_file;
+use crate::settings::places::CLUSTER_KEY;
+use crate::settings::{Layer, read_key_file};
+
+/// The cluster key, and where it comes from.
+pub(super) enum Key {
+    /// `--insecure`: no cluster key.
+    Insecure,
+    /// `--trust-broker`: no cluster key.
+    Broker,
+    /// The file exists already.
+    Kept(PathBuf),
+    /// The file is to be written, with a new cluster key or a copy of `from`.
+    New {
+        path: PathBuf,
+        text: String,
+        from: Option<PathBuf>,
+    },
+}
+
+impl Key {
+    pub(super) fn find(dir: &Path, layer: &Layer) -> Result<Key, Failure> {
+        if layer.insecure == Some(true) {
+            return Ok(Key::Insecure);
+        }
+        if layer.trust_broker == Some(true) {
+            return Ok(Key::Broker);
+        }
+        let path = dir.join(CLUSTER_KEY);
+        let given = layer.cluster_key_file.as_ref();
+        let is_there = |given: &PathBuf| {
+            let is_same =
+                matches!((given.canonicalize(), path.canonicalize()), (Ok(a), Ok(b)) if a == b);
+            is_same || matches!((fs::read(given), fs::read(&path)), (Ok(a), Ok(b)) if a == b)
+        };
+        match given {
+            None if !path.exists() => {
+                let text = raft_over_mqtt::generate_cluster_key()?.to_text();
+                Ok(Key::New {
+                    path,
+                    text,
+                    from: None,
+                })
+            }
+            Some(given) if !is_there(given) => {
+                if path.exists() {
+                    let what = match given.exists() {
+                        true => "holds another cluster key".to_owned(),
+                        false => format!("exists, and {} does not", given.display()),
+                    };
+                    let path = path.display();
+                    return Err(Failure::new(
+                        Exit::Disk,
+                        format!(
+                            "{path} {what}: leave --cluster-key-file out to use the cluster key in {path}"
+                        ),
+                    ));
+                }
+                let text = read_key_file(given)?.to_text();
+                let text = text.trim_end().to_owned();
+                Ok(Key::New {
+                    path,
+                    text,
+                    from: Some(given.clone()),
+                })
+            }
+            _ => {
+                read_key_file(&path)?;
+                Ok(Key::Kept(path))
+            }
+        }
+    }
+
+    pub(super) fn path(&self) -> Option<&Path> {
+        match self {
+            Key::Insecure | Key::Broker => None,
+            Key::Kept(path) | Key::New { path, .. } => Some(path),
+        }
+    }
+
+    pub(super) fn write(&self) -> Result<(), Failure> {
+        match self {
+            Key::New { path, text, .. } => secret_file::write_key(path, text),
+            Key::Kept(path) => {
+                secret_file::give_to_owner(path).map_err(cannot("let the service read", path))
+            }
+            Key::Insecure | Key::Broker => Ok(()),
+        }
+    }
+
+    pub(super) fn told(&self) -> Option<String> {
+        match self {
+            Key::Insecure | Key::Broker => None,
+            Key::Kept(path) => Some(format!("kept {}: the cluster key", path.display())),
+            Key::New {
+                path,
+                from: Some(from),
+                ..
+            } => Some(format!(
+                "wrote {}: the cluster key, from {}",
+                path.display(),
+                from.display()
+            )),
+            Key::New { path, .. } => Some(format!("wrote {}: a new cluster key", path.display())),
+        }
+    }
+}

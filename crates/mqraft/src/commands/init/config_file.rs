@@ -1,0 +1,169 @@
+//! The text of a node's configuration, with comments.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::cluster_key::Key;
+use super::paths::cannot;
+use crate::exit::Failure;
+use crate::settings::Layer;
+use crate::settings::places::CLUSTER_KEY;
+
+/// The configuration: what was given, each with what it is, and what many want to set next.
+pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Failure> {
+    let text = |text: &Option<String>| text.as_deref().map(quoted);
+    let path = |path: &Option<PathBuf>| path.as_deref().map(absolute).transpose();
+    let mut file = Lines::default();
+    file.about(&format!(
+        "A node of the cluster: mqraft node --config {}",
+        config.display()
+    ));
+    file.about("Each setting has the name of its flag: `mqraft node --help` describes them all.");
+
+    file.part("The MQTT broker; up to four, as in [\"mqtt://one\", \"mqtt://two\"].");
+    file.set("broker", listed(layer.brokers()));
+    file.set(
+        "mqtt-version",
+        layer
+            .mqtt_version
+            .map(|version| quoted(&version.to_string())),
+    );
+    file.set("alpn", text(&layer.alpn));
+    file.set("client-id", text(&layer.client_id));
+    file.part("This node's user at the broker, and a file with the password.");
+    file.set_or_show("username", text(&layer.username), "\"gw-1\"");
+    file.set_or_show("password-file", path(&layer.password_file)?, "\"password\"");
+    file.part("Who signed the broker's certificate, and this node's own certificate.");
+    file.set_or_show("ca", path(&layer.ca)?, "\"ca.pem\"");
+    file.set_or_show("cert", path(&layer.cert)?, "\"node.pem\"");
+    file.set_or_show("key", path(&layer.key)?, "\"node.key\"");
+
+    file.part("Nodes with the same cluster name and cluster key belong together.");
+    file.set("cluster", Some(quoted(layer.cluster())));
+    file.set("prefix", text(&layer.prefix));
+    match key {
+        Key::Insecure => {
+            file.part("No cluster key: only for a broker on this machine.");
+            file.set("insecure", Some("true".to_owned()));
+        }
+        Key::Broker => {
+            file.part(
+                "No cluster key: any client that may publish below the cluster's topics is a member.",
+            );
+            file.set("trust-broker", Some("true".to_owned()));
+        }
+        Key::Kept(_) | Key::New { .. } => file.set("cluster-key-file", Some(quoted(CLUSTER_KEY))),
+    }
+
+    file.part("The name of this node: another one on each machine.");
+    file.set("id", text(&layer.id));
+    file.part("What this node stores. Never copy it to another machine.");
+    file.set("data-dir", path(&layer.data_dir)?);
+    match layer.expect {
+        _ if layer.join == Some(true) => {
+            file.part("Joins the cluster of the first machine, and forms none: also not with a new disk, while the others are off.");
+            file.set("join", Some("true".to_owned()));
+        }
+        _ if layer.auto == Some(true) => {
+            file.part("Joins the cluster that is there, or forms one. Where two machines may first start without reaching each other, name the voters instead, the same list on each.");
+            file.set("auto", Some("true".to_owned()));
+            file.about("On every machine but the first, so that it forms none:");
+            file.set_or_show("join", None, "true");
+            file.set_or_show("voters", None, "[\"gw-1\", \"gw-2\", \"gw-3\"]");
+        }
+        Some(expect) => {
+            file.part("The first so many nodes form the cluster; the same on each.");
+            file.set("expect", Some(expect.to_string()));
+        }
+        None => {
+            file.part("The nodes that form the cluster, the same list on each; any other joins as an observer.");
+            file.set_or_show(
+                "voters",
+                listed(layer.voters()),
+                "[\"gw-1\", \"gw-2\", \"gw-3\"]",
+            );
+        }
+    }
+    file.part("The voter with the lowest metric is preferred as leader.");
+    file.set_or_show(
+        "metric",
+        layer.metric.map(|metric| format!("{metric:?}")),
+        "10",
+    );
+    file.set(
+        "timeout",
+        layer.timeout.map(|span| quoted(&span.to_string())),
+    );
+    Ok(file.text)
+}
+
+/// A TOML file as it is written.
+#[derive(Default)]
+struct Lines {
+    text: String,
+}
+
+impl Lines {
+    fn about(&mut self, comment: &str) {
+        self.text += &format!("# {comment}\n");
+    }
+
+    fn part(&mut self, comment: &str) {
+        self.text += "\n";
+        self.about(comment);
+    }
+
+    fn set(&mut self, name: &str, value: Option<String>) {
+        if let Some(value) = value {
+            self.text += &format!("{name} = {value}\n");
+        }
+    }
+
+    /// Where there is no value an example stands there, which sets nothing.
+    fn set_or_show(&mut self, name: &str, value: Option<String>, example: &str) {
+        match value {
+            Some(_) => self.set(name, value),
+            None => self.text += &format!("#{name} = {example}\n"),
+        }
+    }
+}
+
+/// A TOML string: one of JSON is one.
+fn quoted(text: &str) -> String {
+    json!(text).to_string()
+}
+
+fn listed(texts: &[String]) -> Option<String> {
+    let all: Vec<String> = texts.iter().map(|text| quoted(text)).collect();
+    match &all[..] {
+        [] => None,
+        [one] => Some(one.clone()),
+        all => Some(format!("[{}]", all.join(", "))),
+    }
+}
+
+/// Flags are relative to where one is, the file's paths to the file.
+fn absolute(path: &Path) -> Result<String, Failure> {
+    let path = std::path::absolute(path).map_err(cannot("find", path))?;
+    match path.to_str() {
+        Some(path) => Ok(quoted(path)),
+        None => Err(Failure::usage(format!(
+            "{} is not UTF-8 text",
+            path.display()
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_are_read_as_they_were_written() {
+        for text in ["plain", "a \"b\" \\ c", "tab\tand \u{fc}mlaut"] {
+            let read: toml::Table = toml::from_str(&format!("x = {}", quoted(text))).unwrap();
+            assert_eq!(read["x"].as_str(), Some(text));
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! `mqraft init`: a node's configuration with comments, and the cluster's key beside it.
+//!
+//! What was given by flags stands in the file; only the broker and the voters are asked for, and only at a
+//! terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
+//! is there is overwritten.
+
+mod cluster_key;
+mod config_file;
+mod paths;
+mod service;
+
+use std::fs;
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use raft_over_mqtt::{Mqtt, input};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+use crate::secret_file;
+use crate::settings::places::{self, CLUSTER_KEY, CONFIG};
+use crate::settings::{InitFlags, Layer, NodeSettings, unlisted};
+use cluster_key::Key;
+use paths::{cannot, for_shell};
+use service::{Copied, how_to_start};
+
+/// Writes a node's configuration with comments, and a cluster key, and prints the same command for
+/// the next machine. At a terminal it asks for the broker if --broker is missing.
+#[derive(Args)]
+pub(crate) struct Init {
+    /// Directory for mqraft.toml and cluster.key [default: /etc/mqraft for root, else
+    /// ~/.config/mqraft]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    flags: InitFlags,
+}
+
+impl Init {
+    pub(crate) fn run(self, context: &Context) -> Result<(), Failure> {
+        write_all(self.dir, self.flags.layer(), context.format)
+    }
+}
+
+/// Writes the configuration and the cluster key to `dir`, or to the platform's default directory.
+fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), Failure> {
+    let dir = match dir.or_else(places::config_dir) {
+        Some(dir) => std::path::absolute(&dir).map_err(cannot("find", &dir))?,
+        None => return Err(Failure::usage("where to? --dir DIR")),
+    };
+    let config = dir.join(CONFIG);
+    if config.exists() {
+        return Err(Failure::new(
+            Exit::Disk,
+            format!(
+                "{} exists: change it there, or write another one with --dir DIR",
+                config.display()
+            ),
+        ));
+    }
+    let mut layer = complete(flags.tidied())?;
+    let copies = match service::reads(&config) {
+        true => Copied::find(&mut layer, &dir)?,
+        false => Vec::new(),
+    };
+    let key = Key::find(&dir, &layer)?;
+    let text = config_file::text(&layer, &config, &key)?;
+    check(&text, &key, &copies)?;
+
+    fs::create_dir_all(&dir).map_err(cannot("make", &dir))?;
+    key.write()?;
+    copies.iter().try_for_each(Copied::write)?;
+    let has_secret = layer.brokers().iter().any(|url| holds_secret(url));
+    let is_known = has_secret
+        || layer.username.is_some()
+        || layer.password_file.is_some()
+        || layer.cert.is_some();
+    let mode = if has_secret {
+        secret_file::SECRET
+    } else {
+        0o644
+    };
+    secret_file::create(&config, text.as_bytes(), mode).map_err(cannot("write", &config))?;
+    let data_dir = layer.data_dir.clone().unwrap_or_default();
+    let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
+    let id = layer.id.clone().unwrap_or_default();
+    let next = next_machine(&layer, &key);
+    let doubt = unlisted(&id, layer.voters());
+    output::answer(
+        format,
+        || {
+            let start = how_to_start(&config, &data_dir);
+            let config = config.display();
+            let mut lines = vec![format!(
+                "wrote {config}: node {id}, data directory {}",
+                data_dir.display()
+            )];
+            lines.extend(key.told());
+            lines.extend(copies.iter().map(Copied::told));
+            lines.extend(doubt.as_ref().map(|doubt| format!("warning: {doubt}")));
+            lines.push(start);
+            lines.push(format!(
+                "\nOn the next machine{}:\n  {next}",
+                to_copy(&layer, &key)
+            ));
+            if is_known {
+                lines.push(
+                    "This machine's user, password and certificate are left out there: add those of the next one \
+                     (--username and --password-file, or --cert and --key)."
+                        .to_owned(),
+                );
+            }
+            lines.join("\n")
+        },
+        || {
+            json!({
+                "config": config,
+                "cluster_key_file": key.path(),
+                "id": id,
+                "data_dir": data_dir,
+                "next": next,
+                "next_lacks_credentials": is_known,
+                "warning": doubt,
+            })
+        },
+    )
+}
+
+/// Asks for the broker where flags do not name it, and takes defaults for the rest.
+fn complete(mut layer: Layer) -> Result<Layer, Failure> {
+    if layer.id.is_none() {
+        layer.id = Some(places::node_name()?);
+    }
+    let data_dir = match layer.data_dir.take() {
+        Some(dir) => dir,
+        None => places::data_dir()?,
+    };
+    layer.data_dir = Some(data_dir);
+    if !layer.is_told_voters() {
+        layer.auto = Some(true);
+    }
+    if layer.broker.is_none() {
+        if !io::stdin().is_terminal() {
+            return Err(Failure::usage(
+                "which broker? --broker URL, as in --broker mqtt://broker.example:1883",
+            ));
+        }
+        let answer = ask("MQTT broker, as in mqtt://broker.example:1883")?;
+        layer.broker = Some(input::urls(&answer));
+    }
+    Ok(layer)
+}
+
+fn ask(question: &str) -> Result<String, Failure> {
+    eprint!("{question}: ");
+    let mut answer = String::new();
+    let read = io::stdin().read_line(&mut answer);
+    read.map_err(|error| Failure::usage(format!("no answer: {error}")))?;
+    Ok(answer.trim().to_owned())
+}
+
+/// The files of this machine that the next one needs too.
+fn to_copy(layer: &Layer, key: &Key) -> String {
+    let files = key.path().into_iter().chain(layer.ca.as_deref());
+    let files: Vec<String> = files.map(|path| path.display().to_string()).collect();
+    match files.is_empty() {
+        true => String::new(),
+        false => format!(", with a copy of {}", files.join(" and ")),
+    }
+}
+
+/// Reads the file as a node does.
+fn check(text: &str, key: &Key, copies: &[Copied]) -> Result<(), Failure> {
+    let mut layer = Layer::from_toml(text)
+        .map_err(|why| Failure::usage(format!("the configuration: {why}")))?;
+    // They are not written yet.
+    copies.iter().for_each(|copy| copy.name_source(&mut layer));
+    match key {
+        Key::Insecure | Key::Broker => {}
+        Key::Kept(path) => layer.cluster_key_file = Some(path.clone()),
+        Key::New { text, .. } => {
+            layer.cluster_key_file = None;
+            layer.cluster_key = Some(text.clone());
+        }
+    }
+    Ok(NodeSettings::resolve(layer)?.builder.verify()?)
+}
+
+/// Whether a URL holds what only its node should know: a user and password, or a query, which may be a signature.
+fn holds_secret(url: &str) -> bool {
+    url.contains(['@', '?'])
+}
+
+/// The same for the next machine: what all nodes have in common. Only the first one founds a cluster.
+fn next_machine(layer: &Layer, key: &Key) -> String {
+    let mut words = vec!["mqraft".to_owned(), "init".to_owned()];
+    let mut flag = |name: &str, value: Option<String>| {
+        if let Some(value) = value {
+            words.extend([format!("--{name}"), for_shell(&value)]);
+        }
+    };
+    for url in layer.brokers() {
+        let shown = match holds_secret(url) {
+            true => Mqtt::new(url).map_or(String::new(), |broker| broker.url()),
+            false => url.clone(),
+        };
+        flag("broker", Some(shown));
+    }
+    flag(
+        "mqtt-version",
+        layer.mqtt_version.map(|version| version.to_string()),
+    );
+    let ca = layer.ca.as_deref().and_then(Path::file_name);
+    flag("ca", ca.map(|name| name.to_string_lossy().into_owned()));
+    flag("alpn", layer.alpn.clone());
+    flag("cluster", layer.cluster.clone());
+    flag("prefix", layer.prefix.clone());
+    flag(
+        "voters",
+        Some(layer.voters().join(",")).filter(|voters| !voters.is_empty()),
+    );
+    flag("expect", layer.expect.map(|expect| expect.to_string()));
+    match key {
+        Key::Insecure => words.push("--insecure".to_owned()),
+        Key::Broker => words.push("--trust-broker".to_owned()),
+        Key::Kept(_) | Key::New { .. } => flag("cluster-key-file", Some(CLUSTER_KEY.to_owned())),
+    }
+    if layer.is_auto() {
+        words.push("--join".to_owned());
+    }
+    words.join(" ")
+}

@@ -1,0 +1,34 @@
+//! Paths and words in the messages of `mqraft init`.
+
+use std::io;
+use std::path::Path;
+
+use crate::exit::{Exit, Failure};
+
+/// Quotes a word for a shell, if it needs quotes.
+pub(super) fn for_shell(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}
+
+pub(super) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure {
+    let message = format!("cannot {what} {}", path.display());
+    move |error| Failure::new(Exit::Disk, format!("{message}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_quoted_for_a_shell() {
+        assert_eq!(
+            for_shell("mqtt://broker.example:1883"),
+            "mqtt://broker.example:1883"
+        );
+        assert_eq!(for_shell("it's $HOME"), r"'it'\''s $HOME'");
+    }
+}

@@ -1,0 +1,21 @@
+//! The commands. Each has a type for its arguments, with its help as doc comments and a method `run`.
+
+pub(crate) mod cluster_settings;
+#[cfg(feature = "demo")]
+pub(crate) mod demo;
+pub(crate) mod doctor;
+pub(crate) mod homeassistant;
+pub(crate) mod init;
+pub(crate) mod key;
+pub(crate) mod keygen;
+pub(crate) mod leader;
+pub(crate) mod member;
+pub(crate) mod node;
+pub(crate) mod nodes;
+pub(crate) mod run;
+pub(crate) mod snapshot;
+pub(crate) mod state;
+pub(crate) mod status;
+pub(crate) mod transfer;
+#[cfg(feature = "http")]
+pub(crate) mod ui;

@@ -1,0 +1,156 @@
+//! `mqraft node` and `mqraft witness`.
+
+use std::time::SystemTime;
+
+use clap::Args;
+use raft_over_mqtt::{LegacyStatus, RaftNode, Role, Status};
+use serde_json::{Value, json};
+use tokio::signal::unix::{Signal, SignalKind};
+use tokio::sync::oneshot;
+
+use crate::context::Context;
+use crate::exit::Failure;
+use crate::interrupt::{Terminal, listen, watch_stdin};
+use crate::node::{Running, reads_files};
+use crate::output::{self, Format};
+use crate::service;
+use crate::settings::{NodeFlags, NodeSettings, Reader};
+
+#[derive(Args)]
+pub(crate) struct NodeArgs {
+    #[command(flatten)]
+    pub(crate) flags: NodeFlags,
+    /// Shuts down when stdin ends, so that a child process never outlives its parent.
+    #[arg(long, hide = true)]
+    pub(crate) until_stdin_closes: bool,
+}
+
+impl NodeArgs {
+    /// Runs a node until it is interrupted or must stop. With JSON output, each change of its status is a line on
+    /// stdout.
+    pub(crate) async fn run(self, context: &Context, witness: bool) -> Result<(), Failure> {
+        let settings = NodeSettings::resolve(context.settings(self.flags.layer(), Reader::Node)?)?;
+        let mut ending = Ending::new(self.until_stdin_closes, reads_files(&settings))?;
+        let cluster = settings.connection.cluster.clone();
+        let running = Running::start(settings, witness).await?;
+        service::ready(Some(running.node.clone()));
+        tokio::spawn(service::follow(running.node.watch_status(), cluster));
+        if context.format == Format::Json {
+            tokio::spawn(report(running.node.clone()));
+        }
+        tokio::select! {
+            stopped = running.node.stopped() => Ok(stopped?),
+            why = ending.wait() => running.end(why).await,
+        }
+    }
+}
+
+/// The signals and events that end a node.
+struct Ending {
+    interrupt: Signal,
+    terminate: Signal,
+    /// Set if SIGHUP reloads files; it then ends the node only once the terminal has gone.
+    hang_up: Option<Signal>,
+    terminal: Terminal,
+    stdin_closed: Option<oneshot::Receiver<()>>,
+}
+
+impl Ending {
+    fn new(until_stdin_closes: bool, reads_files: bool) -> Result<Ending, Failure> {
+        Ok(Ending {
+            terminal: Terminal::at_start(),
+            hang_up: match reads_files {
+                true => Some(listen(SignalKind::hangup())?),
+                false => None,
+            },
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            stdin_closed: until_stdin_closes.then(watch_stdin),
+        })
+    }
+
+    async fn wait(&mut self) -> &'static str {
+        let stdin_closed = async {
+            match &mut self.stdin_closed {
+                Some(closed) => drop(closed.await),
+                None => std::future::pending().await,
+            }
+        };
+        let terminal_gone = async {
+            let Some(hang_up) = &mut self.hang_up else {
+                return std::future::pending().await;
+            };
+            while hang_up.recv().await.is_some() {
+                if self.terminal.has_gone().await {
+                    return;
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = terminal_gone => "the terminal has gone",
+            _ = self.interrupt.recv() => "received SIGINT",
+            _ = self.terminate.recv() => "received SIGTERM",
+            () = stdin_closed => "stdin was closed",
+        }
+    }
+}
+
+async fn report(node: RaftNode) {
+    let mut watch = node.watch_status();
+    loop {
+        let line = status_json(&watch.borrow_and_update()).to_string();
+        // The node never waits for the reader; a slow reader gets the newest status next.
+        let printed = tokio::task::spawn_blocking(move || output::line(&line)).await;
+        if let Ok(Err(failure)) = printed {
+            if !failure.message.is_empty() {
+                tracing::error!("status output stopped: {}", failure.message);
+            }
+            return;
+        }
+        if watch.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn status_json(status: &Status) -> Value {
+    json!({
+        "connected": status.connected,
+        "role": status.role.map(|role| if status.witness { "witness" } else { role_name(role) }),
+        "term": status.term,
+        "leader": status.leader,
+        "metric": status.metric,
+        "leader_metric": status.leader_metric,
+        "is_leader": status.is_leader,
+        "last_index": status.last_index,
+        "commit_index": status.commit_index,
+        "applied_index": status.applied_index,
+        "applied_digest": status.applied_digest,
+        "voters": status.voters,
+        "missing_voters": status.missing_voters,
+        "trouble": status.trouble,
+        "legacy": status.legacy.as_ref().map(legacy_json),
+    })
+}
+
+fn legacy_json(legacy: &LegacyStatus) -> Value {
+    let leader = legacy.leader.as_ref();
+    let heard_at = leader.and_then(|led| led.heard_at.duration_since(SystemTime::UNIX_EPOCH).ok());
+    json!({
+        "nodes": legacy.nodes,
+        "follows": legacy.follows,
+        "leader": leader.map(|led| &led.node),
+        "leader_heard_at": heard_at.map(|at| at.as_secs()),
+    })
+}
+
+fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Learner => "learner",
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    }
+}

@@ -1,0 +1,144 @@
+//! `mqraft run` and `mqraft lock`. The module `crate::run` does the work.
+
+// Elsewhere the commands only refuse: they need subreapers, the parent-death signal and timers that count suspend.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::node::NodeArgs;
+use crate::context::Context;
+use crate::exit::Failure;
+#[cfg(target_os = "linux")]
+use crate::run::{self, Repeat, Settings, Site, Wanted};
+use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
+
+/// Runs a program on one site at a time: starts it once this site has won the election NAME,
+/// and ends it before another site may start it. The program's environment has
+/// MQRAFT_FENCING_TOKEN, MQRAFT_TERM, MQRAFT_NODE and MQRAFT_NAME.
+///
+/// With --data-dir, or any other flag of a node but --id, this process is a node of the cluster
+/// as well.
+#[derive(Args)]
+#[command(next_help_heading = "Program")]
+pub(crate) struct RunArgs {
+    /// Name of the election; sites with the same name exclude each other.
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    name: String,
+    /// Takes part in the cluster as a node, with the settings in the environment and in --config.
+    #[arg(long)]
+    node: bool,
+    /// Shell command that runs here after the program and before another site may start, when this
+    /// site gives up the election, cannot renew it or is killed; its time is limited by --grace.
+    #[arg(long, value_name = "CMD")]
+    on_demote: Option<OsString>,
+    /// Time for the program to end after SIGTERM, before it is killed.
+    #[arg(long, value_name = "TIME", default_value = "5s")]
+    grace: Span,
+    /// How long the others wait at most for a site that disappeared [default: 14.5s with a grace of 5s,
+    /// 22s with --on-demote]
+    #[arg(long, value_name = "TIME")]
+    ttl: Option<Span>,
+    /// Ends when the program ends, with its exit code; otherwise the program is started again.
+    #[arg(long)]
+    once: bool,
+    /// The program and its arguments.
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    node_args: NodeArgs,
+}
+
+/// Runs a program once while holding a lock; the lock is released when all its processes have
+/// ended.
+#[derive(Args)]
+#[command(next_help_heading = "Program")]
+pub(crate) struct LockArgs {
+    /// Name of the lock.
+    name: String,
+    /// How many may hold the lock at once; all must give the same number.
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    permits: u32,
+    /// Does not wait: exit code 1 if the lock is held.
+    #[arg(long)]
+    no_wait: bool,
+    /// Time for the program to end after SIGTERM, before it is killed.
+    #[arg(long, value_name = "TIME", default_value = "5s")]
+    grace: Span,
+    /// How long the lock outlives a holder that disappeared [default: 14.5s with a grace of 5s]
+    #[arg(long, value_name = "TIME")]
+    ttl: Option<Span>,
+    /// The program and its arguments.
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[cfg(target_os = "linux")]
+impl RunArgs {
+    /// The exit code is the program's.
+    pub(crate) async fn run(self, context: &Context) -> Result<ExitCode, Failure> {
+        let NodeArgs {
+            mut flags,
+            until_stdin_closes,
+        } = self.node_args;
+        // The environment and the file do not count: they may be those of another node on this machine.
+        let is_node = self.node || flags.describes_node() || until_stdin_closes;
+        let reader = if is_node {
+            Reader::Node
+        } else {
+            Reader::Client
+        };
+        let layer = context.settings(flags.layer(), reader)?;
+        let (machine, key_file) = (layer.id.clone(), layer.cluster_key_file.clone());
+        let site = match is_node {
+            true => Site::Node(Box::new(NodeSettings::resolve(layer)?)),
+            false => Site::Client(Box::new(Connection::resolve(&layer)?)),
+        };
+        let settings = Settings {
+            claim: Wanted::Election,
+            name: self.name,
+            node: machine.unwrap_or_else(places::host_name),
+            command: self.command,
+            on_demote: self.on_demote,
+            grace: self.grace.0,
+            ttl: self.ttl.map(|ttl| ttl.0),
+            repeat: if self.once {
+                Repeat::UntilItEnds
+            } else {
+                Repeat::Always
+            },
+            key_file,
+            until_stdin_closes,
+        };
+        run::run(settings, site).await
+    }
+}
+
+#[cfg(target_os = "linux")]
+impl LockArgs {
+    /// The exit code is the program's.
+    pub(crate) async fn run(self, context: &Context) -> Result<ExitCode, Failure> {
+        let layer = context.settings(self.connection.layer(), Reader::Client)?;
+        let site = Site::Client(Box::new(Connection::resolve(&layer)?));
+        let settings = Settings {
+            claim: Wanted::Lock {
+                permits: self.permits,
+                wait: !self.no_wait,
+            },
+            name: self.name,
+            node: layer.id.unwrap_or_else(places::host_name),
+            command: self.command,
+            on_demote: None,
+            grace: self.grace.0,
+            ttl: self.ttl.map(|ttl| ttl.0),
+            repeat: Repeat::Never,
+            key_file: layer.cluster_key_file,
+            until_stdin_closes: false,
+        };
+        run::run(settings, site).await
+    }
+}

@@ -1,0 +1,78 @@
+//! `mqraft events`.
+
+use std::time::Duration;
+
+use clap::Args;
+use raft_over_mqtt::{KeyEvent, KeyRange};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::exit::Failure;
+use crate::output::{self, Format};
+use crate::settings::ConnectionArgs;
+
+/// How often to ask which node leads, in case a change is not announced.
+const POLL: Duration = Duration::from_millis(500);
+
+/// The prefix of the keys that list the online nodes.
+const NODES: &str = "_/node/";
+
+/// Prints a line for each new leader, and for each node that comes online or goes offline.
+#[derive(Args)]
+pub(crate) struct Events {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Events {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let format = context.format;
+        let client = context.client(self.connection).await?;
+        let (online, mut nodes) = client
+            .kv()
+            .list_and_watch(KeyRange::Prefix(NODES.into()))
+            .await?;
+        for pair in online {
+            print_node(&KeyEvent::Put(pair), true, format)?;
+        }
+        let mut shown = None;
+        loop {
+            let leader = client
+                .leading(POLL)
+                .await?
+                .map(|status| (status.node, status.term));
+            if let Some((node, term)) = &leader
+                && leader != shown
+            {
+                output::answer(
+                    format,
+                    || format!("leader\t{node}\tterm {term}"),
+                    || json!({ "event": "leader", "node": node, "term": term }),
+                )?;
+                shown = leader;
+            }
+            tokio::select! {
+                event = nodes.next() => print_node(&event?, false, format)?,
+                changed = client.leader_changed(POLL) => changed?,
+            }
+        }
+    }
+}
+
+fn print_node(event: &KeyEvent, initially: bool, format: Format) -> Result<(), Failure> {
+    let key = String::from_utf8_lossy(event.key()).into_owned();
+    let node = key.strip_prefix(NODES).unwrap_or(&key).to_owned();
+    let (kind, record) = match event {
+        KeyEvent::Put(pair) if pair.version > 1 && !initially => ("changed", Some(&pair.value)),
+        KeyEvent::Put(pair) if initially => ("there", Some(&pair.value)),
+        KeyEvent::Put(pair) => ("arrived", Some(&pair.value)),
+        KeyEvent::Delete { .. } => ("departed", None),
+    };
+    let record: Option<Value> = record.and_then(|record| serde_json::from_slice(record).ok());
+    let revision = event.revision();
+    output::answer(
+        format,
+        || format!("{kind}\t{node}\trevision {revision}"),
+        || json!({ "event": kind, "node": node, "revision": revision, "record": record }),
+    )
+}

@@ -1,0 +1,228 @@
+//! Commands for single keys: `put`, `get`, `delete`, `cas` and `add`.
+
+use std::ffi::OsString;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use raft_over_mqtt::{Bytes, Error, LeaseId, Reading, Written, input};
+use serde_json::{Map, Value, json};
+
+use super::range::delete_prefix;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+use crate::settings::ConnectionArgs;
+
+/// Sets a key; returns once a majority has it on disk.
+#[derive(Args)]
+pub(crate) struct Put {
+    /// The key.
+    key: String,
+    /// The value.
+    #[arg(required_unless_present = "file", allow_negative_numbers = true)]
+    value: Option<OsString>,
+    /// Takes the value from a file; `-` is stdin.
+    #[arg(long, value_name = "FILE", conflicts_with = "value")]
+    file: Option<PathBuf>,
+    /// Deletes the key when this lease ends; see `lease grant`.
+    #[arg(long, value_name = "LEASE")]
+    lease: Option<u64>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Put {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        // Read before connecting: a slow pipe must not use up the timeout.
+        let value = match self.file {
+            Some(path) => read_bytes(&path)?.into(),
+            None => bytes(self.value.unwrap_or_default()),
+        };
+        let kv = context.kv(self.connection).await?;
+        let written = kv
+            .put_with(self.key.clone(), value, self.lease.map(LeaseId))
+            .await?;
+        show_write(&self.key, written, "", context.format)
+    }
+}
+
+/// Prints the value of a key byte for byte; exit code 1 if the key does not exist.
+#[derive(Args)]
+pub(crate) struct Get {
+    /// The key.
+    key: String,
+    /// Reads a node's own copy, which may be behind; needs no leader.
+    #[arg(long)]
+    stale: bool,
+    /// The node to ask [default: the first that answers]
+    #[arg(long, value_name = "NODE", requires = "stale")]
+    from: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Get {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let (key, from) = (self.key, self.from.as_deref());
+        let client = context.client(self.connection).await?;
+        if !self.stale {
+            let reading = client.kv().read(key.clone()).await?;
+            return show_reading(&key, &reading, None, context.format);
+        }
+        let read = client.get_stale(key.clone(), from).await;
+        let (node, reading) = read.map_err(|error| match error {
+            Error::TimedOut(timeout) => {
+                let whom = from.unwrap_or("any node");
+                let message = format!("no answer from {whom} in {timeout:?}: see `mqraft nodes`");
+                Failure::new(Exit::NoAnswer, message)
+            }
+            error => error.into(),
+        })?;
+        show_reading(&key, &reading, Some(&node), context.format)
+    }
+}
+
+/// Deletes a key; exit code 1 if it did not exist.
+#[derive(Args)]
+pub(crate) struct Delete {
+    /// The key.
+    key: String,
+    /// Deletes all keys that begin with KEY, a thousand at a time.
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Delete {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let kv = context.kv(self.connection).await?;
+        if self.all {
+            return delete_prefix(&kv, self.key, context.format).await;
+        }
+        let written = kv.delete(self.key.clone()).await?;
+        show_write(&self.key, written, "it was absent", context.format)
+    }
+}
+
+/// Sets a key if it has the expected value (compare and swap); exit code 1 if it has another value.
+#[derive(Args)]
+pub(crate) struct Cas {
+    /// The key.
+    key: String,
+    /// The new value.
+    #[arg(allow_negative_numbers = true)]
+    value: OsString,
+    /// The expected value.
+    #[arg(
+        long,
+        value_name = "VALUE",
+        required_unless_present = "absent",
+        allow_negative_numbers = true
+    )]
+    expect: Option<OsString>,
+    /// Expects that the key does not exist.
+    #[arg(long, conflicts_with = "expect")]
+    absent: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Cas {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let kv = context.kv(self.connection).await?;
+        let (expected, value) = (self.expect.map(bytes), Some(bytes(self.value)));
+        let written = kv
+            .compare_and_swap(self.key.clone(), expected, value)
+            .await?;
+        show_write(&self.key, written, "it has another value", context.format)
+    }
+}
+
+/// Adds to a key that holds a decimal number, and prints the sum; a key that does not exist
+/// counts as 0.
+#[derive(Args)]
+pub(crate) struct Add {
+    /// The key.
+    key: String,
+    /// The number to add.
+    #[arg(default_value_t = 1, allow_hyphen_values = true)]
+    delta: i64,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Add {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let kv = context.kv(self.connection).await?;
+        let sum = kv.add(self.key.clone(), self.delta).await?;
+        let json = || json!({ "key": self.key, "value": sum });
+        output::answer(context.format, || sum.to_string(), json)
+    }
+}
+
+fn bytes(text: OsString) -> Bytes {
+    text.into_encoded_bytes().into()
+}
+
+/// Reads a file, or stdin for `-`.
+pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+    let read = if path.as_os_str() == "-" {
+        let mut bytes = Vec::new();
+        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+    } else {
+        std::fs::read(path)
+    };
+    read.map_err(|error| {
+        let why = input::why_unreadable(&error);
+        Failure::usage(format!("cannot read {}: {why}", path.display()))
+    })
+}
+
+/// Prints the result of a write. If it changed nothing, the answer is negative and `why` is the reason.
+fn show_write(key: &str, written: Written, why: &str, format: Format) -> Result<(), Failure> {
+    let Written { revision, applied } = written;
+    output::answer(
+        format,
+        || match applied {
+            true => format!("revision {revision}"),
+            false => format!("nothing changed: {why} at revision {revision}"),
+        },
+        || json!({ "key": key, "applied": applied, "revision": revision }),
+    )?;
+    Failure::unless(applied)
+}
+
+fn show_reading(
+    key: &str,
+    reading: &Reading,
+    node: Option<&str>,
+    format: Format,
+) -> Result<(), Failure> {
+    let value = reading.value.as_ref().map(|value| &value.0);
+    match (format, value) {
+        (Format::Json, _) => output::line(&reading_json(key, reading, node).to_string())?,
+        (Format::Text, Some(value)) => output::bytes(value)?,
+        (Format::Text, None) => {}
+    }
+    Failure::unless(value.is_some())
+}
+
+fn reading_json(key: &str, reading: &Reading, node: Option<&str>) -> Value {
+    let mut object = Map::new();
+    object.insert("key".to_owned(), json!(key));
+    match &reading.value {
+        Some(value) => output::insert_bytes(&mut object, "value", &value.0),
+        None => {
+            object.insert("value".to_owned(), Value::Null);
+        }
+    }
+    object.insert("revision".to_owned(), json!(reading.revision));
+    let modified = reading.value.as_ref().map(|_| reading.modified);
+    object.insert("modified".to_owned(), json!(modified));
+    if let Some(node) = node {
+        object.insert("node".to_owned(), json!(node));
+    }
+    Value::Object(object)
+}

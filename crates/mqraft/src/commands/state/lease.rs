@@ -1,0 +1,161 @@
+//! `mqraft lease`.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use raft_over_mqtt::{Error, Granted, Kv, LeaseId};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+use crate::settings::{ConnectionArgs, Span};
+
+/// Manages leases; keys attached to a lease are deleted when it expires.
+#[derive(Subcommand)]
+pub(crate) enum LeaseCommand {
+    /// Creates a lease and prints its number.
+    Grant {
+        /// Time to live without a keep-alive, 100ms to a year.
+        ttl: Span,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Keeps a lease alive until interrupted; exit code 1 when it has expired.
+    KeepAlive {
+        /// The lease.
+        lease: u64,
+        /// Sends one keep-alive and ends.
+        #[arg(long)]
+        once: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Ends a lease and deletes its keys.
+    Revoke {
+        /// The lease.
+        lease: u64,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Shows a lease: its time left and its keys.
+    Show {
+        /// The lease.
+        lease: u64,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Lists all leases.
+    List {
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+}
+
+impl LeaseCommand {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let format = context.format;
+        match self {
+            LeaseCommand::Grant { ttl, connection } => {
+                let kv = context.kv(connection).await?;
+                let granted = kv.grant(ttl.0).await?;
+                show(&granted, format)?;
+            }
+            LeaseCommand::KeepAlive {
+                lease,
+                once,
+                connection,
+            } => {
+                let kv = context.kv(connection).await?;
+                return keep_alive(&kv, LeaseId(lease), once, format).await;
+            }
+            LeaseCommand::Revoke { lease, connection } => {
+                let kv = context.kv(connection).await?;
+                let written = kv.revoke(LeaseId(lease)).await.map_err(gone(lease))?;
+                let revision = written.revision;
+                output::answer(
+                    format,
+                    || format!("revision {revision}"),
+                    || json!({ "lease": lease, "revision": revision }),
+                )?;
+            }
+            LeaseCommand::Show { lease, connection } => {
+                let kv = context.kv(connection).await?;
+                let status = kv.lease(LeaseId(lease)).await.map_err(gone(lease))?;
+                let time = |ms| Duration::from_millis(ms);
+                output::answer(
+                    format,
+                    || {
+                        let (ttl, left) = (time(status.ttl_ms), time(status.remaining_ms));
+                        format!("ends in {left:?} of {ttl:?}, with {} keys", status.keys)
+                    },
+                    || {
+                        json!({
+                            "lease": lease,
+                            "ttl_ms": status.ttl_ms,
+                            "remaining_ms": status.remaining_ms,
+                            "keys": status.keys,
+                        })
+                    },
+                )?;
+            }
+            LeaseCommand::List { connection } => {
+                let kv = context.kv(connection).await?;
+                let leases = kv.leases().await?;
+                match format {
+                    Format::Text => leases
+                        .iter()
+                        .try_for_each(|lease| output::line(&lease.to_string()))?,
+                    Format::Json => {
+                        let leases: Vec<u64> = leases.iter().map(|lease| lease.0).collect();
+                        output::line(&json!({ "leases": leases }).to_string())?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps a lease alive three times in its time to live, until it ends.
+async fn keep_alive(kv: &Kv, lease: LeaseId, once: bool, format: Format) -> Result<(), Failure> {
+    let mut until = None;
+    loop {
+        match kv.keep_alive(lease).await {
+            Ok(granted) => {
+                show(&granted, format)?;
+                if once {
+                    return Ok(());
+                }
+                until = Some(granted.until());
+                // The time that the answer took counts.
+                let left = granted.until().since(raft_over_mqtt::now());
+                let ttl = Duration::from_millis(granted.grant.ttl_ms);
+                tokio::time::sleep(left.saturating_sub(ttl * 2 / 3).max(ttl / 12)).await;
+            }
+            // While the lease may be alive, the next try may reach a leader.
+            Err(Error::TimedOut(_) | Error::Busy)
+                if until.is_some_and(|until| raft_over_mqtt::now() < until) => {}
+            Err(error) => return Err(gone(lease.0)(error)),
+        }
+    }
+}
+
+fn show(granted: &Granted, format: Format) -> Result<(), Failure> {
+    let (lease, ttl_ms) = (granted.lease().0, granted.grant.ttl_ms);
+    output::answer(
+        format,
+        || lease.to_string(),
+        || json!({ "lease": lease, "ttl_ms": ttl_ms }),
+    )
+}
+
+fn gone(lease: u64) -> impl Fn(Error) -> Failure {
+    move |error| match error {
+        Error::NoSuchLease => Failure::new(
+            Exit::Negative,
+            format!("there is no lease {lease}: it has ended or never existed"),
+        ),
+        error => error.into(),
+    }
+}

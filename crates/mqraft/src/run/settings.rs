@@ -1,0 +1,71 @@
+//! The settings of `mqraft run` and `mqraft lock`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::program::shell_line_fault;
+use super::supervisor::Repeat;
+use super::timing::Timing;
+use crate::exit::Failure;
+
+/// The drift that a cluster assumes unless it has settled another.
+pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
+
+/// What to run, and how.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    /// What the program is to have before it runs.
+    pub(crate) claim: Wanted,
+    pub(crate) name: String,
+    /// This site.
+    pub(crate) node: String,
+    pub(crate) command: Vec<OsString>,
+    pub(crate) on_demote: Option<OsString>,
+    pub(crate) grace: Duration,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) repeat: Repeat,
+    /// Followed while the program runs.
+    pub(crate) key_file: Option<PathBuf>,
+    /// The end of stdin is as good as SIGTERM.
+    pub(crate) until_stdin_closes: bool,
+}
+
+impl Settings {
+    pub(super) fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
+        match self.on_demote {
+            Some(_) => Timing::with_demotion(self.grace, self.ttl, drift_ppm),
+            None => Timing::new(self.grace, self.ttl, drift_ppm),
+        }
+    }
+
+    /// Warns of what `--on-demote` lacks. The program can run all the same, so nothing is refused.
+    pub(super) fn check_demotion(&self, timing: Timing) {
+        let Some(line) = &self.on_demote else { return };
+        if let Some(why) = shell_line_fault(line) {
+            tracing::warn!("--on-demote will fail, correct the command: {why}");
+        }
+        if let Some(warning) = timing.too_short_to_demote(USUAL_DRIFT_PPM) {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// What is contended for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// To win the election of the name.
+    Election,
+    /// One of so many places of the lock of the name; with `wait` unset only if one is free now.
+    Lock { permits: u32, wait: bool },
+}
+
+impl Wanted {
+    /// The claim in messages.
+    pub(super) fn called(self, name: &str) -> String {
+        match self {
+            Wanted::Election => format!("election {name:?}"),
+            Wanted::Lock { .. } => format!("lock {name:?}"),
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Messages of the watchdog, which has no log.
+
+use std::io::{self, Write};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+/// A line on stderr, if that takes it at once: a reader that hangs must not keep this process alive.
+pub(super) fn say(what: &str) {
+    let stderr = io::stderr();
+    let mut fds = [PollFd::new(&stderr, PollFlags::OUT)];
+    let at_once = Timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    if poll(&mut fds, Some(&at_once)).is_ok_and(|ready| ready > 0) {
+        let _ = (&stderr).write_all(format!("mqraft: {what}\n").as_bytes());
+    }
+}

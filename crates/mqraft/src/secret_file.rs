@@ -1,0 +1,57 @@
+//! New files that only their owner can read.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+
+use raft_over_mqtt::leave_to_owner;
+
+use crate::exit::{Exit, Failure};
+
+/// The mode of a file that only its owner may read.
+pub(crate) const SECRET: u32 = 0o600;
+
+/// Writes a cluster key, never over an existing file: the key in that file may be the only copy.
+pub(crate) fn write_key(path: &Path, key: &str) -> Result<(), Failure> {
+    let written = create(path, format!("{key}\n").as_bytes(), SECRET);
+    written.map_err(|error| {
+        let why = match error.kind() {
+            ErrorKind::AlreadyExists => {
+                "the file exists, and may hold the only copy of a cluster key; choose another name"
+                    .to_owned()
+            }
+            ErrorKind::NotFound => "its directory does not exist; create it first".to_owned(),
+            _ => error.to_string(),
+        };
+        Failure::new(
+            Exit::Disk,
+            format!("cannot write {}: {why}", path.display()),
+        )
+    })
+}
+
+/// Makes a new file with this content, or none; `mode` is its mode where the umask allows that.
+pub(crate) fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true);
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    let mut file = options.open(path)?;
+    let written = file
+        .write_all(bytes)
+        .and_then(|()| leave_to_owner(&file, path))
+        .and_then(|()| file.sync_all());
+    if written.is_err() {
+        // A partial file would block the next attempt. The first error is the one to report.
+        let _ = fs::remove_file(path);
+    }
+    written
+}
+
+/// Gives an existing file of root's to the owner of its directory, as [`create`] does.
+pub(crate) fn give_to_owner(path: &Path) -> io::Result<()> {
+    match leave_to_owner(&File::open(path)?, path) {
+        // A user who may only read the file cannot change its owner.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        given => given,
+    }
+}

@@ -1,0 +1,82 @@
+//! Asks all nodes for their status.
+
+use std::time::Duration;
+
+use raft_over_mqtt::{AgreedMembers, Client, NodeStatus};
+
+use crate::exit::{Exit, Failure};
+
+/// How long to wait for nodes that may not be there, once the others have answered.
+pub(crate) const STATUS_WAIT: Duration = Duration::from_millis(500);
+
+/// How long to wait for the first answer. Over a mobile network a client that nodes do not know yet may need most of it.
+pub(crate) const FIRST_WAIT: Duration = Duration::from_secs(3);
+
+/// How long `nodes` and `status` wait for the agreed list, once nodes have answered.
+const AGREED_WAIT: Duration = Duration::from_secs(1);
+
+/// The statuses of all nodes that are online; an error if there is none.
+pub(crate) async fn ask_all(client: &Client) -> Result<Vec<NodeStatus>, Failure> {
+    let timeout = client.timeout();
+    let left = timeout.left();
+    let (first, wait) = (FIRST_WAIT.min(left), STATUS_WAIT.min(left));
+    let statuses = client.statuses_after_first(first, wait).await?;
+    if statuses.is_empty() {
+        return Err(Failure::new(
+            Exit::NoAnswer,
+            "no node answered: check that nodes run, that --cluster, --prefix and the cluster key match theirs, and that the broker's access list lets this user ask them",
+        ));
+    }
+    match timeout.follows_link() && lacks_voters(&statuses) {
+        true => with_far_voters(client, statuses).await,
+        false => Ok(statuses),
+    }
+}
+
+/// Whether nodes name a leader that has not answered, or a leader has, and a minority of its voters has not.
+fn lacks_voters(statuses: &[NodeStatus]) -> bool {
+    let has_answered = |node: &&String| statuses.iter().any(|status| status.node == **node);
+    statuses.iter().any(|status| {
+        let answered = status.voters.iter().filter(has_answered).count();
+        let lacks_a_minority = answered < status.voters.len() && 2 * answered > status.voters.len();
+        let lacks_leader = status.leader.iter().any(|leader| !has_answered(&leader));
+        (status.is_leader && lacks_a_minority) || lacks_leader
+    })
+}
+
+/// Asks once more if the cluster's lease shows that some voter is on a slow link.
+async fn with_far_voters(
+    client: &Client,
+    near: Vec<NodeStatus>,
+) -> Result<Vec<NodeStatus>, Failure> {
+    // Followers name a leader only while they hear it, so one that has not answered is far away.
+    let has_leader = near.iter().any(|status| status.role == "leader");
+    let wait = if has_leader {
+        STATUS_WAIT
+    } else {
+        client.timeout().left()
+    };
+    let members = client.kv().with_timeout_or_longer(wait).members().await;
+    let round_trip = members.map_or(Duration::ZERO, |members| members.settings.round_trip());
+    if round_trip.is_zero() {
+        return Ok(near);
+    }
+    let all = client.statuses(client.status_wait(STATUS_WAIT)).await?;
+    Ok(if all.len() > near.len() { all } else { near })
+}
+
+/// The leader that the newest term's nodes name, and that term.
+pub(crate) fn leader_of(statuses: &[NodeStatus]) -> Option<(String, u64)> {
+    let named = statuses
+        .iter()
+        .filter_map(|status| Some((status.leader.clone()?, status.term)));
+    named.max_by_key(|(_, term)| *term)
+}
+
+/// The agreed list of online nodes; `None` without a leader.
+pub(crate) async fn agreed(client: &Client) -> Option<AgreedMembers> {
+    let wait = client.status_wait(AGREED_WAIT).min(client.timeout().left());
+    let kv = client.kv().with_timeout(wait);
+    let agreed = AgreedMembers::watch(&kv).await.ok();
+    agreed.map(|(members, _)| members)
+}
