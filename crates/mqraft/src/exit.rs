@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
-use raft_over_mqtt::{DisconnectReason, Error};
+use raft_over_mqtt::{DisconnectReason, Error, ErrorKind};
 
 /// What `--help` and docs/cli.md say about exit codes.
 pub(crate) const EXIT_CODES: &str = "\
@@ -131,30 +131,14 @@ pub(crate) fn hint_at_refusal(hint: String) {
 }
 
 fn exit_of(error: &Error) -> Exit {
-    match error {
-        Error::Ended(cause) => exit_of(cause),
-        Error::Connect(_) => Exit::Broker,
-        Error::TimedOut(_) | Error::NotFormed { .. } | Error::Busy | Error::NotYet(..) => {
-            Exit::NoAnswer
-        }
-        Error::Refused(_) | Error::NoSuchLease | Error::Full(_) | Error::Compacted { .. } => {
-            Exit::Negative
-        }
-        Error::Unknown(_) => Exit::OutcomeUnknown,
-        Error::Open(_)
-        | Error::Disk(_)
-        | Error::Formation(_)
-        | Error::Unfinished(_)
-        | Error::NotWritten { .. }
-        | Error::NotRecovered { .. }
-        | Error::File { .. }
-        | Error::Snapshot { .. }
-        | Error::Copy(_)
-        | Error::Found(_)
-        | Error::NotEmpty(_) => Exit::Disk,
-        Error::Stopped(_) | Error::Closed | Error::Random(_) => Exit::Stopped,
-        // What is left was wrong in what we were given; so is, by its default, what a later
-        // version of the library adds.
+    use ErrorKind as Kind;
+    match error.root_cause().kind() {
+        Kind::Refused | Kind::LeaseEnded | Kind::Full | Kind::Compacted => Exit::Negative,
+        Kind::Broker => Exit::Broker,
+        Kind::TimedOut | Kind::NotFormed | Kind::Busy | Kind::NotYet => Exit::NoAnswer,
+        Kind::Unknown => Exit::OutcomeUnknown,
+        Kind::DataDir | Kind::File => Exit::Disk,
+        Kind::Stopped | Kind::Closed => Exit::Stopped,
         _ => Exit::Usage,
     }
 }

@@ -1,11 +1,12 @@
 //! The node inside `mqraft node` and `mqraft run --node`: its start, its reloading of files and its shutdown.
 
+use std::path::Path;
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, Mqtt, RaftNode, Role};
+use raft_over_mqtt::{Error, ErrorKind, Mqtt, OpenError, RaftNode, Role};
 use tokio::signal::unix::{Signal, SignalKind};
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 #[cfg(feature = "http")]
 use crate::http;
 use crate::interrupt::listen;
@@ -93,7 +94,12 @@ impl Running {
 /// The store names its files without the directory, and an operator may have several nodes.
 fn in_data_dir(data_dir: &str, error: &Error) -> Failure {
     let mut failure = Failure::from(error);
-    if failure.exit == Exit::Disk && !failure.message.contains(data_dir) {
+    let names_directory = match error.root_cause() {
+        Error::Open(OpenError::Locked { .. } | OpenError::ForeignDirectory { .. }) => true,
+        Error::Open(OpenError::Unreadable { file, .. }) => Path::new(file).starts_with(data_dir),
+        _ => false,
+    };
+    if error.root_cause().kind() == ErrorKind::DataDir && !names_directory {
         failure.message = format!("data directory {data_dir}: {}", failure.message);
     }
     failure

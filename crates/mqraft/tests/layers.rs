@@ -66,12 +66,7 @@ const IMPURE: [&str; 13] = [
 const WITH_CIRCLES: [&str; 2] = ["raft", "sim"];
 
 /// One file of each circle that is yet to be resolved. This list only gets shorter.
-const KNOWN_CIRCLES: [&str; 4] = [
-    "doctor/findings.rs",
-    "http/src/server.rs",
-    "settings/layer.rs",
-    "mqraft/src/http.rs",
-];
+const KNOWN_CIRCLES: [&str; 2] = ["doctor/findings.rs", "http/src/server.rs"];
 
 fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -12,7 +12,7 @@ use super::node::NodeArgs;
 use crate::context::Context;
 use crate::exit::Failure;
 #[cfg(target_os = "linux")]
-use crate::run::{self, Repeat, Settings, Site, Wanted};
+use crate::run::{self, Repeat, Settings, Wanted};
 use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
 
 /// Runs a program on one site at a time: starts it once this site has won the election NAME,
@@ -93,15 +93,10 @@ impl RunArgs {
             Reader::Client
         };
         let layer = context.settings(flags.layer(), reader)?;
-        let (machine, key_file) = (layer.id.clone(), layer.cluster_key_file.clone());
-        let site = match is_node {
-            true => Site::Node(Box::new(NodeSettings::resolve(layer)?)),
-            false => Site::Client(Box::new(Connection::resolve(&layer)?)),
-        };
         let settings = Settings {
             claim: Wanted::Election,
             name: self.name,
-            node: machine.unwrap_or_else(places::host_name),
+            node: layer.id.clone().unwrap_or_else(places::host_name),
             command: self.command,
             on_demote: self.on_demote,
             grace: self.grace.0,
@@ -111,10 +106,13 @@ impl RunArgs {
             } else {
                 Repeat::Always
             },
-            key_file,
+            key_file: layer.cluster_key_file.clone(),
             until_stdin_closes,
         };
-        run::run(settings, site).await
+        match is_node {
+            true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
+            false => run::as_client(settings, Connection::resolve(&layer)?).await,
+        }
     }
 }
 
@@ -123,7 +121,7 @@ impl LockArgs {
     /// The exit code is the program's.
     pub(crate) async fn run(self, context: &Context) -> Result<ExitCode, Failure> {
         let layer = context.settings(self.connection.layer(), Reader::Client)?;
-        let site = Site::Client(Box::new(Connection::resolve(&layer)?));
+        let connection = Connection::resolve(&layer)?;
         let settings = Settings {
             claim: Wanted::Lock {
                 permits: self.permits,
@@ -139,6 +137,6 @@ impl LockArgs {
             key_file: layer.cluster_key_file,
             until_stdin_closes: false,
         };
-        run::run(settings, site).await
+        run::as_client(settings, connection).await
     }
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use raft_over_mqtt::{
-    Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Session, Transaction,
+    Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, Session, Transaction,
 };
 
 /// After how long the holder of a lock writes its site's name.
@@ -58,7 +58,7 @@ pub(super) async fn name_lock_holders<T>(
 
 /// The holders of a lock, to be appended to a message; nothing if they cannot be read.
 pub(super) async fn lock_holders(session: &Session, name: &str, permits: u32) -> String {
-    let range = KeyRange::Prefix(format!("_/lock/{name}/").into());
+    let range = KeyRange::Prefix(format!("{}{name}/", Queue::Lock.root()).into());
     let listed = session.kv().list(range).await;
     let mut queue = listed.map_or(Vec::new(), |list| list.pairs);
     queue.retain(|entry| entry.lease != session.lease());
@@ -114,7 +114,7 @@ impl Winners<'_> {
     }
 
     async fn watch(&mut self) -> Result<Infallible, Error> {
-        let range = KeyRange::Prefix(format!("_/election/{}/", self.name).into());
+        let range = KeyRange::Prefix(format!("{}{}/", Queue::Election.root(), self.name).into());
         let (mut queue, mut changes) = self.session.kv().list_and_watch(range).await?;
         loop {
             if let Some(winner) = queue.iter().min_by_key(|entry| entry.created) {

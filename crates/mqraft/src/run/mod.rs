@@ -10,12 +10,13 @@
 //!                                                                                         command
 //! ```
 //!
-//! The claim is asked of the cluster: through a connection of its own or, where this process is a node,
-//! through that. `timing.rs` says when what has to happen, `family.rs` finds the processes. This file connects them:
+//! `contact.rs` reaches the cluster, through a client or through the node in this process. `timing.rs` has the
+//! deadlines, `family.rs` finds the processes. This file connects them:
 //! it waits for whatever comes first, asks the supervisor and carries out what it says.
 
 mod attachment;
 mod claim;
+mod contact;
 mod family;
 mod guarded;
 mod holder;
@@ -30,7 +31,9 @@ pub(crate) mod watchdog;
 
 use std::collections::VecDeque;
 use std::process::ExitCode;
+use std::sync::Arc;
 
+use raft_over_mqtt::Cluster;
 use rustix::process::{Signal, kill_current_process_group};
 
 use crate::exit::{Exit, Failure};
@@ -40,7 +43,8 @@ use crate::node::Running;
 use crate::service;
 use crate::settings::{Connection, NodeSettings};
 use attachment::Attachment;
-use claim::{Access, Claim, Cluster, Contact, Present};
+use claim::Claim;
+use contact::Contact;
 use guarded::Event;
 use order::Order;
 use program::must_exist;
@@ -52,55 +56,52 @@ pub(crate) use supervisor::Repeat;
 use supervisor::{Grant, Input, Output, Rules, Supervisor};
 use timing::{Limits, Moment};
 
-/// What this process is in the cluster.
-pub(crate) enum Site {
-    /// A client of nodes elsewhere.
-    Client(Box<Connection>),
-    /// One of its nodes.
-    Node(Box<NodeSettings>),
+/// Runs the program under the claim, as a client of the cluster. The exit code is the program's.
+pub(crate) async fn as_client(
+    settings: Settings,
+    connection: Connection,
+) -> Result<ExitCode, Failure> {
+    let (signals, terminal) = prepare(&settings)?;
+    service::ready(None);
+    let contact = Contact::through_client(&connection, &settings);
+    supervise(settings.clone(), contact, signals, terminal).await
 }
 
-/// Runs the program when the claim is ours, as often as it is to be repeated and until a signal ends it.
-/// The exit code is then the program's.
-pub(crate) async fn run(settings: Settings, site: Site) -> Result<ExitCode, Failure> {
-    let timing = settings.timing(USUAL_DRIFT_PPM)?;
-    must_exist(&settings.command)?;
-    family::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
-    let terminal = Terminal::at_start();
-    let signals = Signals::listen(settings.until_stdin_closes).map_err(deaf)?;
-    settings.check_demotion(timing);
-    let node = match site {
-        Site::Client(connection) => {
-            service::ready(None);
-            let access = Access::Connection(connection);
-            return supervise(settings, access, signals, terminal).await;
-        }
-        Site::Node(node) => Running::start(*node, false).await?,
-    };
+/// As [`as_client`], with a node of the cluster in this process.
+pub(crate) async fn as_node(settings: Settings, node: NodeSettings) -> Result<ExitCode, Failure> {
+    let (signals, terminal) = prepare(&settings)?;
+    let node = Running::start(node, false).await?;
     service::ready(Some(node.node.clone()));
-    let access = Access::Node(node.node.clone());
-    let code = supervise(settings, access, signals, terminal).await;
-    // Last: the node gives the claim up before, and others hear at once that it is free.
+    let contact = Contact::through_node(&node.node, &settings);
+    let code = supervise(settings.clone(), contact, signals, terminal).await;
+    // The node ends last: it has released the claim by now, so others hear at once that the claim is free.
     let ended = node.end("`mqraft run` ends").await;
     let code = code?;
     ended?;
     Ok(code)
 }
 
+/// Checks the settings, and prepares this process to supervise a program.
+fn prepare(settings: &Settings) -> Result<(Signals, Terminal), Failure> {
+    let timing = settings.timing(USUAL_DRIFT_PPM)?;
+    must_exist(&settings.command)?;
+    family::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
+    let terminal = Terminal::at_start();
+    let signals = Signals::listen(settings.until_stdin_closes).map_err(deaf)?;
+    settings.check_demotion(timing);
+    Ok((signals, terminal))
+}
+
 /// Finds the cluster, and runs the program there.
 async fn supervise(
     settings: Settings,
-    access: Access,
+    contact: impl Future<Output = Result<Contact, Failure>>,
     mut signals: Signals,
     terminal: Terminal,
 ) -> Result<ExitCode, Failure> {
     service::status("waiting for the cluster");
     let contact = tokio::select! {
-        contact = Contact::find(&access, &settings) => contact?,
-        ended = access.stopped() => {
-            ended?;
-            return Err(Failure::new(Exit::Stopped, "the node has stopped"));
-        }
+        contact = contact => Arc::new(contact?),
         signal = told_to_end(&mut signals, terminal) => {
             return Ok(ExitCode::from(settings.repeat.code_of_nothing(signal?)));
         }
@@ -110,8 +111,8 @@ async fn supervise(
     if attachment.lacks_job_control() {
         signals.catch_ctrl_z().map_err(deaf)?;
     }
-    let claim = Claim::contend(&contact, &access, &settings, timing);
-    tracing::info!("waiting for {}", settings.claim.called(&settings.name));
+    let claim = Claim::contend(Arc::clone(&contact), &settings, timing);
+    tracing::info!("waiting for {}", settings.claim_in_words());
     let rules = Rules {
         timing,
         repeat: settings.repeat,
@@ -123,7 +124,7 @@ async fn supervise(
         attachment,
         delivered: None,
         settings,
-        cluster: contact.cluster,
+        contact,
         node_ended: None,
         signals,
         terminal,
@@ -139,7 +140,7 @@ struct Runner {
     supervisor: Supervisor,
     settings: Settings,
     key_file: Option<FollowedKeyFile>,
-    cluster: Present,
+    contact: Arc<Contact>,
     /// How the node in this process has stopped by itself.
     node_ended: Option<Result<(), Failure>>,
     signals: Signals,
@@ -184,7 +185,7 @@ impl Runner {
     async fn next(&mut self) -> Result<Input, Failure> {
         let now = Moment::now();
         let deadline = self.supervisor.deadline(now);
-        let cluster = self.cluster.get();
+        let cluster = self.contact.cluster();
         let timer = async {
             match deadline {
                 Some(at) => raft_over_mqtt::sleep_until(at.into()).await,
@@ -194,7 +195,7 @@ impl Runner {
         Ok(tokio::select! {
             // First: the claim hears of it too, and would take it for lost.
             biased;
-            ended = cluster.stopped(), if self.node_ended.is_none() => self.node_stopped(ended),
+            ended = cluster.stopped(), if self.node_ended.is_none() => self.node_stopped(ended.map_err(Failure::from)),
             arrival = self.signals.next() => self.on_signal(arrival.map_err(deaf)?).await,
             input = next_of_claim(&mut self.claim) => self.heard(input?),
             event = next_of(&mut self.promotion) => self.on_event(event),
@@ -259,7 +260,8 @@ impl Runner {
 
     /// Reads the key file again; `told` if a signal asked for it. A node does so by itself.
     async fn look_for_keys(&mut self, told: bool) {
-        let (Some(file), Cluster::Client(client)) = (&mut self.key_file, self.cluster.get()) else {
+        let (Some(file), Cluster::Client(client)) = (&mut self.key_file, self.contact.cluster())
+        else {
             return;
         };
         let set = async |keys| client.set_keys(keys).await;
@@ -271,7 +273,7 @@ impl Runner {
 
     /// Tells the service manager what has changed.
     fn tell(&mut self) {
-        let claim = self.settings.claim.called(&self.settings.name);
+        let claim = self.settings.claim_in_words();
         let text = self.supervisor.in_words(&claim);
         if text != self.told {
             if self.supervisor.is_ending() {
@@ -283,7 +285,7 @@ impl Runner {
     }
 
     fn heard(&self, input: Input) -> Input {
-        let what = self.settings.claim.called(&self.settings.name);
+        let what = self.settings.claim_in_words();
         match input {
             Input::Granted(grant) => {
                 let verb = match self.settings.claim {

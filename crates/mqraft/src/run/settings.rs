@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raft_over_mqtt::Claim;
+
 use super::program::shell_line_fault;
 use super::supervisor::Repeat;
 use super::timing::Timing;
@@ -32,6 +34,22 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    pub(super) fn to_claim(&self) -> Claim {
+        let (name, value) = (self.name.clone(), self.node.clone().into());
+        match self.claim {
+            Wanted::Election => Claim::Election { name, value },
+            Wanted::Lock { permits, .. } => Claim::Lock { name, permits },
+        }
+    }
+
+    /// The claim as messages name it.
+    pub(super) fn claim_in_words(&self) -> String {
+        match self.claim {
+            Wanted::Election => format!("election {:?}", self.name),
+            Wanted::Lock { .. } => format!("lock {:?}", self.name),
+        }
+    }
+
     pub(super) fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
         match self.on_demote {
             Some(_) => Timing::with_demotion(self.grace, self.ttl, drift_ppm),
@@ -58,14 +76,4 @@ pub(crate) enum Wanted {
     Election,
     /// One of so many places of the lock of the name; with `wait` unset only if one is free now.
     Lock { permits: u32, wait: bool },
-}
-
-impl Wanted {
-    /// The claim in messages.
-    pub(super) fn called(self, name: &str) -> String {
-        match self {
-            Wanted::Election => format!("election {name:?}"),
-            Wanted::Lock { .. } => format!("lock {name:?}"),
-        }
-    }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::broker::EmbeddedBroker;
-use raft_over_mqtt::{Mqtt, Remote};
+use raft_over_mqtt::{Client, Kv, Mqtt};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 
@@ -97,7 +97,9 @@ fn cluster(broker: &EmbeddedBroker, args: &DemoArgs) -> Cluster {
 struct Stage {
     view: View,
     nodes: Vec<Node>,
-    writer: Arc<Mutex<Remote>>,
+    writer: Arc<Mutex<Kv>>,
+    /// Keeps the connection of `writer` open.
+    _client: Client,
     takeover: Option<Takeover>,
     takeovers: u32,
     news: mpsc::UnboundedReceiver<News>,
@@ -141,13 +143,14 @@ impl Stage {
         }
         view.draw(&nodes);
         let mqtt = Mqtt::new(&broker.url())?;
-        let remote = Remote::connect(mqtt, "raft", &cluster.name, None, DEADLINE).await?;
-        let writer = Arc::new(Mutex::new(remote));
+        let client = Client::connect(mqtt, "raft", &cluster.name, None, DEADLINE).await?;
+        let writer = Arc::new(Mutex::new(client.kv()));
         tokio::spawn(write_all_the_time(Arc::clone(&writer)));
         Ok(Stage {
             view,
             nodes,
             writer,
+            _client: client,
             takeover: None,
             takeovers: 0,
             news,
@@ -201,7 +204,7 @@ impl Stage {
         &mut self,
         victim: usize,
         since: Instant,
-        writer: impl Future<Output = OwnedMutexGuard<Remote>> + Send + 'static,
+        writer: impl Future<Output = OwnedMutexGuard<Kv>> + Send + 'static,
     ) {
         self.takeovers += 1;
         let number = self.takeovers;
@@ -350,7 +353,7 @@ impl Stage {
     }
 }
 
-async fn write_all_the_time(writer: Arc<Mutex<Remote>>) {
+async fn write_all_the_time(writer: Arc<Mutex<Kv>>) {
     for number in 1_u64.. {
         // A write that fails is tried again as the next one.
         let _ = writer
