@@ -19,7 +19,7 @@ use crate::output::{self, Format};
 use crate::run::watchdog;
 use crate::settings::LogFlags;
 
-/// Where settings come from, for `--help`.
+/// The sources of settings, for `--help`.
 const SETTINGS: &str = "\
 Settings: flags override the environment, which overrides --config FILE and the defaults.
   --data-dir DIR is MQRAFT_DATA_DIR=DIR in the environment and data-dir = \"DIR\" in the file, and

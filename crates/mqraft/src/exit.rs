@@ -5,16 +5,16 @@ use std::sync::{Arc, OnceLock};
 
 use raft_over_mqtt::{DisconnectReason, Error, ErrorKind};
 
-/// What `--help` and docs/cli.md say about exit codes.
+/// The exit codes, as `--help` and docs/cli.md list them.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  done
-  1  a negative answer: no such key, no leader, another value than expected, a change refused, a broker that is not fit, a cluster that is not well (`status --check`)
+  1  a negative answer: no such key, no leader, an unexpected value, a refused change, an unfit broker, an unhealthy cluster (`status --check`)
   2  wrong usage or configuration
-  3  the broker cannot be reached or refused us
+  3  the broker cannot be reached or refused the connection
   4  no answer in time; nothing was changed
-  5  outcome unknown: it may have been done or may yet be
-  6  the data directory, a snapshot or their disk; or stdout, which did not take the answer
+  5  outcome unknown: the change may have been made or may yet be
+  6  the data directory, a snapshot or their disk failed, or stdout did not take the answer
   7  the node had to stop, for instance because its name is taken";
 
 /// Why a command did not succeed, by what a script can do about it.
@@ -37,7 +37,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// A command's bad end. An empty message: the answer itself is the output, as for an absent key.
+/// The failure of a command. The message is empty if the answer was printed, as for an absent key.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
@@ -121,10 +121,10 @@ impl From<&Error> for Failure {
     }
 }
 
-/// What may be wrong with the password that this process was given.
+/// A possible mistake in the password that this process was given.
 static HINT: OnceLock<String> = OnceLock::new();
 
-/// Has this said beside a broker's refusal, and in the log of a node, which may wait for the broker.
+/// Adds a hint to a broker's refusal. Also logs it, since a node may keep waiting for the broker.
 pub(crate) fn hint_at_refusal(hint: String) {
     tracing::warn!("{hint}");
     let _ = HINT.set(hint);

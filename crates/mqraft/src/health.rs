@@ -12,7 +12,7 @@ use crate::output;
 /// The width of the page.
 const WIDTH: usize = 80;
 
-/// What nodes have answered.
+/// The answers of the nodes.
 pub(crate) struct Answers<'a> {
     pub(crate) statuses: &'a [NodeStatus],
     pub(crate) leader: Option<&'a str>,
@@ -122,7 +122,7 @@ fn without_a_vote(status: &NodeStatus, agreed: Option<&AgreedMembers>) -> &'stat
     }
 }
 
-/// What the nodes report, a line each; what several report in the same words stands there once.
+/// The problems that nodes report, a line each; identical reports share a line.
 pub(crate) fn problems(statuses: &[NodeStatus]) -> Vec<String> {
     let mut found: Vec<(&String, Vec<&str>)> = Vec::new();
     for status in statuses {
@@ -143,7 +143,7 @@ pub(crate) fn problems(statuses: &[NodeStatus]) -> Vec<String> {
 pub(crate) enum Condition {
     /// All voters are online, and no node reports a problem.
     Ok,
-    /// It works, and something needs attention.
+    /// The cluster works, and something needs attention.
     Degraded,
     /// Nothing can be written.
     Down,
@@ -171,7 +171,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What the verdict rests on.
+/// The facts behind the verdict.
 #[derive(Clone, Copy)]
 struct Health<'a> {
     leader: Option<&'a str>,
@@ -232,7 +232,7 @@ impl Health<'_> {
         )
     }
 
-    /// What helps a cluster of several nodes that survives the loss of no voter.
+    /// The remedy for a cluster of several nodes that cannot lose any voter.
     fn outlook(&self) -> String {
         let voter = match self.voters {
             1 if self.nodes > 1 => "it",

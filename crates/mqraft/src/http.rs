@@ -46,7 +46,7 @@ pub(crate) struct Server {
     _opening: JoinSet<Door>,
 }
 
-/// What the server of a node needs of its settings.
+/// The settings that a node's server needs.
 pub(crate) struct ForNode {
     http: HttpSettings,
     access: Option<WriteAccess>,

@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct FollowedKeyFile {
     path: PathBuf,
-    /// What it held when its keys were last taken into use.
+    /// The file's text when its keys were last taken into use.
     text: Option<String>,
     trouble: Outage,
     looks: Interval,

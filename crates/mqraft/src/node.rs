@@ -191,7 +191,7 @@ impl Reload {
         }
         match self.mqtt.check_files() {
             Ok(()) => {
-                tracing::info!("certificates and password reloaded, for the next connection on")
+                tracing::info!("certificates and password reloaded, for the next connection")
             }
             Err(error) => tracing::error!(
                 "certificates or password not reloaded, the old ones stay in use: {error}"

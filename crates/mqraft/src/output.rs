@@ -66,7 +66,7 @@ pub(crate) fn write(
     written.map_err(|error| unwritten(&error))
 }
 
-/// What becomes of a command whose output cannot be written.
+/// The failure of a command whose output cannot be written.
 pub(crate) fn unwritten(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::new(Exit::Done, ""),

@@ -1,4 +1,4 @@
-//! What systemd is told of this process, where it wants to know (sd_notify): that it is up, what it does, that it
+//! Notifications to systemd (sd_notify): that this process is up, what it does, that it
 //! is alive and that it ends.
 //!
 //! Up is a process whose settings and data are in order, with or without a broker: a machine that boots before its
@@ -8,10 +8,10 @@ use raft_over_mqtt::{RaftNode, Role, Status};
 use sd_notify::NotifyState;
 use tokio::sync::watch;
 
-/// Where systemd listens.
+/// The variable with systemd's socket.
 const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// What systemd has said to this process alone: a program that it starts must not answer in its place.
+/// Variables that systemd set for this process alone: a program that it starts must not answer in its place.
 pub(crate) const VARIABLES: [&str; 3] = [SOCKET, "WATCHDOG_USEC", "WATCHDOG_PID"];
 
 /// This process is up. From now on it shows that it is alive: with a node, that the node's loop answers.
@@ -31,7 +31,7 @@ pub(crate) fn ready(node: Option<RaftNode>) {
     }
 }
 
-/// What this process does, in a few words: `systemctl status` shows them.
+/// Sets the text that `systemctl status` shows.
 pub(crate) fn status(text: &str) {
     notify(&[NotifyState::Status(text)]);
 }

@@ -374,7 +374,7 @@ fn a_node_starts_with_doubtful_settings_and_names_them() {
     for told in [
         "`cluster` stands below [tags]: move it above the first table",
         "gw-1 stands twice in the list of voters",
-        "\"warm\" is no level and is ignored: write error, warn, info",
+        "\"warm\" is not a level and is ignored: write error, warn, info",
     ] {
         assert!(node.log().contains(told), "{told}: {}", node.log());
     }
@@ -403,7 +403,7 @@ fn a_misspelt_variable_is_named() {
     };
     let told = answer(&[("MQRAFT_VOTER", "gw-1")]);
     assert!(
-        told.contains("MQRAFT_VOTER is no setting and is ignored: is MQRAFT_VOTERS meant?"),
+        told.contains("MQRAFT_VOTER is not a setting and is ignored: did you mean MQRAFT_VOTERS?"),
         "{told}"
     );
     let quiet = answer(&[

@@ -140,7 +140,11 @@ fn credentials_in_a_url_stay_on_their_machine() {
         let said = said.expect_exit(0).stdout;
         let told = said.contains(&format!("mqraft init --broker {next} "));
         assert!(told && !said.contains("secret"), "{said}");
-        assert_eq!(said.contains("are left out"), mode == 0o600, "{said}");
+        assert_eq!(
+            said.contains("are not in that command"),
+            mode == 0o600,
+            "{said}"
+        );
         let config = dir.join("mqraft.toml");
         let written = fs::metadata(&config).expect("a file").permissions().mode();
         // The umask of who runs this may take more away.
@@ -152,7 +156,7 @@ fn credentials_in_a_url_stay_on_their_machine() {
     let flags = format!("--id gw-1 --data-dir data --dir {dir} --username gw-1");
     let said = bench.run(&format!("init {flags} --broker mqtts://broker.example"));
     let said = said.expect_exit(0).stdout;
-    assert!(said.contains("are left out"), "{said}");
+    assert!(said.contains("are not in that command"), "{said}");
 }
 
 /// At a terminal it asks for the broker, and for nothing else.

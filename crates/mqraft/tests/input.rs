@@ -227,7 +227,7 @@ fn a_password_is_never_changed() {
     };
     assert_eq!(ask(PASSWORD).stdout, "open");
     for (password, why) in [
-        (format!("\"{}\"", "secret"), "stands in quotes"),
+        (format!("\"{}\"", "secret"), "is in quotes"),
         (
             PASSWORD.trim().to_owned() + "  ",
             "begins or ends with a space",

@@ -385,7 +385,9 @@ fn a_ttl_without_time_to_stop_is_refused() {
     let run = "run --broker mqtt://127.0.0.1:1 --insecure --grace 2s --ttl 6s -- true";
     let refused = bench.run(run).expect_exit(2);
     assert!(
-        refused.stderr.contains("--ttl 6019ms at least"),
+        refused
+            .stderr
+            .contains("--grace 2s needs --ttl 6019ms or more"),
         "{refused:?}"
     );
 }
@@ -504,7 +506,7 @@ fn a_site_that_waits_names_each_holder() {
     assert!(
         third
             .log()
-            .contains("another process with this site's name")
+            .contains("another process with this machine's name")
     );
     assert!(second.await_log("program started"), "{}", second.log());
     assert_eq!(second.log().matches("held by").count(), 1, "never itself");

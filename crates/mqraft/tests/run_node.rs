@@ -226,7 +226,7 @@ fn a_site_whose_session_expired_says_that_its_program_does_not_run() {
     assert!(second.await_log("waiting for election"), "{}", second.log());
     assert!(await_candidates(&bench, 2), "{}", second.log());
     voter.kill();
-    let said = "the session behind the claim expired while the cluster did not answer, so the program does not run here";
+    let said = "the claim's session expired while the cluster did not answer, so the program does not run here";
     assert!(second.await_log(said), "{}", second.log());
 }
 

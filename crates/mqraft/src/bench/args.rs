@@ -26,9 +26,9 @@ pub(crate) struct Observers {
 /// Without a broker in --broker, MQRAFT_BROKER or --config it starts its own.
 #[derive(Subcommand)]
 pub(crate) enum BenchCommand {
-    /// How long one put after the other takes: at the leader, at a follower, and over MQTT.
+    /// Measures sequential puts: at the leader, at a follower, and over MQTT.
     Latency {
-        /// How many puts of each kind.
+        /// Number of puts of each kind.
         #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = count(100_000))]
         puts: u32,
         #[command(flatten)]
@@ -36,12 +36,12 @@ pub(crate) enum BenchCommand {
         #[command(flatten)]
         common: BenchArgs,
     },
-    /// How many puts a second many clients get done, at the leader and over MQTT.
+    /// Measures puts per second of many clients, at the leader and over MQTT.
     Throughput {
-        /// How many have a put under way at any time.
+        /// Number of clients, each with one put under way.
         #[arg(long, value_name = "N", default_value_t = 64, value_parser = count(4_096))]
         clients: u32,
-        /// For how long, for each way.
+        /// Duration of each measurement.
         #[arg(long, value_name = "N", default_value_t = 5, value_parser = count(600))]
         seconds: u32,
         #[command(flatten)]
@@ -49,7 +49,7 @@ pub(crate) enum BenchCommand {
         #[command(flatten)]
         common: BenchArgs,
     },
-    /// How long it takes until another node leads: after kill -9, a transfer, or SIGTERM.
+    /// Measures the time until another node leads: after kill -9, a transfer, or SIGTERM.
     Failover {
         /// How often the leader is killed.
         #[arg(long, value_name = "N", default_value_t = 10, value_parser = count(10_000))]
@@ -63,13 +63,13 @@ pub(crate) enum BenchCommand {
         #[command(flatten)]
         common: BenchArgs,
     },
-    /// How long it takes until the last of many watchers has seen a put, and what the leader
+    /// Measures the time until the last of many watchers has seen a put, and what the leader
     /// publishes for it.
     Fanout {
-        /// How many watch: observers that hold the state, all in this process.
+        /// Number of watchers: observers that hold the state, all in this process.
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = count(1_000))]
         watchers: u32,
-        /// How many puts, one after the other.
+        /// Number of sequential puts.
         #[arg(long, value_name = "N", default_value_t = 200, value_parser = count(100_000))]
         puts: u32,
         #[command(flatten)]
@@ -77,12 +77,12 @@ pub(crate) enum BenchCommand {
         #[command(flatten)]
         common: BenchArgs,
     },
-    /// How long it takes until the cluster has agreed that observers are there, and that one is gone.
+    /// Measures the time until the cluster agrees that observers are online, and that one is gone.
     Presence {
-        /// How many come: processes that are there and hold nothing, all of them in one here.
+        /// Number of observers without state, all in one process.
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = count(10_000))]
         observers: u32,
-        /// How often one more comes and is killed.
+        /// How often a further observer is started and killed.
         #[arg(long, value_name = "N", default_value_t = 10, value_parser = count(1_000))]
         kills: u32,
         #[command(flatten)]
@@ -91,7 +91,7 @@ pub(crate) enum BenchCommand {
 }
 
 impl BenchCommand {
-    /// As it is called.
+    /// The name of the subcommand.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             BenchCommand::Latency { .. } => "latency",
@@ -102,7 +102,7 @@ impl BenchCommand {
         }
     }
 
-    /// On what it is measured; the command is left without.
+    /// Takes the arguments of the cluster out of the command.
     pub(crate) fn take_common(&mut self) -> BenchArgs {
         let (BenchCommand::Latency { common, .. }
         | BenchCommand::Throughput { common, .. }
@@ -113,7 +113,7 @@ impl BenchCommand {
     }
 }
 
-/// What is put.
+/// The value of each put.
 #[derive(Args)]
 pub(crate) struct ValueArgs {
     /// Bytes of a value.
@@ -121,18 +121,18 @@ pub(crate) struct ValueArgs {
     pub(crate) size: u32,
 }
 
-/// On what it is measured: a cluster that is started for it and leaves nothing behind.
+/// The temporary cluster that is measured.
 #[derive(Args, Default)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct BenchArgs {
-    /// How many voters: 1, 3, 5, 7 or 9.
+    /// Number of voters: 1, 3, 5, 7 or 9.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = voters)]
     pub(crate) voters: u8,
-    /// Where the nodes' directories are made, and removed: on the disk that is to be measured
+    /// Directory for the nodes' temporary data, on the disk that is to be measured
     /// [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// What stands before the cluster in every topic [default: a random one]
+    /// First part of every topic, before the cluster's name [default: a random one]
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
     /// How long a voter waits for a silent leader before it starts an election [default: 1s]
@@ -141,7 +141,7 @@ pub(crate) struct BenchArgs {
     /// Interval of an idle leader's heartbeats [default: two fifths of the election timeout]
     #[arg(long, value_name = "TIME")]
     pub(crate) heartbeat_interval: Option<Span>,
-    /// How long a session with the broker, or an answer, may take [default: 10s]
+    /// How long to wait for the broker, or for an answer [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) timeout: Option<Span>,
     #[command(flatten)]

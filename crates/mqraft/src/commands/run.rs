@@ -15,8 +15,8 @@ use crate::exit::Failure;
 use crate::run::{self, Repeat, Settings, Wanted};
 use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
 
-/// Runs a program on one site at a time: starts it once this site has won the election NAME,
-/// and ends it before another site may start it. The program's environment has
+/// Runs a program on one machine at a time: starts it once this machine has won the election NAME,
+/// and ends it before another machine may start it. The program's environment has
 /// MQRAFT_FENCING_TOKEN, MQRAFT_TERM, MQRAFT_NODE and MQRAFT_NAME.
 ///
 /// With --data-dir, or any other flag of a node but --id, this process is a node of the cluster
@@ -24,20 +24,20 @@ use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, pl
 #[derive(Args)]
 #[command(next_help_heading = "Program")]
 pub(crate) struct RunArgs {
-    /// Name of the election; sites with the same name exclude each other.
+    /// Name of the election; machines with the same name exclude each other.
     #[arg(long, value_name = "NAME", default_value = "default")]
     name: String,
     /// Takes part in the cluster as a node, with the settings in the environment and in --config.
     #[arg(long)]
     node: bool,
-    /// Shell command that runs here after the program and before another site may start, when this
-    /// site gives up the election, cannot renew it or is killed; its time is limited by --grace.
+    /// Shell command that runs here after the program and before another machine may start, when this
+    /// machine gives up the election, cannot renew it or is killed; its time is limited by --grace.
     #[arg(long, value_name = "CMD")]
     on_demote: Option<OsString>,
     /// Time for the program to end after SIGTERM, before it is killed.
     #[arg(long, value_name = "TIME", default_value = "5s")]
     grace: Span,
-    /// How long the others wait at most for a site that disappeared [default: 14.5s with a grace of 5s,
+    /// How long other machines wait at most for a machine that disappeared [default: 14.5s with a grace of 5s,
     /// 22s with --on-demote]
     #[arg(long, value_name = "TIME")]
     ttl: Option<Span>,
@@ -58,7 +58,7 @@ pub(crate) struct RunArgs {
 pub(crate) struct LockArgs {
     /// Name of the lock.
     name: String,
-    /// How many may hold the lock at once; all must give the same number.
+    /// How many processes may hold the lock at once; all must give the same number.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     permits: u32,
     /// Does not wait: exit code 1 if the lock is held.

@@ -90,7 +90,7 @@ async fn save(
     let saved = saved.map_err(|error| match (error, &from) {
         (Error::Busy, _) => Failure::new(
             Exit::NoAnswer,
-            "the node is still making a copy, or keeps an older one for another client: try again, or name another node with --from",
+            "the node is still making a copy, or keeps an older copy for another client: try again, or name another node with --from",
         ),
         (Error::TimedOut(timeout), Some(node)) => Failure::new(
             Exit::NoAnswer,
@@ -139,7 +139,7 @@ fn refuse_to_replace_newer(file: &Path, saved: &SavedSnapshot) -> Result<(), Fai
     let (file, node) = (file.display(), &new.node);
     let why = format!(
         "{file} has revision {}, and {node} holds only {}: nothing was written. Choose another file name; \
-         without a majority, `mqraft recover` reads all that is in a data directory",
+         without a majority, `mqraft recover` reads a whole data directory",
         old.revision, new.revision
     );
     Err(Failure::new(Exit::Negative, why))
@@ -297,8 +297,7 @@ fn statement(recovery: &Recovery) -> String {
             ));
             if uncertain > 0 {
                 lines.push(format!(
-                    "may have come back: of the last {uncertain} entries any that were never acknowledged, \
-                     or that the others had replaced"
+                    "may have come back: any of the last {uncertain} entries that were never acknowledged, or that the other nodes had replaced"
                 ));
             }
         }

@@ -13,7 +13,7 @@ use crate::output::{self, Format};
 use crate::settings::ConnectionArgs;
 use crate::statuses::{agreed, ask_all, leader_of};
 
-/// Shows all nodes and whether the cluster is well.
+/// Shows all nodes and whether the cluster is healthy.
 #[derive(Args)]
 pub(crate) struct Status {
     #[command(flatten)]

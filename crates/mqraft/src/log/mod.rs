@@ -45,7 +45,7 @@ impl std::str::FromStr for LogFormat {
     }
 }
 
-/// Where the library logs, with every value in words.
+/// The target of the library's log lines, whose text has every value.
 const IN_WORDS: &str = "raft_over_mqtt::log";
 
 /// The crates that log, by the names that a filter has for them.
@@ -92,7 +92,7 @@ impl Drop for FlushAtEnd {
 pub(crate) fn never_block() -> Result<(), Failure> {
     let report = |dropped| {
         tracing::warn!(
-            "{dropped} lines of the log were dropped because stderr did not take them: check what reads it"
+            "{dropped} lines of the log were dropped because stderr did not take them: check the program that reads it"
         );
     };
     // A descriptor of its own, because a write to `io::stderr()` that hangs would hold that one's lock.
@@ -152,7 +152,7 @@ fn targets(filter: &str, default: LevelFilter) -> Result<(Targets, Option<String
     let (words, unknown): (Vec<&str>, Vec<&str>) =
         filter.split(',').map(str::trim).partition(is_known);
     let doubt = unknown.first().map(|word| {
-        format!("log filter {filter:?}: {word:?} is no level and is ignored: write {LEVELS}, or TARGET=LEVEL")
+        format!("log filter {filter:?}: {word:?} is not a level and is ignored: write {LEVELS}, or TARGET=LEVEL")
     });
     if words.is_empty() {
         return Ok((Targets::new().with_default(default), doubt));
@@ -259,7 +259,7 @@ where
     }
 }
 
-/// What a line consists of.
+/// The parts of a log line.
 #[derive(Default)]
 struct Line {
     in_words: bool,

@@ -32,7 +32,7 @@ const SILENT: Duration = Duration::from_secs(15);
 const GOODBYE: Duration = Duration::from_millis(200);
 
 /// The message for a session that expired in the queue.
-const SESSION_ENDED: &str = "the session behind the claim expired while the cluster did not answer, so the program does not run here";
+const SESSION_ENDED: &str = "the claim's session expired while the cluster did not answer, so the program does not run here";
 
 /// A claim that is contended for, held and contended for again until it is given up.
 pub(crate) struct Claim {

@@ -108,7 +108,7 @@ impl Contact {
                 let may_need_node = connection.is_some() && failure.exit == Exit::NoAnswer;
                 let hint = match settings.claim {
                     Wanted::Election if may_need_node => {
-                        "; with --node this process is a node of it as well"
+                        "; with --node this process is also one of its nodes"
                     }
                     _ => "",
                 };

@@ -1,4 +1,4 @@
-//! Which processes are our children, and how to be rid of them.
+//! Finding and ending the descendants of this process.
 //!
 //! A process that is a *subreaper* becomes the parent of every descendant whose own parent has
 //! died. So a process that leaves the process group, or even the session, of the command is still found:

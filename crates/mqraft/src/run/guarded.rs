@@ -33,14 +33,14 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// How often to look whether orphans have died.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What became of the command.
+/// A change in the state of the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// It runs, as this process group.
+    /// The command runs, as this process group.
     Started(Pid),
-    /// Its first process has ended, and it goes on as a daemon, of which this is a process.
+    /// The command's first process has ended, and this process of it goes on as a daemon.
     Detached(Pid),
-    /// It has ended, with this exit code, or 128 and the number of the signal; `left_behind` if other
+    /// The command has ended, with this exit code, or 128 and the number of the signal; `left_behind` if other
     /// processes of it still live.
     Exited { code: u8, left_behind: bool },
     /// The watchdog ends it: the claim was not prolonged in time.
@@ -148,7 +148,7 @@ impl Guarded {
         }
     }
 
-    /// What happens next. Safe to cancel; not to be called after [`Event::WatchdogLost`].
+    /// The next event. Safe to cancel; not to be called after [`Event::WatchdogLost`].
     pub(crate) async fn next(&mut self) -> Event {
         while self.control.is_some() {
             match self.take_report() {

@@ -1,4 +1,4 @@
-//! Tells the log who holds the claim that this site waits for.
+//! Tells the log the holders of the claim that this machine waits for.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use raft_over_mqtt::{
     Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, Session, Transaction,
 };
 
-/// After how long the holder of a lock writes its site's name.
+/// After how long the holder of a lock writes its machine's name.
 const SIGN_AFTER: Duration = Duration::from_millis(500);
 
 /// How many holders of a semaphore are named.
@@ -16,17 +16,17 @@ const MAX_NAMED: usize = 8;
 /// How long to wait before a queue that could not be read is read again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Awaits `campaign`, and meanwhile names each holder of the election. `site` is the name of this site.
+/// Awaits `campaign`, and meanwhile names each holder of the election. `machine` is the name of this machine.
 pub(super) async fn name_winners<T>(
     session: &Session,
     name: &str,
-    site: &str,
+    machine: &str,
     campaign: impl Future<Output = T>,
 ) -> T {
     let mut winners = Winners {
         session,
         name,
-        site,
+        machine,
         named: None,
     };
     tokio::select! {
@@ -65,21 +65,22 @@ pub(super) async fn lock_holders(session: &Session, name: &str, permits: u32) ->
     queue.sort_by_key(|entry| entry.created);
     let mut holders = String::new();
     for KeyValue { lease, created, .. } in queue.iter().take(MAX_NAMED.min(permits as usize)) {
-        let site = session.kv().get(site_key(*lease)).await.ok().flatten();
-        let by = site.map(|site| format!("by {:?} ", String::from_utf8_lossy(&site.value)));
+        let machine = session.kv().get(machine_key(*lease)).await.ok().flatten();
+        let by =
+            machine.map(|machine| format!("by {:?} ", String::from_utf8_lossy(&machine.value)));
         let by = by.unwrap_or_default();
         holders += &format!("; held {by}under lease {lease}, fencing token {created}");
     }
     holders
 }
 
-/// Says which site holds a lock under this session, once it has done so for a moment: the entries of a lock have no
+/// Says which machine holds a lock under this session, once it has done so for a moment: the entries of a lock have no
 /// room for names, and most locks are gone before anyone asks. Never ends.
-pub(super) async fn sign_lock(session: &Session, site: &str) -> Infallible {
+pub(super) async fn sign_lock(session: &Session, machine: &str) -> Infallible {
     tokio::time::sleep(SIGN_AFTER).await;
     let put = Action::Put {
-        key: site_key(session.lease()),
-        value: site.to_owned().into(),
+        key: machine_key(session.lease()),
+        value: machine.to_owned().into(),
         lease: Some(session.lease()),
     };
     // Without it the holder is named by its lease.
@@ -92,14 +93,14 @@ pub(super) async fn sign_lock(session: &Session, site: &str) -> Infallible {
     std::future::pending().await
 }
 
-fn site_key(lease: LeaseId) -> Bytes {
+fn machine_key(lease: LeaseId) -> Bytes {
     format!("_/holder/{lease}").into()
 }
 
 struct Winners<'a> {
     session: &'a Session,
     name: &'a str,
-    site: &'a str,
+    machine: &'a str,
     /// The token of the winner that was named last.
     named: Option<u64>,
 }
@@ -134,9 +135,9 @@ impl Winners<'_> {
             return;
         }
         let holder = String::from_utf8_lossy(&winner.value);
-        let hint = match holder == self.site {
+        let hint = match holder == self.machine {
             true => {
-                "that is another process with this site's name, or an earlier one whose claim has yet to end; "
+                "that is another process with this machine's name, or an earlier one whose claim has yet to end; "
             }
             false => "",
         };

@@ -1,4 +1,4 @@
-//! `mqraft run`: a program that runs on exactly one site at a time. `mqraft lock`: one that runs once,
+//! `mqraft run`: a program that runs on exactly one machine at a time. `mqraft lock`: one that runs once,
 //! when a lock is held.
 //!
 //! ```text
@@ -150,9 +150,9 @@ struct Runner {
     terminal: Terminal,
     claim: Option<Claim>,
     promotion: Option<Promotion>,
-    /// What came of carrying out an output.
+    /// Inputs that resulted from carrying out an output.
     pending: VecDeque<Input>,
-    /// What the service manager was told last.
+    /// The last status sent to the service manager.
     told: String,
 }
 
@@ -172,7 +172,7 @@ impl Runner {
             self.tell();
             for output in outputs {
                 if let Output::Exit(code) = output {
-                    // A site that only waits for the claim leaves the queue too: those behind it go on.
+                    // A machine that only waits for the claim leaves the queue too: those behind it go on.
                     self.give_up().await;
                     let ended = self.node_ended.unwrap_or(Ok(()));
                     return ended.map(|()| ExitCode::from(code));

@@ -1,4 +1,4 @@
-//! What mqraft and its watchdog say to each other: records of 17 bytes over a pair of sockets.
+//! The protocol between mqraft and its watchdog: records of 17 bytes over a pair of sockets.
 //!
 //! ```text
 //!  mqraft                       watchdog                      command
@@ -25,10 +25,10 @@ use rustix::process::{Pid, Signal};
 
 use super::timing::{Limits, Moment};
 
-/// One record: what it is, and two numbers.
+/// The size of a record: its kind, and two numbers.
 pub(crate) const RECORD: usize = 17;
 
-/// What mqraft tells the watchdog.
+/// An order from mqraft to the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     /// When the group has to end, as far as the claim goes. Always the first order.
@@ -49,7 +49,7 @@ pub(crate) enum Order {
     KillDemotion,
 }
 
-/// What the watchdog tells mqraft.
+/// A report from the watchdog to mqraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
     /// The command runs with this pid, which is also that of its group, if it has its own.

@@ -8,10 +8,10 @@ use std::process::{Command, Output, Stdio};
 
 use crate::exit::Failure;
 
-/// A site where the program cannot start must not take the claim from one where it can.
+/// A machine where the program cannot start must not take the claim from one where it can.
 pub(super) fn must_exist(command: &[OsString]) -> Result<(), Failure> {
     let Some(program) = command.first() else {
-        return Err(Failure::usage("what to run? mqraft run … -- CMD"));
+        return Err(Failure::usage("a program is required: mqraft run … -- CMD"));
     };
     let candidates = candidates(program).into_iter();
     let faults = candidates.filter(|path| is_executable(path));
@@ -81,15 +81,14 @@ fn interpreter_fault(script: &Path) -> Option<String> {
     let splits = line.contains(" -S") || line.contains(" --split-string");
     let names_program = interpreter.ends_with("/env") && !splits;
     if interpreter.ends_with('\r') || names_program && line.ends_with('\r') {
-        return Some("the script has Windows line ends, with which the system does not find its interpreter: save it with Unix ones".to_owned());
+        return Some("the script has Windows line ends, so the system does not find its interpreter: save it with Unix line ends".to_owned());
     }
     let is_there = is_executable(Path::new(interpreter));
-    (!is_there).then(|| {
-        format!("its first line names {interpreter}, which is not there or not executable")
-    })
+    (!is_there)
+        .then(|| format!("its first line names {interpreter}, which is missing or not executable"))
 }
 
-/// Where the system would look.
+/// Searches as the system does.
 fn candidates(program: &OsStr) -> Vec<PathBuf> {
     if program.as_encoded_bytes().contains(&b'/') {
         return vec![PathBuf::from(program)];

@@ -112,7 +112,7 @@ impl Promotion {
         self.watchdog.as_mut()
     }
 
-    /// What the watchdog reports next. Safe to cancel.
+    /// The watchdog's next report. Safe to cancel.
     pub(super) async fn next(&mut self) -> Event {
         match &mut self.watchdog {
             Some(watchdog) => watchdog.next().await,
@@ -142,7 +142,7 @@ impl Promotion {
                 self.log_exit(code, is_stopping);
                 if left_behind && code == 0 && !is_stopping {
                     tracing::warn!(
-                        "ending the processes that the program has left behind; if they are to go on, keep the program in the foreground or let it wait for them"
+                        "ending the processes that the program has left behind; to keep them running, keep the program in the foreground or let it wait for them"
                     );
                 }
                 Some(Input::Exited(code))

@@ -14,13 +14,13 @@ use crate::exit::Failure;
 /// The drift that a cluster assumes unless it has settled another.
 pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
 
-/// What to run, and how.
+/// The program, its claim and its deadlines.
 #[derive(Clone)]
 pub(crate) struct Settings {
-    /// What the program is to have before it runs.
+    /// The claim that the program needs before it runs.
     pub(crate) claim: Wanted,
     pub(crate) name: String,
-    /// This site.
+    /// This machine's name.
     pub(crate) node: String,
     pub(crate) command: Vec<OsString>,
     pub(crate) on_demote: Option<OsString>,
@@ -57,7 +57,7 @@ impl Settings {
         }
     }
 
-    /// Warns of what `--on-demote` lacks. The program can run all the same, so nothing is refused.
+    /// Warns if `--on-demote` cannot run or lacks time. The program can run all the same, so nothing is refused.
     pub(super) fn check_demotion(&self, timing: Timing) {
         let Some(line) = &self.on_demote else { return };
         if let Some(why) = shell_line_fault(line) {
@@ -69,11 +69,11 @@ impl Settings {
     }
 }
 
-/// What is contended for.
+/// The kind of claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// To win the election of the name.
+    /// A named election.
     Election,
-    /// One of so many places of the lock of the name; with `wait` unset only if one is free now.
+    /// One of `permits` places in a lock; without `wait`, only if a place is free now.
     Lock { permits: u32, wait: bool },
 }

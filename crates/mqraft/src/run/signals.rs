@@ -14,7 +14,7 @@ use super::supervisor::ends_us;
 use super::timing::Moment;
 use crate::interrupt::{ignores_hang_up, watch_stdin};
 
-/// What a terminal sends to its whole foreground group.
+/// Signals that a terminal sends to its whole foreground group.
 const OF_TERMINALS: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
 
 /// Where the parent process ignores SIGCHLD, so does this one, and the kernel reaps its children unasked:

@@ -1,4 +1,4 @@
-//! When what has to happen, so that a program is dead before another of its kind may start.
+//! The deadlines by which a program must be dead, before it may start on another machine.
 //!
 //! ```text
 //!   renewed                       SIGTERM      SIGKILL       until
@@ -19,11 +19,11 @@ use raft_over_mqtt::Time;
 
 use crate::exit::Failure;
 
-/// What a renewal may take before it counts as failed: a write on a majority's disks, there and back.
+/// How long a renewal may take before it counts as failed: a write on a majority's disks, there and back.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 
-/// The same on a slow link or disk, in commit times: a renewal takes two, and a default time to live allows for twice
-/// that.
+/// [`ROUND_TRIP`] on a slow link or disk, in commit times: a renewal takes two, and a default time to live allows for
+/// twice that.
 const RENEWAL_COMMITS: u32 = 2;
 
 /// From SIGKILL to the end of the claim: what the kernel takes to end a process group on a machine
@@ -33,7 +33,7 @@ const KILL_MARGIN: Duration = Duration::from_secs(1);
 /// The greatest drift that a cluster can settle.
 const MOST_DRIFT_PPM: u32 = 100_000;
 
-/// What a default time to live has beyond the least: a leader may be replaced, or a broker restarted,
+/// The default time to live beyond the minimum: a leader may be replaced, or a broker restarted,
 /// and nothing has to be stopped.
 const SPARE: Duration = Duration::from_secs(4);
 
@@ -43,7 +43,7 @@ const SPARE: Duration = Duration::from_secs(4);
 pub(crate) struct Moment(pub(crate) u64);
 
 impl Moment {
-    /// What the clock shows.
+    /// The current time.
     pub(crate) fn now() -> Moment {
         raft_over_mqtt::now().into()
     }
@@ -93,12 +93,12 @@ pub(crate) struct Limits {
     pub(crate) kill_at: Moment,
 }
 
-/// What a program gets to end by itself, and how long a claim must be for that.
+/// The time that a program gets to end by itself, and the time to live that a claim needs for that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     pub(crate) grace: Duration,
     pub(crate) ttl: Duration,
-    /// What is kept free for `--on-demote` after the program.
+    /// The time reserved for `--on-demote` after the program.
     pub(crate) demotion: Duration,
 }
 
@@ -118,9 +118,7 @@ impl Timing {
         let ttl = ttl.unwrap_or(least + SPARE);
         if ttl < least {
             return Err(Failure::usage(format!(
-                "--ttl {ttl:?} is too short for --grace {grace:?}: a renewal each third of it that \
-                 may take {ROUND_TRIP:?}, the grace and {KILL_MARGIN:?} for the kill, with the drift \
-                 of clocks, need --ttl {}ms at least",
+                "--ttl {ttl:?} is too short: --grace {grace:?} needs --ttl {}ms or more, to renew, stop and kill in time",
                 least.as_millis()
             )));
         }
@@ -155,7 +153,7 @@ impl Timing {
         (self.demotion < *grace).then(|| {
             format!(
                 "--ttl {ttl:?} leaves --on-demote only {}ms of its {grace:?} after a program that needs \
-                 its whole grace, so it may still run when another site starts: set --ttl {}ms or more, \
+                 its whole grace, so it may still run when another machine starts: set --ttl {}ms or more, \
                  or a shorter --grace",
                 self.demotion.as_millis(),
                 (least_ttl(ROUND_TRIP, 2 * *grace, drift_ppm) + SPARE).as_millis()

@@ -13,7 +13,7 @@ use crate::exit::{self, Failure};
 
 pub(super) fn no_broker(layer: &Layer) -> Failure {
     Failure::usage(format!(
-        "which broker? --broker URL, as in --broker mqtt://127.0.0.1:1883, or a file that names it: --config FILE{}",
+        "a broker is required: --broker URL, as in --broker mqtt://127.0.0.1:1883, or a file that names it: --config FILE{}",
         layer.no_broker
     ))
 }
@@ -91,7 +91,7 @@ fn suspect(from: &str, password: &str) {
     } else if password.trim() != password {
         "begins or ends with a space, which is sent with it"
     } else if is_quoted {
-        "stands in quotes, which are sent with it (`docker --env-file` keeps them)"
+        "is in quotes, which are sent with it (`docker --env-file` keeps them)"
     } else {
         return;
     };
@@ -124,9 +124,7 @@ pub(super) fn keys(layer: &Layer) -> Result<KeyRing, Failure> {
             Ok(ring)
         }
         (None, None, false) => Err(Failure::usage(
-            "the cluster's key is missing: --cluster-key-file FILE with a copy of the other machines' key (`mqraft keygen` \
-             makes the first), or --insecure for a broker on this machine, or --trust-broker for one that knows its \
-             clients",
+            "the cluster key is missing: use --cluster-key-file FILE with a copy from another machine (`mqraft keygen` makes a new one), or --insecure for a broker on this machine, or --trust-broker for a broker that authenticates its clients",
         )),
         _ => Err(Failure::usage(
             "choose one of --cluster-key-file, MQRAFT_CLUSTER_KEY, --insecure and --trust-broker",

@@ -37,7 +37,7 @@ impl fmt::Display for SpanError {
             ),
             false => write!(
                 f,
-                "{text:?} is no duration: write whole numbers with a unit (ms, s, m, h, d), as in 500ms, 8s \
+                "{text:?} is not a duration: write whole numbers with a unit (ms, s, m, h, d), as in 500ms, 8s \
                  or 1h30m"
             ),
         }
@@ -77,7 +77,7 @@ fn split_where(text: &str, ends: fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(ends).unwrap_or(text.len()))
 }
 
-/// As it is read.
+/// In a form that `from_str` accepts.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}ms", self.0.as_millis())

@@ -31,7 +31,7 @@ impl Layer {
         if let Some((name, _)) = std::env::vars_os().find(|variable| !is_text(variable)) {
             let name = name.to_string_lossy();
             return Err(Failure::usage(format!(
-                "{name} is not UTF-8 text: set it anew"
+                "{name} is not UTF-8 text: set it again"
             )));
         }
         let mut layer = Layer {
@@ -74,9 +74,11 @@ pub(super) fn warn_of_unknown_variables() {
         match spelling::nearest(setting, variables()) {
             // An error, since commands log nothing less: one may be about to change the wrong cluster.
             Some(meant) => {
-                tracing::error!("{name} is no setting and is ignored: is MQRAFT_{meant} meant?")
+                tracing::error!(
+                    "{name} is not a setting and is ignored: did you mean MQRAFT_{meant}?"
+                )
             }
-            None => tracing::warn!("{name} is no setting and is ignored"),
+            None => tracing::warn!("{name} is not a setting and is ignored"),
         }
     }
 }

@@ -45,14 +45,14 @@ impl File {
                 Ok(_) if for_node => file.layer.no_broker = format!(", such as {shown}"),
                 Ok(_) => {
                     file = File::read(path)?;
-                    file.layer.no_broker = format!("; {shown} names none");
+                    file.layer.no_broker = format!("; {shown} names no broker");
                     // `mqraft ui` cannot listen on the address of this machine's node.
                     (file.layer.http, file.layer.http_token_file) = (None, None);
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => {
                     file.layer.no_broker =
-                        format!("; {shown} may name one, but cannot be read: {error}");
+                        format!("; {shown} may name a broker, but cannot be read: {error}");
                     continue;
                 }
             }

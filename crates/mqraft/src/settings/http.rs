@@ -24,7 +24,7 @@ impl HttpSettings {
                 "this build has no HTTP server: build it with the feature `http`",
             )),
             (Some(address), token_file) => HttpSettings::of(address, token_file).map(Some),
-            (None, Some(_)) => Err(Failure::usage("--http-token-file goes with --http ADDRESS")),
+            (None, Some(_)) => Err(Failure::usage("--http-token-file needs --http ADDRESS")),
             (None, None) => Ok(None),
         }
     }
@@ -36,7 +36,7 @@ impl HttpSettings {
         };
         let address: SocketAddr = full.parse().map_err(|_| {
             Failure::usage(format!(
-                "--http: {address:?} is no address with a port, such as 127.0.0.1:7373"
+                "--http: {address:?} is not an address with a port, such as 127.0.0.1:7373"
             ))
         })?;
         if !address.ip().is_loopback() && token_file.is_none() {

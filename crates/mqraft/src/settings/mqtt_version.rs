@@ -17,7 +17,7 @@ impl FromStr for MqttVersion {
     }
 }
 
-/// Shown as it is read.
+/// In a form that `from_str` accepts.
 impl std::fmt::Display for MqttVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self.0 {

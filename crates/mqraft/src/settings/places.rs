@@ -7,7 +7,7 @@ use raft_over_mqtt::Name;
 
 use crate::exit::Failure;
 
-/// The file with the cluster's key, in the directory of the configuration.
+/// The file with the cluster key, in the directory of the configuration.
 pub(crate) const CLUSTER_KEY: &str = "cluster.key";
 
 /// The file with a node's settings, there too.
@@ -16,7 +16,7 @@ pub(crate) const CONFIG: &str = "mqraft.toml";
 /// The directory of the machine's configuration.
 const CONFIG_DIR: &str = "/etc/mqraft";
 
-/// What this host calls itself.
+/// This machine's host name.
 pub(crate) fn host_name() -> String {
     rustix::system::uname()
         .nodename()
@@ -27,16 +27,16 @@ pub(crate) fn host_name() -> String {
 /// The name of a node that was given none: the host's.
 ///
 /// # Errors
-/// When no node can be called so, or every machine may be.
+/// When the host name is no valid node name, or many machines have it.
 pub(crate) fn node_name() -> Result<String, Failure> {
     let host = host_name();
     let why = match Name::new(&host) {
-        Ok(_) if is_common(&host) => "many machines are called so".to_owned(),
+        Ok(_) if is_common(&host) => "many machines have this name".to_owned(),
         Ok(_) => return Ok(host),
         Err(error) => error.to_string(),
     };
     Err(Failure::usage(format!(
-        "a node needs a name, and the host's, {host:?}, is none: {why}; give it --id ID, another one for each node"
+        "the host name {host:?} cannot be a node's name: {why}; give each node a name of its own with --id ID"
     )))
 }
 
@@ -47,23 +47,25 @@ fn is_common(host: &str) -> bool {
         .any(|common| first.eq_ignore_ascii_case(common))
 }
 
-/// Where a node keeps its data.
+/// The default data directory.
 ///
 /// # Errors
 /// When there is no such place.
 pub(crate) fn data_dir() -> Result<PathBuf, Failure> {
     let variable = |name: &str| env::var_os(name);
     data_dir_by(&variable, is_root()).ok_or_else(|| {
-        Failure::usage("a node needs --data-dir DIR: what it promises must outlive the process")
+        Failure::usage(
+            "a node needs --data-dir DIR: its votes and its log must outlive the process",
+        )
     })
 }
 
-/// Where the configuration and the cluster's key are.
+/// The default directory of the configuration and the cluster key.
 pub(crate) fn config_dir() -> Option<PathBuf> {
     config_dir_by(&|name| env::var_os(name), is_root())
 }
 
-/// Where the configuration may be, in this order: the user's own, and the machine's.
+/// The default configuration files, in this order: the user's own, and the machine's.
 pub(crate) fn config_files() -> Vec<PathBuf> {
     let machines = PathBuf::from(CONFIG_DIR);
     let mut dirs: Vec<PathBuf> = config_dir().into_iter().chain([machines]).collect();

@@ -159,7 +159,7 @@ fn autopilot(layer: &Layer) -> Result<Option<Autopilot>, Failure> {
     let Some(target) = layer.autopilot else {
         return match layer.autopilot_dwell {
             None => Ok(None),
-            Some(_) => Err(Failure::usage("--autopilot-dwell goes with --autopilot N")),
+            Some(_) => Err(Failure::usage("--autopilot-dwell needs --autopilot N")),
         };
     };
     if !matches!(target, 3 | 5 | 7) {

@@ -117,7 +117,7 @@ impl Setting {
         }
     }
 
-    /// Its keys in this table of the file, aliases included; `None` is above the first table.
+    /// The setting's keys in this table of the file, aliases included; `None` is above the first table.
     pub(super) fn keys_in(&self, table: Option<&str>) -> Vec<&str> {
         match (self.table_and_key(), table) {
             (Some((own, key)), Some(table)) if own == table => vec![key],

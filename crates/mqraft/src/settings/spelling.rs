@@ -1,4 +1,4 @@
-//! Which of the names that are known was meant by one that is not.
+//! Suggestions for misspelt names.
 
 /// The known name that is spelled most like `word`; `None` if none resembles it.
 pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
@@ -9,7 +9,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
     (distance(nearest) <= limit && !word.is_empty()).then_some(nearest)
 }
 
-/// A name without what people mix up first: case, and the signs between words.
+/// A name in lower case, without the signs between words.
 fn letters(name: &str) -> String {
     let letters = name.chars().filter(|c| c.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()

@@ -325,7 +325,10 @@ fn the_configuration_of_a_running_broker_stays() {
     let print = format!("{print} --dir {}", dir.display());
     for _ in 0..2 {
         let said = bench.run(&print).expect_exit(0).stdout;
-        assert!(said.contains("stays as it is"), "{said}");
+        assert!(
+            said.contains("exists already, and was not changed"),
+            "{said}"
+        );
     }
     let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap();
     assert_eq!(read("mosquitto.conf"), theirs);

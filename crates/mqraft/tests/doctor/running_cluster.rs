@@ -42,7 +42,7 @@ fn does_not_notice(bench: &Bench, connection: &str) {
         let words = format!("doctor --id {id} {flags} --voters gw-1,gw-2,gw-3");
         let text = bench.run(&words).stdout;
         assert!(!text.contains("FAULT"), "{text}");
-        let taken = text.contains(&format!("a process called {id} runs already"));
+        let taken = text.contains(&format!("a process called {id} is already running"));
         assert_eq!(taken, id != "gw-9", "{text}");
         for other in ["gw-1", "gw-2", "gw-3"] {
             assert!(other == id || text.contains(other), "{text}");
@@ -130,7 +130,7 @@ fn a_leaders_only_session_is_left_alone() {
         login(&bench, "spare")
     );
     let examined = bench.run(&words).expect_exit(0).stdout;
-    assert!(examined.contains("runs already"), "{examined}");
+    assert!(examined.contains("is already running"), "{examined}");
     assert_eq!(self::logs(&nodes), logs, "no node has noticed");
     let whose = |kept: Vec<(String, String)>| -> Vec<String> {
         kept.into_iter().map(|(topic, _)| topic).collect()

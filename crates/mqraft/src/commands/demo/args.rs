@@ -8,7 +8,7 @@ use crate::settings::Span;
 /// Runs a broker and three nodes on this machine; with --kill-leader-after shows how fast another node takes over.
 #[derive(Args)]
 pub(crate) struct DemoArgs {
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(crate) nodes: u8,
     /// Kills the leader this long after its election, and measures the failover [default with --exit: 2s]

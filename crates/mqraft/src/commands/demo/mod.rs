@@ -180,7 +180,7 @@ impl Stage {
 
     /// The leader dies, another node takes over, and the dead one comes back.
     async fn kill_leader(&mut self) -> Result<(), Failure> {
-        // With the writer in our hands no write is under way that the old leader could answer.
+        // While the writer is locked, no write is under way that the old leader could answer.
         let writer = Arc::clone(&self.writer).lock_owned().await;
         self.until("no leader", |stage| stage.leader().is_some())
             .await?;

@@ -1,4 +1,4 @@
-//! What one sees of the demo: a table redrawn in place on a terminal, lines everywhere else.
+//! The demo's output: a table redrawn in place on a terminal, lines everywhere else.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ pub(crate) struct View {
     lines: Lines,
     flags: String,
     started: Instant,
-    /// What stands below the table.
+    /// The lines below the table.
     events: VecDeque<String>,
     invitation: Vec<String>,
     screen: Screen,

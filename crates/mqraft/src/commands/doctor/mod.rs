@@ -29,7 +29,7 @@ use words::Words;
 /// How long the examination of one broker may take, unless said otherwise.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The same with the will of a silent client.
+/// [`TIMEOUT`] with `--thorough`.
 const THOROUGH_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl DoctorArgs {
@@ -64,7 +64,7 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
     } = Connection::resolve(&layer)?;
     let words = Words::new(&prefix, &cluster, &patient.id);
     let mut reports = Vec::new();
-    // What was retained is removed before it ends.
+    // An interrupted examination still removes its retained messages.
     let interrupted = interrupted()?;
     let mut stop = std::pin::pin!(async {
         let _ = interrupted.await;
@@ -92,7 +92,7 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
     verdict(&reports)
 }
 
-/// What a node's settings say of what it will do on the broker.
+/// The node's settings that decide how it uses the broker.
 struct Patient {
     id: String,
     voters: Vec<String>,
@@ -156,7 +156,7 @@ impl Patient {
     }
 }
 
-/// What a script can go by: 0 where nothing stands in a node's way, 1 where something does, 3 where no
+/// The exit code: 0 where nothing stands in a node's way, 1 where something does, 3 where no
 /// broker let us in, 4 where it was not found out.
 fn verdict(reports: &[Report]) -> Result<(), Failure> {
     let unreached =
@@ -164,7 +164,7 @@ fn verdict(reports: &[Report]) -> Result<(), Failure> {
     if reports.iter().all(unreached) {
         return Err(Failure::new(
             Exit::Broker,
-            "no session came up with a broker",
+            "no broker accepted a connection",
         ));
     }
     match reports.iter().map(Report::severity).max() {

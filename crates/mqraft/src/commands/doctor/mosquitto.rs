@@ -19,7 +19,7 @@ const CONFIGURATION: &str = "mosquitto.conf";
 /// The listener that stands beside one for WebSockets.
 const BESIDE_WEBSOCKET: &str = "listener 1883 127.0.0.1";
 
-/// Where files are looked for if no directory is named.
+/// The directory that the configuration refers to if no directory is named.
 const USUAL_DIR: &str = "/etc/mosquitto";
 
 pub(super) fn print(mut layer: Layer, print: DoctorArgs, format: Format) -> Result<(), Failure> {
@@ -56,7 +56,7 @@ pub(super) fn print(mut layer: Layer, print: DoctorArgs, format: Format) -> Resu
         format,
         || {
             let kept = match is_other {
-                true => format!(": {} is there already, and stays as it is", there.display()),
+                true => format!(": {} exists already, and was not changed", there.display()),
                 false => String::new(),
             };
             format!("wrote {}{kept}", written.join(" and "))
@@ -90,7 +90,7 @@ impl Listener {
                 websocket: false,
             });
         };
-        // What the library takes for a broker's URL has one of four schemes.
+        // A URL that the library accepts has one of four schemes.
         raft_over_mqtt::Mqtt::new(url)?;
         let (scheme, rest) = url.split_once("://").unwrap_or(("mqtt", url));
         let authority = rest.split('/').next().unwrap_or_default();
@@ -233,7 +233,7 @@ fn configuration(listener: &Listener, dir: &Path) -> String {
             "cafile {dir}/ca.pem\n\
              certfile {dir}/server.pem\n\
              keyfile {dir}/server.key.pem\n\
-             # Who a client is says its certificate: the common name is the user, and a node's is its name.\n\
+             # The certificate identifies a client: the common name is the user, and a node's user is its name.\n\
              require_certificate true\n\
              use_identity_as_username true\n"
         );
@@ -249,12 +249,12 @@ fn configuration(listener: &Listener, dir: &Path) -> String {
         "allow_anonymous false\n\
          acl_file {dir}/{ACL}\n\
          \n\
-         # Else the broker holds small packets back until the one before is acknowledged: 40 ms.\n\
+         # Otherwise the broker holds small packets back until the one before is acknowledged: 40 ms.\n\
          set_tcp_nodelay true\n\
          \n\
          # A frame has at most 131072 bytes; a packet has a topic and properties as well.\n\
          message_size_limit 262144\n\
-         # What is dropped of a burst at QoS 0 has to be sent again.\n\
+         # Each message that is dropped from a burst at QoS 0 has to be sent again.\n\
          max_queued_messages 10000\n\
          max_queued_bytes 67108864\n\
          # Statuses and mirrored keys go at QoS 1.\n\

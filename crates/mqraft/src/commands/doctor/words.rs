@@ -1,4 +1,4 @@
-//! What was found, in words: a sentence each, and what to change.
+//! The doctor's findings in words: a sentence and a remedy for each.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl Words {
             report.findings.iter().partition(|finding| is_well(finding));
         let mut works = (!works.is_empty()).then(|| topics(&works));
         for finding in told {
-            // Where the topics were tried, before what was tried on them.
+            // The line about topics comes before the checks that use those topics.
             let on_topics = !matches!(
                 finding,
                 Finding::Connected { .. }
@@ -86,7 +86,7 @@ impl Words {
                 check: "connect",
                 sentence: format!("connected, MQTT {version}, in {}", ms(*took)),
                 remedy: (*version != "5").then(|| {
-                    "nothing has to change; by MQTT 5 the broker could say what its access list forbids"
+                    "nothing has to change; with MQTT 5 the broker could report which topics its access list forbids"
                         .to_owned()
                 }),
                 data: json!({ "version": version, "ms": millis(*took) }),
@@ -99,19 +99,19 @@ impl Words {
             Finding::NotConnected(reason) => said("connect", reason.to_string()),
             Finding::NotLoggedIn => said(
                 "user",
-                format!("not tried: to log in could end the session of a {id} that runs, and depose it as leader"),
+                format!("not tried: logging in could end the session of a running {id}, and depose it as leader"),
             )
             .or(
-                "say --force-login if no node runs as this user, else also give it a user that no node has (--username); or let the broker allow several sessions (Mosquitto: use_username_as_clientid false)"
+                "use --force-login if no node runs as this user, else also choose a user that no node has (--username); or let the broker allow several sessions (Mosquitto: use_username_as_clientid false)"
                     .to_owned(),
             ),
             Finding::OneSession => said(
                 "user",
                 "this broker allows each user one session: a second login ends the first, or is refused".to_owned(),
             )
-            .or("a cluster works so; give each node, and each client beside them, a user of its own".to_owned()),
+            .or("a cluster works with this; give each node, and each client beside them, a user of its own".to_owned()),
             Finding::PacketLimit { max, announced } => packet_limit(*max, *announced),
-            Finding::NameTaken => said("name", format!("a process called {id} runs already")).or(
+            Finding::NameTaken => said("name", format!("a process called {id} is already running")).or(
                 format!(
                     "good, if it is the node with these settings; a second {id} would not start: give it another --id"
                 ),
@@ -131,13 +131,13 @@ impl Words {
                 "retained messages reach only subscriptions without wildcards".to_owned(),
             )
             .or(format!(
-                "a cluster works so; other clients subscribe to exact topics, such as {}/leader",
+                "a cluster works with this; other clients subscribe to exact topics, such as {}/leader",
                 self.root
             )),
             Finding::Will(after) => will(*after),
             Finding::WillRefused(reason) => said(
                 "will",
-                format!("no session with a will such as a node's: {reason}"),
+                format!("the broker refuses a session with a node's will: {reason}"),
             )
             .or("the broker must allow a retained will at QoS 1 on the node's own status".to_owned()),
             Finding::SilentWill { keep_alive, after } => silent_will(*keep_alive, *after),
@@ -158,7 +158,7 @@ impl Words {
             } => burst(*sent, *size, *arrived),
             Finding::Timeouts(timeouts) => self::timeouts(timeouts),
             Finding::NoTime(what) => said("time", format!("no time was left for {what}"))
-                .or("give it more: --timeout TIME".to_owned()),
+                .or("allow more time: --timeout TIME".to_owned()),
             Finding::Interrupted => said("time", "interrupted".to_owned()),
             _ => said("other", format!("{finding:?}")),
         }
@@ -169,9 +169,9 @@ impl Words {
             Purpose::Own => "frames to this node",
             Purpose::Broadcast => "frames to every node",
             Purpose::Peer => "frames to another voter",
-            Purpose::OwnRoll | Purpose::Roll => "who is there",
+            Purpose::OwnRoll | Purpose::Roll => "presence of nodes",
             Purpose::Status => "this node's birth and will",
-            Purpose::Leader => "who leads",
+            Purpose::Leader => "the leader's name",
             Purpose::Requests => "requests",
             Purpose::Answers => "answers to requests",
             Purpose::Mirror => "mirrored keys",
@@ -182,11 +182,13 @@ impl Words {
         let (sentence, remedy) = match outcome {
             Outcome::Works => (format!("{subject} works"), None),
             Outcome::Untried => (
-                format!("{subject} was not tried: nodes run that would remark on it"),
+                format!(
+                    "{subject} was not tried: running nodes would log the test message as a problem"
+                ),
                 None,
             ),
             Outcome::PublishRefused(detail) => (
-                format!("{subject}: the broker refuses what is published: {detail}"),
+                format!("{subject}: the broker refuses the publish: {detail}"),
                 Some(format!("let this user write {write}")),
             ),
             Outcome::SubscribeRefused => (
@@ -194,20 +196,20 @@ impl Words {
                 Some(format!("let this user read {read}")),
             ),
             Outcome::NotReadable => (
-                format!("{subject}: what is published does not come back"),
+                format!("{subject}: published messages do not come back"),
                 Some(format!("let this user read {read}")),
             ),
             Outcome::Lost => (
-                format!("{subject}: what is published does not come back"),
+                format!("{subject}: published messages do not come back"),
                 Some(format!("let this user write {write} and read {read}")),
             ),
             Outcome::NotTold if purpose == Purpose::Requests => (
-                format!("{subject}: whether a node may read them cannot be found out"),
-                Some(format!("see that this user may read {read}")),
+                format!("{subject}: cannot find out whether a node may read requests"),
+                Some(format!("make sure that this user may read {read}")),
             ),
             Outcome::NotTold => (
-                format!("{subject}: whether a node may publish it is not told by MQTT 3.1.1"),
-                Some(format!("see that this user may write {write}")),
+                format!("{subject}: MQTT 3.1.1 does not report whether a node may publish here"),
+                Some(format!("make sure that this user may write {write}")),
             ),
             _ => (format!("{subject}: {outcome:?}"), None),
         };
@@ -256,7 +258,7 @@ impl Words {
 }
 
 impl Said {
-    /// With what to change.
+    /// Adds a remedy.
     fn or(self, remedy: String) -> Said {
         let remedy = Some(remedy);
         Said { remedy, ..self }
@@ -277,14 +279,14 @@ fn retain(kept: bool, cleared: Option<bool>) -> Said {
     let said = match (kept, cleared) {
         (false, _) => said(
             "retain",
-            "what is retained is not there for who comes later".to_owned(),
+            "later subscribers do not get retained messages".to_owned(),
         )
-        .or("allow retained messages (Mosquitto: retain_available true): without them nodes that start learn slowly who is there, and other clients not at all who leads".to_owned()),
+        .or("allow retained messages (Mosquitto: retain_available true): without them, starting nodes are slow to learn which nodes are online, and other clients never learn the leader".to_owned()),
         (true, Some(false)) => said(
             "retain",
-            "what was retained cannot be removed".to_owned(),
+            "retained messages cannot be removed".to_owned(),
         )
-        .or("a broker removes what is retained when an empty message follows: this one is at fault".to_owned()),
+        .or("an empty message must remove a retained message: this is a fault of the broker".to_owned()),
         (true, Some(true)) => said(
             "retain",
             "retained messages are kept, and removed".to_owned(),
@@ -325,8 +327,7 @@ fn silent_will(keep_alive: Duration, after: Option<Duration>) -> Said {
             format!("no will came for a client that fell silent (keep alive {promised} s)"),
         )
         .or(
-            "the broker does not look at keep alives: nodes that vanish would be shown as there"
-                .to_owned(),
+            "the broker ignores keep alives: nodes that vanish would be shown as online".to_owned(),
         ),
     };
     Said { data, ..said }
@@ -349,7 +350,7 @@ fn round_trip(trip: &RoundTrip) -> Said {
     let mut remedy = None;
     if *samples == 0 {
         sentence = format!("none of {lost} messages at QoS 0 came back, though at QoS 1 they do");
-        remedy = Some("frames go at QoS 0: the broker must deliver such".to_owned());
+        remedy = Some("frames go at QoS 0: the broker must deliver messages at QoS 0".to_owned());
     } else if *lost > 0 {
         sentence += &format!("; {lost} did not come back");
         let why =
@@ -402,7 +403,7 @@ fn payload(
             "payload",
             format!("frames of {largest} bytes come back, larger ones vanish; nodes send up to {needed}"),
         )
-        .or("let the broker take 262144 bytes (Mosquitto: message_size_limit), or announce its limit (max_packet_size): nodes keep below one that they are told".to_owned()),
+        .or("let the broker take 262144 bytes (Mosquitto: message_size_limit), or announce its limit (max_packet_size): nodes stay below an announced limit".to_owned()),
         Severity::Warning => {
             let slow = said(
                 "payload",
@@ -411,7 +412,7 @@ fn payload(
             let websocket = broker.starts_with("ws");
             slow.or(match websocket {
                 true => "Mosquitto 2.0 sends 4 KiB in 100 ms by WebSocket: use mqtt:// or mqtts:// where you can",
-                false => "nodes that catch up need many such: the network or the broker limits the rate",
+                false => "nodes that catch up need many such frames: the network or the broker limits the rate",
             }
             .to_owned())
         }
@@ -430,12 +431,12 @@ fn packet_limit(max: usize, announced: bool) -> Said {
             "packet-limit",
             format!("the broker takes packets of up to {max} bytes, and says so"),
         )
-        .or("nothing has to change: nodes cut what is larger".to_owned()),
+        .or("nothing has to change: nodes split larger messages".to_owned()),
         false => said(
             "packet-limit",
-            format!("the broker hangs up at packets above about {max} bytes, without a word"),
+            format!("the broker hangs up at packets above about {max} bytes, without announcing a limit"),
         )
-        .or("nothing has to change: each node loses a session or two until it has found out, and then cuts what is larger".to_owned()),
+        .or("nothing has to change: each node loses a session or two until it has found out, and then splits larger messages".to_owned()),
     };
     Said { data, ..said }
 }
@@ -445,10 +446,10 @@ fn burst(sent: usize, size: usize, arrived: usize) -> Said {
     let said = match arrived < sent {
         true => said(
             "burst",
-            format!("of {sent} frames of {size} bytes at once {arrived} came back"),
+            format!("{arrived} of {sent} frames of {size} bytes came back from a burst"),
         )
-        .or("raise the broker's queues (Mosquitto: max_queued_messages 10000, max_queued_bytes 67108864): what is lost is sent again, and costs time".to_owned()),
-        false => said("burst", format!("all of {sent} frames at once came back")),
+        .or("raise the broker's queues (Mosquitto: max_queued_messages 10000, max_queued_bytes 67108864): lost frames are sent again, which costs time".to_owned()),
+        false => said("burst", format!("all {sent} frames of a burst came back")),
     };
     Said { data, ..said }
 }
@@ -497,7 +498,7 @@ fn timeouts(timeouts: &Timeouts) -> Said {
     Said { data, ..said }
 }
 
-/// What is said of all such topics in one line.
+/// One line for all topics that work.
 fn is_well(finding: &Finding) -> bool {
     matches!(finding, Finding::Topic { outcome, .. } if matches!(outcome, Outcome::Works | Outcome::Untried))
 }

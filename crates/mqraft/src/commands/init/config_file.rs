@@ -10,7 +10,7 @@ use crate::exit::Failure;
 use crate::settings::Layer;
 use crate::settings::places::CLUSTER_KEY;
 
-/// The configuration: what was given, each with what it is, and what many want to set next.
+/// The configuration: the given settings with comments, and examples of common further ones.
 pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Failure> {
     let text = |text: &Option<String>| text.as_deref().map(quoted);
     let path = |path: &Option<PathBuf>| path.as_deref().map(absolute).transpose();
@@ -34,7 +34,9 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
     file.part("This node's user at the broker, and a file with the password.");
     file.set_or_show("username", text(&layer.username), "\"gw-1\"");
     file.set_or_show("password-file", path(&layer.password_file)?, "\"password\"");
-    file.part("Who signed the broker's certificate, and this node's own certificate.");
+    file.part(
+        "The CA of the broker's certificate, and this node's own certificate and private key.",
+    );
     file.set_or_show("ca", path(&layer.ca)?, "\"ca.pem\"");
     file.set_or_show("cert", path(&layer.cert)?, "\"node.pem\"");
     file.set_or_show("key", path(&layer.key)?, "\"node.key\"");
@@ -56,24 +58,24 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
         Key::Kept(_) | Key::New { .. } => file.set("cluster-key-file", Some(quoted(CLUSTER_KEY))),
     }
 
-    file.part("The name of this node: another one on each machine.");
+    file.part("The name of this node: a different one on each machine.");
     file.set("id", text(&layer.id));
-    file.part("What this node stores. Never copy it to another machine.");
+    file.part("This node's data directory. Never copy it to another machine.");
     file.set("data-dir", path(&layer.data_dir)?);
     match layer.expect {
         _ if layer.join == Some(true) => {
-            file.part("Joins the cluster of the first machine, and forms none: also not with a new disk, while the others are off.");
+            file.part("Joins the cluster of the first machine, and never forms one, not even with a new disk while the others are off.");
             file.set("join", Some("true".to_owned()));
         }
         _ if layer.auto == Some(true) => {
-            file.part("Joins the cluster that is there, or forms one. Where two machines may first start without reaching each other, name the voters instead, the same list on each.");
+            file.part("Joins the existing cluster, or forms one. If two machines may first start without reaching each other, name the voters instead, the same list on each.");
             file.set("auto", Some("true".to_owned()));
             file.about("On every machine but the first, so that it forms none:");
             file.set_or_show("join", None, "true");
             file.set_or_show("voters", None, "[\"gw-1\", \"gw-2\", \"gw-3\"]");
         }
         Some(expect) => {
-            file.part("The first so many nodes form the cluster; the same on each.");
+            file.part("This many nodes form the cluster; the same number on each.");
             file.set("expect", Some(expect.to_string()));
         }
         None => {
@@ -120,7 +122,7 @@ impl Lines {
         }
     }
 
-    /// Where there is no value an example stands there, which sets nothing.
+    /// Without a value, writes an example as a comment.
     fn set_or_show(&mut self, name: &str, value: Option<String>, example: &str) {
         match value {
             Some(_) => self.set(name, value),

@@ -1,6 +1,6 @@
-//! `mqraft init`: a node's configuration with comments, and the cluster's key beside it.
+//! `mqraft init`: a node's configuration with comments, and the cluster key beside it.
 //!
-//! What was given by flags stands in the file; only the broker and the voters are asked for, and only at a
+//! The file has the settings that flags gave; only the broker is asked for, and only at a
 //! terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
 //! is there is overwritten.
 
@@ -49,7 +49,11 @@ impl Init {
 fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), Failure> {
     let dir = match dir.or_else(places::config_dir) {
         Some(dir) => std::path::absolute(&dir).map_err(cannot("find", &dir))?,
-        None => return Err(Failure::usage("where to? --dir DIR")),
+        None => {
+            return Err(Failure::usage(
+                "--dir DIR is required: this user has no default directory for the configuration",
+            ));
+        }
     };
     let config = dir.join(CONFIG);
     if config.exists() {
@@ -108,7 +112,7 @@ fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), F
             ));
             if is_known {
                 lines.push(
-                    "This machine's user, password and certificate are left out there: add those of the next one \
+                    "This machine's user, password and certificate are not in that command: add the next machine's own \
                      (--username and --password-file, or --cert and --key)."
                         .to_owned(),
                 );
@@ -145,7 +149,7 @@ fn complete(mut layer: Layer) -> Result<Layer, Failure> {
     if layer.broker.is_none() {
         if !io::stdin().is_terminal() {
             return Err(Failure::usage(
-                "which broker? --broker URL, as in --broker mqtt://broker.example:1883",
+                "a broker is required: --broker URL, as in --broker mqtt://broker.example:1883",
             ));
         }
         let answer = ask("MQTT broker, as in mqtt://broker.example:1883")?;
@@ -176,7 +180,7 @@ fn to_copy(layer: &Layer, key: &Key) -> String {
 fn check(text: &str, key: &Key, copies: &[Copied]) -> Result<(), Failure> {
     let mut layer = Layer::from_toml(text)
         .map_err(|why| Failure::usage(format!("the configuration: {why}")))?;
-    // They are not written yet.
+    // The copies are not written yet.
     copies.iter().for_each(|copy| copy.name_source(&mut layer));
     match key {
         Key::Insecure | Key::Broker => {}
@@ -194,7 +198,7 @@ fn holds_secret(url: &str) -> bool {
     url.contains(['@', '?'])
 }
 
-/// The same for the next machine: what all nodes have in common. Only the first one founds a cluster.
+/// The command for the next machine, with the settings that all nodes share. Only the first machine founds a cluster.
 fn next_machine(layer: &Layer, key: &Key) -> String {
     let mut words = vec!["mqraft".to_owned(), "init".to_owned()];
     let mut flag = |name: &str, value: Option<String>| {

@@ -10,7 +10,7 @@ use crate::secret_file;
 use crate::settings::Layer;
 use crate::settings::places::{CLUSTER_KEY, CONFIG};
 
-/// What the unit hides from its program (`ProtectHome=`).
+/// Directories that the unit hides from its program (`ProtectHome=`).
 const HOMES: [&str; 3] = ["/root", "/home", "/run/user"];
 
 /// Whether the service is installed, and reads this configuration.
@@ -67,7 +67,7 @@ pub(super) struct Copied {
 }
 
 impl Copied {
-    /// What the service could not read is named by `layer` as it will be in `dir`.
+    /// Finds the files that the service could not read, and makes `layer` name their copies in `dir`.
     pub(super) fn find(layer: &mut Layer, dir: &Path) -> Result<Vec<Copied>, Failure> {
         let mut copies: Vec<Copied> = Vec::new();
         for file in files(layer) {
@@ -84,7 +84,7 @@ impl Copied {
             if is_ours || is_other || same.is_some_and(|copy| copy.from != from) {
                 let (from, to) = (from.display(), to.display());
                 let why = format!(
-                    "{from} would become {to}, where the service can read it, and that is another file: rename yours"
+                    "{from} must be copied to {to} for the service to read it, and that is another file: rename {from}"
                 );
                 return Err(Failure::usage(why));
             }

@@ -1,4 +1,4 @@
-//! When a program that only one site may run is started, stopped and given up: pure.
+//! When a program that only one machine may run is started, stopped and given up: pure.
 //!
 //! The claim comes and goes, the program starts and ends, signals arrive and time passes; out come
 //! the orders. Nothing here waits or acts, so that every interleaving can be tested. What it promises:
@@ -32,7 +32,7 @@ const LONGEST_BACK_OFF: Duration = Duration::from_secs(30);
 /// A program that ran for so long has started well: the next wait is the first one again.
 const STARTED_WELL: Duration = Duration::from_secs(60);
 
-/// What a program that was killed without a word of its end counts as: 128 and SIGKILL.
+/// The exit code of a program that was killed without a report: 128 and SIGKILL.
 const KILLED: u8 = 137;
 
 /// A claim, as it was granted.
@@ -42,18 +42,18 @@ pub(crate) struct Grant {
     pub(crate) token: u64,
     /// The term of the leader that granted it.
     pub(crate) term: u64,
-    /// No other site may start before.
+    /// No other machine may start before.
     pub(crate) until: Moment,
 }
 
-/// What happened.
+/// An event that the supervisor reacts to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Input {
     /// The claim is ours.
     Granted(Grant),
-    /// It is ours for longer.
+    /// The claim was extended.
     Renewed { until: Moment },
-    /// It is not ours any more; another may have it.
+    /// The claim is lost; another machine may hold it.
     Lost,
     /// The program itself has ended; others of its group may be left.
     Exited(u8),
@@ -75,7 +75,7 @@ pub(crate) enum Input {
     Tick,
 }
 
-/// What to do about it, in order.
+/// An action that the supervisor orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
     /// Start the program under these limits.
@@ -98,7 +98,7 @@ pub(crate) enum Output {
     Exit(u8),
 }
 
-/// What does not change.
+/// The supervisor's fixed settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) timing: Timing,
@@ -231,7 +231,7 @@ impl Supervisor {
         program.is_some_and(|program| program.stop.is_some())
     }
 
-    /// What goes on, where the claim is called so.
+    /// The present state in words; `claim` is the claim's name in messages.
     pub(crate) fn in_words(&self, claim: &str) -> String {
         let is_stopped = self.program.as_ref().map(|program| program.stop.is_some());
         match (is_stopped, self.claim) {
@@ -248,7 +248,7 @@ impl Supervisor {
     fn take(&mut self, input: Input, now: Moment, outputs: &mut Vec<Output>) {
         match input {
             Input::Granted(grant) => {
-                // What runs knows an older token only: its claim was lost in between.
+                // The running program has an older token: its claim was lost in between.
                 if self.promoted.is_some_and(|old| old.token != grant.token) {
                     self.kill(outputs);
                 }
@@ -296,7 +296,7 @@ impl Supervisor {
         }
     }
 
-    /// What the program has left behind goes with it.
+    /// Processes that the program left behind end with it.
     fn exited(&mut self, code: u8, now: Moment, outputs: &mut Vec<Output>) {
         let Some(program) = &mut self.program else {
             return;

@@ -373,7 +373,7 @@ const SLOW_DEATH: u64 = 900;
 #[derive(Clone, Debug)]
 enum Act {
     Wait(u64),
-    /// Ours, if no site has it; for so long.
+    /// Ours, if no machine has it; for so long.
     Grant(u64),
     Renew(u64),
     /// Taken away before its time, as by an operator.
@@ -419,7 +419,7 @@ struct World {
     now: Moment,
     supervisor: Supervisor,
     grace: Duration,
-    /// When another site may start; in the past if any site may.
+    /// When another machine may start; in the past if any machine may.
     until: Moment,
     token: u64,
     group: Option<Group>,

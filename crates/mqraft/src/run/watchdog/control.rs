@@ -13,7 +13,7 @@ use crate::run::timing::Limits;
 
 pub(super) struct Control {
     socket: UnixStream,
-    /// What has arrived of a record that is not complete.
+    /// The bytes of an incomplete record.
     received: Vec<u8>,
     closed: bool,
 }
@@ -51,7 +51,7 @@ impl Control {
         self.closed
     }
 
-    /// What to wait on for orders, as long as any can come.
+    /// The descriptor to poll for orders, as long as any can come.
     pub(super) fn socket(&self) -> Option<BorrowedFd<'_>> {
         (!self.closed).then(|| self.socket.as_fd())
     }

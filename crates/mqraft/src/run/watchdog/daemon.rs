@@ -30,7 +30,7 @@ pub(super) enum Daemon {
     Running,
 }
 
-/// What lives of a program whose first process has ended.
+/// The remaining processes of a program whose first process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Left {
     Nothing,

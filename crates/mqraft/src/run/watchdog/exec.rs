@@ -13,11 +13,11 @@ use super::stderr::say;
 /// This program, even if its file has been replaced meanwhile.
 pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// What a shell answers for a command that cannot be run, and for one that is not there.
+/// A shell's exit codes for a command that cannot be run, and for one that does not exist.
 pub(super) const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// What starts `command` by way of the exec stage.
+/// The process that starts `command` through the exec stage.
 pub(super) fn stage(command: &[OsString]) -> Command {
     let parent = getpid().to_string();
     let mut stage = Command::new(OWN_PROGRAM);

@@ -46,7 +46,7 @@ pub(super) struct Job {
     exit_code: Option<u8>,
     stop: Option<Stop>,
     killed: bool,
-    /// What the last look found beside the leader.
+    /// The processes beside the leader at the last scan.
     left: Left,
     /// A child in another session, if the last look found one.
     detached: Option<Pid>,

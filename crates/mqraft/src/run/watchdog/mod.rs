@@ -16,8 +16,8 @@
 //!    └ adopts what is left if the watchdog dies, and kills it
 //! ```
 //!
-//! What dies with both mqraft and the watchdog at the same moment is the program alone: what it had
-//! started goes on. A service manager that kills the whole control group covers that.
+//! If mqraft and the watchdog die at the same moment, only the program dies with them: processes that it
+//! started go on. A service manager that kills the whole control group covers that.
 //!
 //! This file decides. `job.rs` has the processes of one command, `control.rs` the socket to mqraft,
 //! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage.

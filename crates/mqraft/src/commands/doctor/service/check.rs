@@ -22,7 +22,7 @@ const SLOW: f64 = 20.0;
 
 const SECONDS_A_MONTH: f64 = 30.0 * 24.0 * 3600.0;
 
-/// What became of one limit.
+/// The result for one limit.
 #[derive(Debug)]
 pub(super) struct Verdict {
     pub(super) check: &'static str,
@@ -62,7 +62,7 @@ impl Verdict {
     }
 }
 
-/// All that can be said of this cluster on this service.
+/// Checks this cluster against all limits of this service.
 pub(super) fn check(service: &Service, needs: &Needs) -> Vec<Verdict> {
     let one_by_one = [
         tls(service, needs),
@@ -102,14 +102,14 @@ fn tls(service: &Service, needs: &Needs) -> Option<Verdict> {
     let source = service.tls_only?;
     let said = match needs.tls {
         Some(false) => {
-            let finding = "it lets in TLS alone".to_owned();
+            let finding = "the service accepts only TLS".to_owned();
             Verdict::new("tls", Severity::Fault, finding)
                 .or("--broker mqtts://HOST:8883".to_owned())
         }
         _ => Verdict::new(
             "tls",
             Severity::Fine,
-            "by TLS, --broker mqtts://HOST:8883".to_owned(),
+            "with TLS: --broker mqtts://HOST:8883".to_owned(),
         ),
     };
     Some(said.from(source))
@@ -131,7 +131,7 @@ fn topics(service: &Service, needs: &Needs) -> Option<Verdict> {
             format!("topics may have {value} bytes; {longest} has {bytes}"),
         )
         .or(format!(
-            "{beyond} bytes less in --prefix, --cluster or the longest node name, which stands there twice"
+            "{beyond} bytes less in --prefix, --cluster or the longest node name, which is in the topic twice"
         )),
     };
     Some(said.from(source).with(data))
@@ -155,7 +155,7 @@ fn levels(service: &Service, needs: &Needs) -> Option<Verdict> {
                 needs.longest_topic
             ),
         )
-        .or(format!("a --prefix with {beyond} levels less")),
+        .or(format!("use a --prefix with {beyond} fewer levels")),
     };
     Some(said.from(source).with(data))
 }
@@ -198,7 +198,7 @@ fn client_id(service: &Service, needs: &Needs) -> Option<Verdict> {
             Severity::Fault,
             format!("client ids may have {value} bytes; these have up to {bytes}"),
         )
-        .or(format!("node names with {beyond} bytes less")),
+        .or(format!("shorten the node names by {beyond} bytes")),
     };
     let data = json!({ "needs": bytes, "allows": value });
     Some(said.from(source).with(data))
@@ -213,14 +213,14 @@ fn packets(service: &Service) -> Option<Verdict> {
             format!("messages may have {value} bytes; a cluster needs {SMALLEST_PACKET}"),
         )
     } else {
-        let finding = format!("messages may have {value} bytes: nodes cut what is larger");
+        let finding = format!("messages may have {value} bytes: nodes split larger messages");
         Verdict::new("payload", Severity::Fine, finding)
     };
     let data = json!({ "needs": SMALLEST_PACKET, "allows": value });
     Some(said.from(source).with(data))
 }
 
-/// What is beyond the rate is thrown away, and has to be sent again.
+/// Messages beyond the rate are dropped, and have to be sent again.
 fn rate(service: &Service, needs: &Needs) -> Option<Verdict> {
     let source = service
         .sent_per_second
@@ -308,7 +308,7 @@ fn retained(service: &Service, needs: &Needs) -> Option<Verdict> {
         Retained::WithoutWildcards => {
             let finding = "retained messages reach only subscriptions without wildcards".to_owned();
             let remedy = format!(
-                "a cluster works so; other clients subscribe to exact topics, such as {}/leader",
+                "a cluster works with this; other clients subscribe to exact topics, such as {}/leader",
                 needs.root
             );
             Verdict::new("retain", Severity::Advice, finding).or(remedy)
@@ -351,11 +351,11 @@ fn mirror(service: &Service, needs: &Needs) -> Option<Verdict> {
         bytes.is_none_or(|bytes| excess(length, bytes) == 0)
             && levels.is_none_or(|levels| excess(depth, levels) == 0)
     };
-    let limits = format!("mirrored can be {}", limits.join(", "));
+    let limits = format!("the mirror can publish {}", limits.join(", "));
     let mut said = match needs.mirrored.iter().find(|prefix| !fits(prefix)) {
         None => Verdict::new("mirror", Severity::Advice, limits),
         Some(prefix) => {
-            let remedy = format!("--mirror something shorter than {prefix}");
+            let remedy = format!("give --mirror a shorter prefix than {prefix}");
             Verdict::new("mirror", Severity::Fault, limits).or(remedy)
         }
     };
@@ -368,7 +368,7 @@ fn mirror(service: &Service, needs: &Needs) -> Option<Verdict> {
     Some(said)
 }
 
-/// What is paid by the message.
+/// The cost on a service that charges by the message.
 fn cost(service: &Service, needs: &Needs) -> Option<Verdict> {
     let price = service.price?;
     let month = needs.messages_idle() * SECONDS_A_MONTH;
@@ -504,7 +504,7 @@ mod tests {
         }
     }
 
-    /// What does not fit is named, and fits with what is advised.
+    /// A setting that does not fit is named, and the advised value fits.
     #[test]
     fn what_has_to_change_is_said_with_how_much() {
         let long = "a".repeat(64);

@@ -1,4 +1,4 @@
-//! What MQTT services publish of their limits, each number with the page on which it was read.
+//! The published limits of MQTT services, each number with the page on which it was read.
 //!
 //! `None` is a limit of which no page was found. Pages change: the date of reading is [`READ`].
 
@@ -28,13 +28,13 @@ pub(super) enum Retained {
     WithoutWildcards,
 }
 
-/// What messages cost where they are paid one by one.
+/// The price of messages, on a service that charges for each.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Price {
     /// Dollars for a million messages, each way counted.
     pub(super) dollars_per_million: f64,
     pub(super) source: &'static Source,
-    /// What counts as a message.
+    /// The page that defines a billed message.
     pub(super) metering: &'static Source,
 }
 
@@ -60,12 +60,12 @@ pub(super) struct Service {
     /// Publishes a second that a client is sent.
     pub(super) received_per_second: Option<Limit>,
     pub(super) retained: Option<(Retained, &'static Source)>,
-    /// Where it says that wills are published.
+    /// The page that says that wills are published.
     pub(super) wills: Option<&'static Source>,
-    /// Where it says that only TLS is let in.
+    /// The page that says that only TLS is accepted.
     pub(super) tls_only: Option<&'static Source>,
     pub(super) price: Option<Price>,
-    /// What has to be known or set besides.
+    /// Further facts and required settings.
     pub(super) notes: &'static [(&'static str, &'static Source)],
 }
 
@@ -234,7 +234,7 @@ static HIVEMQ_END: Source = Source {
     url: "https://github.com/emqx/blog/blob/main/en/202610/hivemq-cloud-serverless-is-shutting-down.md",
 };
 
-/// It says that it is fully compliant with MQTT, and publishes few numbers.
+/// The service says that it is fully compliant with MQTT, and publishes few numbers.
 pub(super) static HIVEMQ_CLOUD: Service = Service {
     name: "HiveMQ Cloud",
     payload: None,

@@ -30,7 +30,7 @@ fn service(name: ServiceName) -> &'static Service {
     }
 }
 
-/// Says what of the settings fits the service: exit code 1 where something has to change.
+/// Checks the settings against the service's limits: exit code 1 if something has to change.
 pub(super) fn run(layer: Layer, name: ServiceName, format: Format) -> Result<(), Failure> {
     let (service, needs) = (service(name), Needs::of(layer)?);
     let verdicts = check(service, &needs);
@@ -48,7 +48,7 @@ pub(super) fn run(layer: Layer, name: ServiceName, format: Format) -> Result<(),
 fn text(service: &Service, needs: &Needs, verdicts: &[Verdict]) -> String {
     let (name, nodes, root) = (service.name, needs.nodes, &needs.root);
     let mut text = format!(
-        "{name} for {nodes} nodes of {root}, by what it published until {READ}; no connection was made\n"
+        "{name} for {nodes} nodes of {root}, by the limits published until {READ}; no connection was made\n"
     );
     let mut sources: Vec<&Source> = Vec::new();
     for said in verdicts {

@@ -1,4 +1,4 @@
-//! What a cluster asks of a broker, worked out from its settings alone.
+//! A cluster's demands on a broker, worked out from its settings alone.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::super::node::{ELECTION_TIMEOUT, rights};
 use crate::exit::Failure;
 use crate::settings::Layer;
 
-/// Where neither `--voters` nor `--expect` says how many nodes there are.
+/// The number of nodes if neither `--voters` nor `--expect` gives it.
 const USUAL_NODES: usize = 3;
 
 /// A client id is a node's name, eight random digits and a session's number.
@@ -17,7 +17,7 @@ const CLIENT_ID_BESIDE_NAME: usize = "-01234567-99999".len();
 /// A leader's second session has the given client id and this.
 const CLIENT_ID_BESIDE_GIVEN: usize = "-out".len();
 
-/// What a cluster with these settings asks for.
+/// The demands of a cluster with these settings.
 #[derive(Debug)]
 pub(super) struct Needs {
     /// `<prefix>/<cluster>`.
@@ -88,7 +88,7 @@ impl Needs {
         (1.0 + self.others() + 2.0 * self.answers()) * self.sent_idle()
     }
 
-    /// The same of one write that a client asks for: request, append, acknowledgements, answer.
+    /// Publishes for one write of a client: request, append, acknowledgements, answer.
     pub(super) fn messages_per_write(&self) -> f64 {
         1.0 + 3.0 * self.others() + 4.0
     }
