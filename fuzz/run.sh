@@ -25,7 +25,7 @@ limits="-timeout=10 -rss_limit_mb=1024 -malloc_limit_mb=512 -max_len=4096"
 # libFuzzer is C++.
 ../scripts/install-debian.sh c++:g++
 if [ "$seconds" = check ]; then
-  CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target} cargo check --locked
+  CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target} RUSTFLAGS="${RUSTFLAGS:-} --cfg fuzzing" cargo check --locked
   exit
 fi
 command -v cargo-fuzz >/dev/null || cargo install --locked --debug cargo-fuzz

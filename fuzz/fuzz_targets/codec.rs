@@ -40,7 +40,7 @@ fuzz_target!(|data: &[u8]| {
         return;
     };
     match kind % 14 {
-        0 | 1 => fuzz::body_round_trip(bytes),
+        0 | 1 => replica::fuzzing::body_round_trip(bytes),
         2 => equal_round_trip::<Message>(bytes),
         3 => equal_round_trip::<Payload>(bytes),
         4 => equal_round_trip::<Configuration>(bytes),

@@ -50,7 +50,9 @@ fn formed(voter: bool) -> Durable {
     Durable {
         hard_state: HardState {
             term: Term(1),
-            voted_for: None, ..HardState::default() },
+            voted_for: None,
+            ..HardState::default()
+        },
         snapshot: None,
         entries: vec![Entry {
             index: Index(1),

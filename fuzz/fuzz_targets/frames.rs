@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fuzz::{Heard, Member, Place, Reader, answer, message};
+use fuzz::{Reader, answer, message};
 use libfuzzer_sys::fuzz_target;
 use raft::{Durable, HardState, NodeKey, PersistSeq, Settings, Term, Time};
+use replica::fuzzing::{Heard, Member, Place};
 use replica::{
     Config, Effect, Event, Formation, Holds, Incarnation, Input, Link, MAX_FRAME, Metric, Name,
     Operation, Replica, Session, Token, Write,
@@ -74,7 +75,9 @@ impl World {
             Holds::Formed(formation) => Durable {
                 hard_state: HardState {
                     term: Term(1),
-                    voted_for: None, ..HardState::default() },
+                    voted_for: None,
+                    ..HardState::default()
+                },
                 snapshot: None,
                 entries: vec![formation.first_entry()],
             },

@@ -2,51 +2,10 @@
 //! what was opened can be written on.
 
 #![no_main]
-#![allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
-    reason = "whole files of the product are compiled in here, and a target calls a part of each"
-)]
-
-// All of `store`: frames with right checksums around any payload need its private modules.
-#[path = "../../crates/store/src/crash.rs"]
-mod crash;
-#[path = "../../crates/store/src/disk.rs"]
-mod disk;
-#[path = "../../crates/store/src/error.rs"]
-mod error;
-#[path = "../../crates/store/src/files.rs"]
-mod files;
-#[path = "../../crates/store/src/frame.rs"]
-mod frame;
-#[path = "../../crates/store/src/give_up.rs"]
-mod give_up;
-#[path = "../../crates/store/src/identity.rs"]
-mod identity;
-#[path = "../../crates/store/src/ledger.rs"]
-mod ledger;
-#[path = "../../crates/store/src/plan.rs"]
-mod plan;
-#[path = "../../crates/store/src/record.rs"]
-mod record;
-#[path = "../../crates/store/src/recover.rs"]
-mod recover;
-#[path = "../../crates/store/src/saving.rs"]
-mod saving;
-#[path = "../../crates/store/src/segment.rs"]
-mod segment;
-#[path = "../../crates/store/src/snapshot.rs"]
-mod snapshot;
-#[path = "../../crates/store/src/store.rs"]
-mod store;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use crash::CrashDisk;
-use disk::{Disk, DiskFile};
-use error::OpenError;
 use fuzz::Reader;
 use libfuzzer_sys::fuzz_target;
 use raft::{
@@ -54,7 +13,8 @@ use raft::{
     Payload, Persist, PersistSeq, RequestNumber, SaveSnapshot, Settings, Snapshot, SnapshotMeta,
     Term,
 };
-use store::{Recovered, Store, StoreOptions};
+use store::fuzzing::{IDENTITY, SEGMENT_TMP, Segment, segment_name, snapshot_name};
+use store::{CrashDisk, Disk, OpenError, Recovered, Store, StoreOptions};
 
 const KEY: NodeKey = NodeKey(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 const SECTOR: usize = 512;
@@ -102,7 +62,9 @@ fn vote(term: u64) -> Persist {
     Persist {
         hard_state: Some(HardState {
             term: Term(term),
-            voted_for: Some(KEY), ..HardState::default() }),
+            voted_for: Some(KEY),
+            ..HardState::default()
+        }),
         ..Persist::default()
     }
 }
@@ -240,18 +202,18 @@ fn any_files(reader: &mut Reader<'_>) -> Files {
     let mut files = Files::new();
     // A whole identity, or nothing behind it is looked at.
     if reader.below(4) > 0 {
-        let name = files::IDENTITY.to_owned();
+        let name = IDENTITY.to_owned();
         files.insert(name.clone(), image.files[&name].clone());
     }
     while !reader.is_empty() && files.len() < 6 {
         let name = match reader.below(8) {
-            0 => files::IDENTITY.to_owned(),
-            1 => files::SEGMENT_TMP.to_owned(),
-            2 | 3 => files::snapshot(LogPosition {
+            0 => IDENTITY.to_owned(),
+            1 => SEGMENT_TMP.to_owned(),
+            2 | 3 => snapshot_name(LogPosition {
                 index: Index(reader.number()),
                 term: Term(reader.number()),
             }),
-            _ => files::segment(reader.number()),
+            _ => segment_name(reader.number()),
         };
         files.insert(name, reader.sized().to_vec());
     }
@@ -270,26 +232,12 @@ fn any_records(reader: &mut Reader<'_>) -> Files {
     };
     let mut sequence = 1;
     while !reader.is_empty() && sequence < 5 {
-        let prepared = segment::Preparation::begin(&disk, KEY, sequence, 4_096);
-        let mut prepared = prepared.expect("no fault");
-        while !prepared.is_zeroed() {
-            prepared.step().expect("no fault");
-        }
-        let mut active = prepared.finish(&disk).expect("no fault");
+        let mut segment = Segment::create(&disk, KEY, sequence);
         for _ in 0..=reader.below(4) {
             let (records, payload) = (u32::from(reader.byte() % 8), reader.sized());
-            let mut bytes = Vec::new();
-            frame::begin(&mut bytes);
-            bytes.extend_from_slice(payload);
-            let fits = active.has_room_for(frame::finished_size(&bytes));
-            if records == 0 || payload.is_empty() || batch == 0 || !fits {
-                continue;
+            if segment.append(batch, records, payload) {
+                batch = batch.saturating_add(1);
             }
-            frame::finish(&mut bytes, active.place, active.end, batch, records);
-            let written = active.file.write_all_at(&bytes, active.end as u64);
-            written.expect("no fault");
-            active.end += bytes.len();
-            batch = batch.saturating_add(1);
         }
         sequence += 1;
     }

@@ -54,6 +54,8 @@ mod codec;
 mod contest;
 mod echo;
 mod encoding;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod identity;
 pub mod input;
 mod limit;

@@ -21,6 +21,8 @@ mod channel;
 mod client;
 mod clock;
 mod formation;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod hash;
 mod name;
 mod outside;

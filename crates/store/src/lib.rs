@@ -51,6 +51,8 @@ mod disk;
 mod error;
 mod files;
 mod frame;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod give_up;
 mod identity;
 mod ledger;

@@ -1,6 +1,6 @@
-//! A process that holds what it takes to be a member, and says what the fuzzer wants.
+//! For the fuzz targets: a member of a cluster that sends any bytes, and the round trip of a frame's body.
 //!
-//! Its frames are sealed by the code that seals a node's, around any body: the fuzzer's bytes get
+//! The member's frames are sealed by the code that seals a node's, around any body: the fuzzer's bytes get
 //! past the checksum and the replay window, to where they are read.
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::wire::{Body, Formation, Handshake, from_slice, to_vec};
 /// Without a key a frame ends in a CRC-32.
 const CHECKSUM: usize = 4;
 
-/// Which of its two clusters a frame is of.
+/// The cluster that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// Where everyone with the cluster's name may speak.
@@ -23,12 +23,12 @@ pub enum Place {
     Formed,
 }
 
-/// What a node said to a member that is of interest here.
+/// A node's message that a member can answer.
 #[derive(Debug)]
 pub enum Heard {
     /// "Send this number back, and I admit you."
     Challenge(u64),
-    /// Something about consensus.
+    /// A message of consensus.
     Consensus(Message),
 }
 
@@ -93,7 +93,7 @@ impl Member {
         self.frame_with(place, to, body, sequence)
     }
 
-    /// The same under any sequence number, whether or not it was used before.
+    /// Such a frame under any sequence number, whether or not it was used before.
     pub fn frame_with(
         &self,
         place: Place,
@@ -135,7 +135,7 @@ impl Member {
         self.frame(Place::Lobby, Some(to), &body)
     }
 
-    /// What a node's publish says to this member, if it is a frame for it.
+    /// The message in a node's publish, if that is a frame for this member.
     pub fn hear(&self, topic: &str, payload: &Bytes) -> Option<Heard> {
         let rest = topic.strip_prefix(&self.root)?.strip_prefix("/rpc/")?;
         let (to, _) = rest.split_once('/')?;
@@ -154,4 +154,18 @@ impl Member {
     pub fn status_tag(&self, tagged: &str) -> String {
         KeyRing::insecure().tag(tagged.as_bytes())
     }
+}
+
+/// Reads a frame's body and writes it back.
+///
+/// # Panics
+/// When a body that was read is not read again from what it was written as.
+pub fn body_round_trip(bytes: &[u8]) {
+    let Ok(body) = from_slice::<Body>(bytes) else {
+        return;
+    };
+    let written = to_vec(&body);
+    let again: Body = from_slice(&written).expect("what was written is read");
+    // By bytes: a metric that is no number differs from itself.
+    assert_eq!(to_vec(&again), written);
 }
