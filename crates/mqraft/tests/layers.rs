@@ -65,9 +65,6 @@ const IMPURE: [&str; 13] = [
 /// The crates in which files may import each other: each is one state machine, written in several files.
 const WITH_CIRCLES: [&str; 2] = ["raft", "sim"];
 
-/// One file of each circle that is yet to be resolved. This list only gets shorter.
-const KNOWN_CIRCLES: [&str; 2] = ["doctor/findings.rs", "http/src/server.rs"];
-
 fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -188,9 +185,7 @@ fn no_files_import_each_other() {
     let ours = ours.filter(|dir| !WITH_CIRCLES.contains(dir));
     let packages = ours.chain(["../packages/node", "../packages/python"]);
     let roots = packages.flat_map(|dir| roots(&crates().join(dir)));
-    let mut circles: Vec<_> = roots.flat_map(|root| imports::circles(&root)).collect();
-    let is_known = |file: &PathBuf| KNOWN_CIRCLES.iter().any(|known| file.ends_with(known));
-    circles.retain(|circle| !circle.iter().any(is_known));
+    let circles: Vec<_> = roots.flat_map(|root| imports::circles(&root)).collect();
     assert!(
         circles.is_empty(),
         "these files import each other; move the items that they share to a file of their own: {circles:#?}"

@@ -21,6 +21,7 @@
 mod access;
 mod findings;
 mod login;
+mod measures;
 mod pace;
 mod packets;
 pub(crate) mod probe;
@@ -47,7 +48,8 @@ use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
 
-pub use findings::{Finding, Outcome, Pace, Purpose, Report, RoundTrip, Severity};
+pub use findings::{Finding, Outcome, Purpose, Report, RoundTrip};
+pub use measures::{Pace, Severity};
 pub use rights::{Access, Right, Rights};
 pub use timeouts::Timeouts;
 
