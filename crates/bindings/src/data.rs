@@ -43,10 +43,10 @@ pub enum Range {
     Name(Data),
     /// One.
     Key {
-        /// Which.
+        /// The key.
         key: Data,
     },
-    /// Those that begin so.
+    /// All keys with a prefix.
     Prefix {
         /// The beginning.
         prefix: Data,

@@ -155,7 +155,7 @@ impl Engine {
     }
 }
 
-/// Its nodes end with it, in the background.
+/// Stops the engine's nodes, in the background.
 impl Drop for Engine {
     fn drop(&mut self) {
         self.shut_down(Duration::ZERO);

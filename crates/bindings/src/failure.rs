@@ -8,11 +8,11 @@ use serde::Serialize;
 pub struct Failure {
     /// The class of the failure, which programs decide by.
     pub code: &'static str,
-    /// What happened and what to do, for people.
+    /// The cause and the remedy, for people.
     pub message: String,
-    /// Of `COMPACTED`: the first revision that is still kept.
+    /// For `COMPACTED`: the first revision that is still kept.
     pub oldest: Option<u64>,
-    /// Of `NOT_FORMED`: the voters that are missing.
+    /// For `NOT_FORMED`: the voters that are missing.
     pub missing: Vec<String>,
     /// The end of the message. Names of options and functions stand in braces, as JavaScript spells them.
     #[serde(skip)]

@@ -1,4 +1,4 @@
-//! What the packages for Node.js and Python share: everything between a call in their language and
+//! The shared part of the packages for Node.js and Python: everything between a call in their language and
 //! [`raft_over_mqtt`].
 //!
 //! A package gives an [`Engine`] a [`Request`] that its serializer has read, and hands the answer back when it

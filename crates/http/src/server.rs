@@ -40,7 +40,7 @@ pub struct Door {
 }
 
 impl Door {
-    /// Where it listens, with the port that was drawn for port 0.
+    /// The address that the server listens on, with the port that was drawn for port 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -21,7 +21,7 @@ pub enum Source {
     Node {
         /// The node.
         node: RaftNode,
-        /// Its name.
+        /// The node id.
         name: String,
         /// Asks the other nodes how they are, while the dashboard is open. `None` where the broker lets the node
         /// have no session beside its own.

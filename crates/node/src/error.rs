@@ -1,4 +1,4 @@
-//! What can go wrong, by what the caller can do about it.
+//! The library's errors, and their kinds.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ pub enum Error {
     /// A name that cannot stand in a topic.
     #[error("{what} {name:?}: {source}")]
     Name {
-        /// Whose: `"node id"`, `"voter"` or `"cluster"`.
+        /// The kind of name: `"node id"`, `"voter"` or `"cluster"`.
         what: &'static str,
         /// The text.
         name: String,
-        /// What is wrong with it.
+        /// The rule that the name breaks.
         source: NameError,
     },
     /// A prefix that cannot stand before a topic.
@@ -32,11 +32,11 @@ pub enum Error {
     /// A prefix of others' topics that cannot stand before one.
     #[error("{what} prefix {prefix:?}: {source}")]
     OtherPrefix {
-        /// Whose: `"legacy"` or `"Home Assistant"`.
+        /// The kind of prefix: `"legacy"` or `"Home Assistant"`.
         what: &'static str,
         /// The text.
         prefix: String,
-        /// What is wrong with it.
+        /// The rule that the prefix breaks.
         source: OtherPrefixError,
     },
     /// A metric that is no number.
@@ -100,7 +100,7 @@ pub enum Error {
     NotWritten {
         /// The directory.
         data_dir: PathBuf,
-        /// What the disk said.
+        /// The disk's error.
         why: String,
     },
     /// A data directory that nothing can be recovered from.
@@ -110,7 +110,7 @@ pub enum Error {
     NotRecovered {
         /// The directory.
         data_dir: PathBuf,
-        /// What is wrong with it.
+        /// The fault of the directory.
         why: String,
     },
     /// A file cannot be read or written.
@@ -118,9 +118,9 @@ pub enum Error {
     File {
         /// The file.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the system said.
+        /// The system's error.
         source: std::io::Error,
     },
     /// A file that a user wrote cannot be read as text.
@@ -131,7 +131,7 @@ pub enum Error {
     KeyFile {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The fault of the file.
         source: KeyFileError,
     },
     /// A file is no snapshot, or a damaged one; or a node sent one that cannot be read.
@@ -139,7 +139,7 @@ pub enum Error {
     Snapshot {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The fault of the snapshot.
         source: SavedError,
     },
     /// A node sent a state that this build cannot read.
@@ -213,7 +213,7 @@ pub enum Error {
     Random(getrandom::Error),
 }
 
-/// What the system said of a file; of one to read with what to do.
+/// The system's error; for a read, with a remedy.
 fn why(operation: &str, source: &std::io::Error) -> String {
     match operation {
         "read" => mqtt::input::why_unreadable(source).into_owned(),
@@ -345,7 +345,7 @@ impl Error {
         }
     }
 
-    /// What no leader within `waited` means, where the cluster waits for these voters.
+    /// The error for no leader within `waited`. `missing`: the voters that a first start still waits for.
     pub(crate) fn without_leader(missing: Vec<String>, waited: Duration) -> Error {
         match missing.is_empty() {
             true => Error::TimedOut(waited),

@@ -1,4 +1,4 @@
-//! What a node counts and measures, for monitoring: [`crate::RaftNode::metrics`].
+//! A node's counters and measurements, for monitoring: [`crate::RaftNode::metrics`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ const FIRST_BOUND: Duration = Duration::from_micros(100);
 /// How many appends may wait to be committed and be measured; while more do, new ones are not.
 const MAX_TIMED: usize = 1_024;
 
-/// What a node has counted and measured since it was started, and its sizes at this moment.
+/// A node's counters and measurements since its start, and its present sizes.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -32,7 +32,7 @@ pub struct Metrics {
     pub waiting_commands: usize,
     /// Writes that wait for the disk.
     pub waiting_writes: u64,
-    /// Its brokers, in the order in which they were given.
+    /// The node's brokers, in the order in which they were given.
     pub brokers: Vec<BrokerMetrics>,
 }
 
@@ -40,7 +40,7 @@ pub struct Metrics {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BrokerMetrics {
-    /// Its URL, without the password.
+    /// The broker's URL, without the password.
     pub url: String,
     /// Whether there is a session.
     pub connected: bool,
@@ -58,11 +58,11 @@ pub struct Durations {
     pub buckets: Vec<(Duration, u64)>,
     /// The number of all.
     pub count: u64,
-    /// Their sum.
+    /// The sum of all durations.
     pub sum: Duration,
 }
 
-/// The same while it is counted, from any thread.
+/// [`Durations`] while they are counted, from any thread.
 #[derive(Debug, Default)]
 pub(crate) struct Histogram {
     /// By bucket; the last holds what is above all bounds.
@@ -96,7 +96,7 @@ impl Histogram {
     }
 }
 
-/// What is counted while the node runs.
+/// The counters of a running node.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) leader_changes: AtomicU64,

@@ -42,7 +42,7 @@ impl Timeout {
         }
     }
 
-    /// The same as a minimum: on a slow link the limit grows with the measured round trip.
+    /// Makes the limit a minimum: on a slow link it grows with the measured round trip.
     #[must_use]
     pub fn or_longer(self) -> Timeout {
         Timeout {

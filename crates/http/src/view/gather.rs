@@ -20,7 +20,7 @@ use super::queues::{PREFIXES, Queues};
 use super::timeline::Timeline;
 use crate::source::Source;
 
-/// What comes within this time is shown at once.
+/// Changes within this time are shown together.
 const GAP: Duration = Duration::from_millis(50);
 const GAP_PER_NODE: Duration = Duration::from_micros(100);
 
@@ -199,7 +199,7 @@ impl Gatherer {
         }
     }
 
-    /// What this node knows of itself at this moment.
+    /// Reads this node's status, log and presence.
     fn look_at(&mut self, node: &RaftNode) -> Status {
         for line in node.log_lines(self.line) {
             self.line = line.number;

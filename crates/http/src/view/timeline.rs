@@ -49,7 +49,7 @@ impl Timeline {
         }
     }
 
-    /// Since when the leader leads, in milliseconds since 1970.
+    /// The start of the present leadership, in milliseconds since 1970.
     pub(super) fn led_since(&self) -> Option<u64> {
         self.led_since
     }

@@ -5,7 +5,7 @@
 
 use replica::Link;
 
-/// What all client ids of a process begin with.
+/// The common prefix of a process's client ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClientId(pub(crate) String);
 

@@ -38,7 +38,7 @@ pub struct Mqtt {
     /// At least one.
     pub(crate) brokers: Vec<mqtt::Options>,
     pub(crate) client_id: Option<ClientId>,
-    /// They stand for the cluster key.
+    /// The brokers are trusted in place of the cluster key.
     is_trusted: bool,
 }
 
@@ -59,7 +59,7 @@ impl Mqtt {
         })
     }
 
-    /// These brokers and those at once; at most four.
+    /// Adds other brokers. All are used at once; at most four.
     pub fn and(mut self, others: Mqtt) -> Mqtt {
         self.brokers.extend(others.brokers);
         self.client_id = self.client_id.or(others.client_id);
@@ -108,7 +108,7 @@ impl Mqtt {
         Ok(self.client_id(format!("{id}-{drawn:08x}")))
     }
 
-    /// The same for a second connection of this process: with an id below that of the first, where one was given.
+    /// The options for a second connection of this process: with an id below that of the first, where one was given.
     ///
     /// # Errors
     /// As [`Mqtt::client_id_below`].

@@ -19,12 +19,12 @@ use tokio::time::Instant;
 /// How many sessions in a row have to end at a topic where the broker gives no reason.
 const ENDS: u32 = 2;
 
-/// The same for a topic with one of these: some brokers do not carry them. After three ends the mirror has them encoded,
-/// and the topic works.
+/// Characters that some brokers do not carry in a topic. After three ends the mirror has them encoded, and the topic
+/// works.
 const UNCARRIED: [char; 3] = ['.', '*', ' '];
 const ENDS_UNCARRIED: u32 = 4;
 
-/// The same for the topics of one branch, and for how long nothing is published there after such an end.
+/// How many sessions may end at the topics of one branch, and the pause of publishing there after each.
 const ENDS_OF_BRANCH: u32 = 5;
 const BRANCH_PAUSE: Duration = Duration::from_secs(600);
 
@@ -34,11 +34,11 @@ const MAX_DOUBTED: usize = 256;
 /// How many topics of each kind are remembered.
 const MAX_TOPICS: usize = 1_024;
 
-/// What one broker has shown to forbid.
+/// The topics that one broker has shown to forbid.
 #[derive(Default)]
 pub(crate) struct ForbiddenTopics {
     forbidden: BTreeSet<Arc<str>>,
-    /// What the broker has not answered yet, in order.
+    /// Messages that the broker has not answered yet, in order.
     sent: VecDeque<Sent>,
     /// Topics of which it took a message in this session.
     allowed: BTreeSet<Arc<str>>,

@@ -120,7 +120,7 @@ impl Links {
         self.publish_by(|one| &one.publisher, topic.into(), payload, qos, retain)
     }
 
-    /// The same for what no other message is to wait for.
+    /// Publishes a message that no other message is to wait for.
     ///
     /// # Errors
     /// As [`Links::publish`].
@@ -205,7 +205,7 @@ impl Links {
     }
 }
 
-/// Which sessions are up, and which brokers refused us for good.
+/// The sessions that are up, and the brokers that refused us for good.
 #[derive(Default)]
 pub(crate) struct Reached {
     up: Vec<Link>,
@@ -250,7 +250,7 @@ impl Reached {
     }
 }
 
-/// What an operator should know of a limit on packets that a broker did not announce.
+/// The log message for a packet limit that a broker did not announce.
 pub(crate) fn told_limit(max: usize, source: LimitSource) -> Option<String> {
     let LimitSource::Learned { size } = source else {
         return None;

@@ -1,4 +1,4 @@
-//! What nodes, clients and observers alike need to begin: checked names, random bytes, sessions.
+//! The common start of nodes, clients and observers: checked names, random bytes, sessions.
 
 use replica::{Name, Session, SessionPlan};
 
@@ -37,7 +37,7 @@ pub(crate) fn session(
     }
 }
 
-/// What to subscribe to, with the quality of service.
+/// The filters to subscribe to, with their QoS.
 pub(crate) fn subscriptions(filters: &[String]) -> Vec<(String, mqtt::Qos)> {
     // Frames go at QoS 0 and statuses at QoS 1: the subscription allows both.
     filters

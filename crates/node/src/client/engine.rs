@@ -21,7 +21,7 @@ const GOODBYE: Duration = Duration::from_millis(100);
 /// How many messages that have arrived are taken in one step.
 const MESSAGES: usize = 64;
 
-/// What a client has learnt of its brokers and its cluster, for every handle to read.
+/// The client's view of its brokers and its cluster, for every handle to read.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contact {
     /// Whether there is a session with any broker.
@@ -230,7 +230,7 @@ impl Engine {
         });
     }
 
-    /// What the brokers take, where the client does not know it.
+    /// The brokers' packet limit, if the client has not been given it yet.
     fn new_limit(&mut self) -> Option<ClientInput> {
         let limit = self.links.max_packet();
         let is_new = limit != self.told_limit;
@@ -238,7 +238,7 @@ impl Engine {
         limit.filter(|_| is_new).map(ClientInput::PacketLimit)
     }
 
-    /// What an event means to the client: it has a session as long as it has any.
+    /// Turns an event into the client's input: the client is connected while any session is up.
     fn input(&mut self, link: Link, event: mqtt::Event) -> ClientInput {
         match event {
             mqtt::Event::Connected { .. } => {

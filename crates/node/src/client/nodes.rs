@@ -1,5 +1,4 @@
-//! What a client asks of single nodes rather than of the leader: how they are, what their own copy of
-//! the state says, and a copy of all of it.
+//! Questions to single nodes rather than to the leader: their status, a stale read, and a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -197,8 +196,8 @@ impl Client {
         Ok(statuses.into_values().collect())
     }
 
-    /// The same for nodes that may be far away: waits up to `first` for any answer, and then for the others until `wait`
-    /// has passed since the question, or as long again as the first took.
+    /// [`Client::statuses`] for nodes that may be far away: waits up to `first` for any answer, and then for the others
+    /// until `wait` has passed since the question, or as long again as the first took.
     ///
     /// # Errors
     /// As [`Client::statuses`].

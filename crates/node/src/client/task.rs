@@ -15,7 +15,7 @@ const ASKS: usize = 256;
 /// How often other tasks may run before questions go out, as long as that brings more.
 const YIELDS: usize = 4;
 
-/// What a client's task is asked beside what the users of the state ask.
+/// Orders to a client's task, other than requests about the state.
 #[derive(Debug)]
 pub(super) enum Order {
     /// Tell this listener what nodes say from now on.

@@ -45,8 +45,8 @@ impl Trial {
 }
 
 impl Examination {
-    /// Which filters the broker lets us subscribe to; what it refuses is a finding, but for what only
-    /// this examination would read.
+    /// Finds the filters that the broker lets us subscribe to. A refusal is a finding, unless only this examination
+    /// needs the filter.
     pub(super) async fn subscriptions(&mut self) -> Step<Vec<String>> {
         let mut filters = self.needed();
         let needed = filters.len();

@@ -1,4 +1,4 @@
-//! What can be found out about a broker, and how much each of it matters.
+//! The findings about a broker, and their severity.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ pub enum Finding {
     PacketLimit {
         /// In bytes.
         max: usize,
-        /// It said so when we connected; else it hangs up at a larger one.
+        /// The broker announced the limit on connecting; otherwise it disconnects at a larger packet.
         announced: bool,
     },
     /// A process under this node's name answers. It may be the very node whose settings are checked.
@@ -70,9 +70,9 @@ pub enum Finding {
     Topic {
         /// The topic or filter.
         topic: String,
-        /// What for.
+        /// The purpose of the topic.
         purpose: Purpose,
-        /// What became of a message there.
+        /// The outcome of a message on the topic.
         outcome: Outcome,
     },
     /// Whether the broker keeps retained messages, and lets them go.
@@ -91,14 +91,14 @@ pub enum Finding {
     /// The time from the last word of a client that fell silent with an open connection until its
     /// will was heard; only with [`super::Doctor::thorough`].
     SilentWill {
-        /// What was promised to the broker.
+        /// The keep-alive that the client asked for.
         keep_alive: Duration,
         /// `None`: it was not heard in time.
         after: Option<Duration>,
     },
     /// The way to the broker and back.
     RoundTrip(RoundTrip),
-    /// The same for a client that, other than ours on Linux, leaves acknowledging to its kernel.
+    /// The round trip for a client that, other than ours on Linux, leaves acknowledging to its kernel.
     Nagle {
         /// The median, of the second of two messages in a row.
         second_of_two: Duration,
@@ -118,7 +118,7 @@ pub enum Finding {
     Burst {
         /// How many.
         sent: usize,
-        /// Of how many bytes each.
+        /// The size of each message, in bytes.
         size: usize,
         /// How many came back.
         arrived: usize,
@@ -188,14 +188,14 @@ pub struct RoundTrip {
     pub lost: usize,
     /// The median.
     pub p50: Duration,
-    /// Of a hundred one took longer.
+    /// The 99th percentile.
     pub p99: Duration,
     /// The longest.
     pub max: Duration,
 }
 
 impl RoundTrip {
-    /// Of so many none came back.
+    /// The result when all of so many messages were lost.
     pub(super) fn lost(lost: usize) -> RoundTrip {
         RoundTrip {
             samples: 0,
@@ -210,7 +210,7 @@ impl RoundTrip {
 /// A will this late costs what it is there to save.
 const LATE_WILL: Duration = Duration::from_millis(500);
 
-/// What Nagle's algorithm costs lies well above this, and what the way to the broker costs is taken off.
+/// The delay of Nagle's algorithm lies well above this. The time to reach the broker is subtracted first.
 const NAGLE: Duration = Duration::from_millis(20);
 
 /// A large frame that takes this long is held up.

@@ -5,18 +5,17 @@
 //! takes the time. It believes nothing that it has not seen come back: brokers drop in silence what
 //! their ACL forbids. What it found is a [`Report`] of typed [`Finding`]s; the words are the caller's.
 //!
-//! It may be used beside a running cluster, and beside a running node of the same name: nodes take all
-//! that it says without acting on it (`doctor/test_messages.rs` says what and why), and what it retained is as
-//! it was when it ends. With a name that is in use it does not touch that node's status. Where a broker
-//! allows a user one session, it does not take that of a running node (`doctor/login.rs`).
+//! The doctor may be used beside a running cluster, and beside a running node of the same name: nodes take all that it
+//! says without acting on it (`doctor/test_messages.rs` says what and why), and what it retained is as it was when it
+//! ends. With a name that is in use it does not touch that node's status. Where a broker allows a user one session, it
+//! does not take that of a running node (`doctor/login.rs`).
 //!
 //! ```text
 //! in: version, credentials ─► subscriptions ─► is the name taken? ─► each topic, there and back
 //!                                                 ─► retain, will ─► round trips, sizes, bursts
 //! ```
 //!
-//! What it refuses to do: to judge the cluster (`mqraft status` does), and to go on for longer than it
-//! was given.
+//! The doctor does not judge the cluster (`mqraft status` does), and does not exceed its timeout.
 
 mod access;
 mod findings;
@@ -219,7 +218,7 @@ impl Doctor {
         self
     }
 
-    /// The same as a minimum: a broker that is far away gets more.
+    /// Sets a minimum timeout: a broker that is far away gets more.
     pub fn timeout_or_longer(mut self, least: Duration) -> Doctor {
         (self.timeout, self.is_timeout_set) = (least, false);
         self
@@ -236,7 +235,7 @@ impl Doctor {
         self.examine_until(std::future::pending()).await
     }
 
-    /// The same as [`Doctor::examine`], until `stop`: retained messages are then as they were before, too.
+    /// [`Doctor::examine`], but ends at `stop`. Retained messages are restored then too.
     ///
     /// # Errors
     /// As [`Doctor::examine`].
@@ -311,7 +310,7 @@ struct Examination {
     findings: Vec<Finding>,
     patience: Duration,
     heard: Heard,
-    /// What is sent to this node comes, at some QoS.
+    /// Messages to this node arrive, at some QoS.
     own_works: bool,
     /// Publishing this node's status works.
     status_works: bool,
@@ -321,11 +320,11 @@ struct Examination {
     status_by_exact_topic: bool,
     /// A second session ends the first: this user may have one.
     one_session: bool,
-    /// What the main session subscribes to.
+    /// The filters of the main session.
     filters: Vec<String>,
 }
 
-/// What the main session has heard on the way.
+/// Messages that the main session has received meanwhile.
 #[derive(Default)]
 struct Heard {
     /// This node's status as it stands on the broker.

@@ -23,7 +23,7 @@ const PAIRS: usize = 9;
 /// After so many answers in a row a kernel delays acknowledgements, to send them with what follows.
 const WARM_UP: usize = 8;
 
-/// What a leader may send to one follower in a moment: two of its largest frames, in small ones.
+/// The largest burst from a leader to one follower: two of its largest frames, in small ones.
 const BURST: usize = 256;
 const BURST_SIZE: usize = 1024;
 
@@ -60,8 +60,8 @@ impl Examination {
         Ok(())
     }
 
-    /// The same measured again. A pause that does not come back is not ordinary operation: it asks for a
-    /// longer timeout, and is no fault.
+    /// Measures again. A pause that does not come back is not ordinary operation: it asks for a longer timeout, and is
+    /// no fault.
     async fn ordinary(&mut self, test: &mut TestSession, first: Pace) -> Step<Pace> {
         let again = self.measure(test).await?;
         let large_frame = match first.large_frame {

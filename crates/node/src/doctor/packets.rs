@@ -25,7 +25,7 @@ const STEPS: usize = 16;
 /// How closely a limit is found that costs a session for each packet beyond it.
 const PRECISION: usize = 1024;
 
-/// What became of one large frame.
+/// The outcome of one large frame.
 enum Sent {
     CameBack(Duration),
     EndedTheSession,

@@ -41,9 +41,9 @@ pub struct Probe {
 /// A message that a [`Probe`] received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probed {
-    /// Its topic.
+    /// The message's topic.
     pub topic: String,
-    /// Its payload.
+    /// The message's payload.
     pub payload: Bytes,
 }
 

@@ -1,4 +1,4 @@
-//! What the broker keeps for sessions that come later: retained messages.
+//! Checks of retained messages.
 //!
 //! Some brokers (RabbitMQ 3.10, AWS IoT Core) give them only to subscriptions without wildcards. So a
 //! status is looked for by both kinds of subscription, and what stands there is read by its exact topic.
@@ -41,7 +41,7 @@ impl Examination {
         Ok(())
     }
 
-    /// What a running node's own status shows, which is left alone.
+    /// Judges by the retained status of a running node, which is left alone.
     pub(super) fn retained_by_another(&mut self) {
         self.found(Finding::Retain {
             kept: self.heard.status.is_some(),
@@ -102,7 +102,7 @@ impl Examination {
         Ok(())
     }
 
-    /// What the broker has kept on `topic` for a session that subscribes to `filter` now.
+    /// The retained message on `topic`, as a session gets it that subscribes to `filter` now.
     async fn retained(&mut self, topic: &str, filter: &str) -> Step<Option<Bytes>> {
         let kept = match self.kept(&[filter.to_owned()]).await? {
             Ok(kept) => kept,
@@ -117,7 +117,7 @@ impl Examination {
         Ok(kept.last().map(|message| message.payload))
     }
 
-    /// What the broker has kept for a session that subscribes to `filters` now; the inner error is the broker's.
+    /// The retained messages for a session that subscribes to `filters` now; the inner error is the broker's.
     async fn kept(
         &mut self,
         filters: &[String],

@@ -1,4 +1,4 @@
-//! Which topics each node and client may read and write: a broker's access list for a cluster.
+//! The topics that each node and client may read and write: a broker's access list for a cluster.
 //!
 //! A node may publish under its own name alone. A client of the cluster (the command line, `mqraft run`,
 //! a program with the library's `Client`) draws its name at random, and no access list can bind it to
@@ -95,8 +95,8 @@ impl Rights {
         Ok(self.node_called(me.as_str()))
     }
 
-    /// The same with something in the name's place that the broker replaces by the client's own name, as
-    /// Mosquitto does with `%u`.
+    /// The rights of a node, with a placeholder that the broker replaces by the client's own name, as Mosquitto does
+    /// with `%u`.
     pub fn any_node(&self, placeholder: &str) -> Vec<Right> {
         self.node_called(placeholder)
     }
@@ -206,8 +206,7 @@ mod tests {
         })
     }
 
-    /// What a node subscribes to and publishes on is its own list in `Topics`: the rights cover it, and
-    /// nothing under another name.
+    /// The rights cover a node's own list in `Topics`, and nothing under another name.
     #[test]
     fn a_node_may_do_what_it_does_and_nothing_as_another() {
         let rights = Rights::new("raft", "plant").unwrap();

@@ -20,7 +20,7 @@ pub(super) struct TestSession {
     events: Events,
 }
 
-/// What a session tells.
+/// An event of a session.
 pub(super) enum News {
     Message(Incoming),
     /// The broker said that it does not take what was published there.
@@ -124,7 +124,7 @@ impl TestSession {
         self.end().await;
     }
 
-    /// The same, of a session that is opened anew afterwards.
+    /// Ends a session that is opened anew afterwards.
     pub(super) async fn end(&self) {
         self.publisher.disconnect().await;
     }

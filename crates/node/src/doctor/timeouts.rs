@@ -1,4 +1,4 @@
-//! Which election timeout a broker bears: docs/timing.md, "How to choose timeouts from `mqraft doctor`".
+//! The election timeout that a broker allows: docs/timing.md, "How to choose timeouts from `mqraft doctor`".
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the broker says for a client that is gone: its will.
+//! Checks of the Last Will.
 
 use std::time::Duration;
 

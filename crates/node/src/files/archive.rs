@@ -317,7 +317,7 @@ fn recover_from(from: &Path, data_dir: &Path, id: Option<&str>) -> Result<Recove
     })
 }
 
-/// What a node is told that starts with such a directory, to begin anew, would destroy what may be the last copy.
+/// The usual advice for such a directory, to begin anew, would destroy what may be the last copy.
 fn not_recovered(from: &Path, error: OpenError) -> Error {
     let why = match error {
         OpenError::Rot { file, offset, what } => {

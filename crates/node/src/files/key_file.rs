@@ -25,7 +25,7 @@ pub struct KeyFile {
     other: Option<(ClusterKey, Part)>,
 }
 
-/// What the second key of a file is.
+/// The role of a file's second key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Next,
@@ -36,7 +36,7 @@ impl KeyFile {
     /// Reads the key file at `path`, as editors and Windows save it too.
     ///
     /// # Errors
-    /// What is wrong with it, and which file it is.
+    /// When the file cannot be read or is no key file; the error names it.
     pub fn read(path: &Path) -> Result<KeyFile> {
         KeyFile::parse(&input::read_text(path)?).map_err(|source| Error::KeyFile {
             path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! What a node is told before it starts. How it starts: `start.rs`.
+//! The settings of a node before its start, which is in `runtime/start.rs`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -148,8 +148,8 @@ impl NodeBuilder {
 
     /// In place of [`NodeBuilder::voters`]: the node joins the cluster that is there, or founds it.
     ///
-    /// Of the nodes that start so the one with the smallest name founds the cluster, after it has
-    /// listened for a second. Votes follow the nodes: one voter, then three, then five.
+    /// Among such nodes, the one with the smallest name founds the cluster, after it has listened for a second. Votes
+    /// follow the nodes: one voter, then three, then five.
     ///
     /// **Two nodes that do not hear each other may found two clusters.** When those meet, one gives
     /// way: docs/operations.md. Where that must not happen, let all nodes but one only [`join`](Self::join), or name

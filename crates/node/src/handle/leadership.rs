@@ -76,7 +76,7 @@ impl Leadership {
         }
     }
 
-    /// What `working` comes to; `None` if the claim was lost before.
+    /// The result of `working`; `None` if the claim was lost before.
     async fn during<T>(&self, working: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -162,7 +162,7 @@ impl RaftNode {
         }
     }
 
-    /// The same as [`RaftNode::lead`], for a closure that returns a future.
+    /// [`RaftNode::lead`] for a closure that returns a future.
     ///
     /// # Errors
     /// When the node stops before.

@@ -187,7 +187,7 @@ impl RaftNode {
         self.shared.rejections()
     }
 
-    /// What the node has counted and measured since it was started, and its sizes at this moment.
+    /// The node's counters and measurements since its start, and its present sizes.
     ///
     /// # Errors
     /// When the node has stopped.

@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// much. It is there while this handle lives; when it is dropped the session ends without a word, and
 /// the cluster learns it from the broker, as it does when the process dies.
 ///
-/// It has one session: of several brokers it uses the first.
+/// An observer has one session: of several brokers it uses the first.
 ///
 /// ```no_run
 /// use raft_over_mqtt::{Mqtt, Observer};

@@ -1,4 +1,4 @@
-//! What a node's driver and the handles to the node share.
+//! State shared between a node's driver and its handles.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -23,7 +23,7 @@ const PRESENCE_BACKLOG: usize = 1_024;
 /// How long it may take to find out whether a broker allows a second session.
 const SESSION_TRIAL: Duration = Duration::from_secs(10);
 
-/// What driver and handles share.
+/// State shared between the driver and the handles.
 #[derive(Debug)]
 pub(crate) struct Shared {
     lease: Mutex<Option<Lease>>,
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     /// `None` once the node has stopped.
     presence: Mutex<Option<broadcast::Sender<PresenceEvent>>>,
     sessions: watch::Sender<Sessions>,
-    /// What callers have changed since the start.
+    /// Settings that callers have changed since the start.
     changed: Mutex<Changed>,
 }
 

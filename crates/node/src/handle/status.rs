@@ -1,4 +1,4 @@
-//! What a node tells of itself, readable at any time from any thread.
+//! The status of a node, readable at any time from any thread.
 
 use std::time::SystemTime;
 
@@ -10,9 +10,9 @@ use raft::Role;
 pub struct Status {
     /// Whether the node has a session with its broker, or with one of several.
     pub connected: bool,
-    /// Its brokers, in the order in which they were given.
+    /// The node's brokers, in the order in which they were given.
     pub brokers: Vec<Broker>,
-    /// Its role in consensus; `None` while the cluster is not formed.
+    /// The node's role in consensus; `None` while the cluster is not formed.
     pub role: Option<Role>,
     /// Whether it was started as a witness.
     pub witness: bool,
@@ -20,7 +20,7 @@ pub struct Status {
     pub term: u64,
     /// The leader's name, as far as the node knows.
     pub leader: Option<String>,
-    /// Its metric.
+    /// The node's metric.
     pub metric: f64,
     /// The leader's metric, as it last said.
     pub leader_metric: Option<f64>,
@@ -49,7 +49,7 @@ pub struct Status {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Broker {
-    /// Its URL, without the password.
+    /// The broker's URL, without the password.
     pub url: String,
     /// Whether the node has a session with it.
     pub connected: bool,
@@ -70,7 +70,7 @@ pub struct LegacyStatus {
 /// A node of a legacy fleet that led it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LegacyLed {
-    /// Its name.
+    /// The leader's name.
     pub node: String,
     /// The time when it was last heard to lead, to the second.
     pub heard_at: SystemTime,

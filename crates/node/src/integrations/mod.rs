@@ -1,8 +1,7 @@
-//! What a node does beside its cluster, for MQTT clients that know nothing of it: the legacy fleet and
-//! Home Assistant.
+//! Services for MQTT clients that know nothing of the cluster: the legacy fleet and Home Assistant.
 //!
-//! It sees which node leads and little else of the cluster, and consensus sees nothing of it: whatever
-//! goes wrong out there does not disturb the node.
+//! They see the leader and little else of the cluster, and consensus sees nothing of them: whatever goes wrong out
+//! there does not disturb the node.
 
 pub(crate) mod leader_topic;
 pub(crate) mod mqtt_api;
@@ -27,7 +26,7 @@ use crate::log::Log;
 /// How often the active nodes are counted, at most: observers come and go by the thousand.
 const LOOK_GAP: Duration = Duration::from_millis(500);
 
-/// What a node has to do with others than its cluster.
+/// A node's services for MQTT clients outside its cluster.
 #[derive(Default)]
 pub(crate) struct Integrations {
     legacy: Option<Legacy>,
@@ -49,7 +48,7 @@ impl Integrations {
         }
     }
 
-    /// What to subscribe to beside the node's own topics.
+    /// The filters to subscribe to, beside the node's own topics.
     pub(crate) fn subscriptions(&self) -> Vec<(String, Qos)> {
         let legacy = self.legacy.iter().flat_map(Legacy::subscriptions);
         let home = self.home.iter().flat_map(HomeAssistant::subscriptions);
@@ -203,7 +202,7 @@ fn home_view(replica: &Replica, links: &Links) -> HomeView {
     }
 }
 
-/// What the wall clock showed then, to the second; what was shown for about that time stays.
+/// The wall clock at that time, to the second. A value already shown for about that time is kept.
 fn wall_clock(at: Time, shown: Option<&LegacyStatus>) -> SystemTime {
     let ago = clock::now().since(at);
     let then = SystemTime::now()

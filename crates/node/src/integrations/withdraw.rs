@@ -9,7 +9,7 @@ use crate::brokers::setup::{checked, random};
 use crate::error::{Error, Result};
 use crate::timeout::Timeout;
 
-/// Whose prefix a wrong one is.
+/// The kind of prefix, for errors.
 pub(crate) const HOME_ASSISTANT: &str = "Home Assistant";
 
 /// Removes the cluster's device, announced below `discovery_prefix`, from Home Assistant, and what its

@@ -74,8 +74,8 @@ impl JsonChanges {
         Some(self.payloads(answers))
     }
 
-    /// From where on a watch misses nothing that this one has not told: revision, and how many of its
-    /// changes to skip. It moves on also while there is nothing to tell.
+    /// The position from which a new watch misses nothing: a revision, and how many of its changes to skip. It moves on
+    /// also while there is nothing to tell.
     pub fn position(&self) -> (u64, u32) {
         let place = self.changes.cursor().max(self.told);
         (place.revision, place.skip)

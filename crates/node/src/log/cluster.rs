@@ -1,5 +1,5 @@
-//! What happens to a node's cluster, as lines: the membership, elections, the quorum, and this node's claim to
-//! be the only leader.
+//! Log lines about a node's cluster: the membership, elections, the quorum, and this node's claim to be the only
+//! leader.
 //!
 //! Levels: a lost quorum is an error. A voter that failed, and no leader for longer than an election takes, are
 //! warnings. Leaders, members, transfers and voters that were stopped are information, the steps of an election
@@ -29,7 +29,7 @@ pub(crate) struct ClusterLog {
     repeats: Repeats,
     seen: Seen,
     election_timeout: Duration,
-    /// The same as it is now, on a slow link or disk.
+    /// The present timeout, which is longer on a slow link or disk.
     pub(crate) campaign_timeout: Duration,
     /// When the lack of a leader last had a known reason: no broker, or no quorum.
     explained_at: Time,
@@ -59,7 +59,7 @@ pub(crate) struct ClusterLog {
     is_stopping: bool,
 }
 
-/// What a node is and knows in consensus.
+/// A node's role, term and leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) role: Option<Role>,
@@ -71,13 +71,13 @@ pub(crate) struct Seen {
 /// This node's claim to be the only leader: `is_leader`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// It is held, with this fencing token.
+    /// The claim is held, with this fencing token.
     Held(u64),
-    /// It was given up because the node stops.
+    /// The claim was given up because the node stops.
     Stopping,
-    /// It ended while no broker is reachable.
+    /// The claim ended while no broker is reachable.
     CutOff,
-    /// It ended.
+    /// The claim ended.
     Ended,
 }
 
@@ -320,7 +320,7 @@ impl ClusterLog {
         self.say("claim", now, level, &message, fields);
     }
 
-    /// What the node reports of its cluster. Other events are not for the log.
+    /// Logs an event of the cluster. Other events are not for the log.
     pub(crate) fn event(&mut self, event: &Event, now: Time) {
         match event {
             Event::Joined {

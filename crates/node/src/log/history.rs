@@ -1,4 +1,4 @@
-//! What a node has logged of late: where its cluster's leadership went, and why.
+//! A node's newest log lines: where leadership went, and why.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,13 +13,13 @@ const MAX_LINES: usize = 256;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct LogLine {
-    /// Its number, from 1 since the node was started.
+    /// The line's number, from 1 since the node was started.
     pub number: u64,
     /// When it was logged.
     pub at: SystemTime,
     /// `error`, `warn` or `info`.
     pub level: &'static str,
-    /// What it is about: `leader`, `transfer`, `voter`, `claim`, `members`, `problem`, and others.
+    /// The subject: `leader`, `transfer`, `voter`, `claim`, `members`, `problem`, and others.
     pub kind: String,
     /// The line.
     pub message: String,

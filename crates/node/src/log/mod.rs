@@ -31,7 +31,7 @@ pub(crate) struct Log {
 /// The values that a line names, as fields for programs that collect logs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fields<'a> {
-    /// What the line is about, in a word; not a field of the log.
+    /// The subject, in a word; not a field of the log.
     pub(crate) kind: &'a str,
     pub(crate) term: Option<u64>,
     pub(crate) leader: Option<&'a str>,

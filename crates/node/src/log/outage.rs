@@ -1,4 +1,4 @@
-//! What a log says while something is away: each reason once, and then rarely that it still is.
+//! Log lines during an outage: each reason once, and then rarely that it still is.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -65,7 +65,7 @@ impl Outage {
     }
 }
 
-/// What a log says of the sessions with one broker.
+/// Log lines about the sessions with one broker.
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     outage: Outage,

@@ -1,11 +1,11 @@
-//! What was logged before: each message is logged once.
+//! Messages that are logged only once.
 
 use std::collections::BTreeSet;
 
 /// How many are remembered. Those beyond are not logged.
 const MAX_TOLD: usize = 256;
 
-/// What the drawn names of clients begin with.
+/// The prefix of clients' random names.
 const CLIENT: &str = "client-";
 
 /// The messages of one level that were logged.

@@ -1,4 +1,4 @@
-//! What to say of a cluster that survives the loss of no member.
+//! The warning for a cluster that cannot survive the loss of any member.
 
 use raft::Time;
 use tracing::Level;

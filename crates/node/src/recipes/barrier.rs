@@ -183,7 +183,7 @@ async fn open(kv: &Kv, names: &Names, came: &KeyValue, stand: &[KeyValue]) -> Re
 
 struct Names {
     open: String,
-    /// What the keys of those that came begin with.
+    /// The prefix of the keys of waiting sessions.
     waiting: String,
 }
 

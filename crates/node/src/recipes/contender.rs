@@ -106,7 +106,7 @@ impl Contender {
     /// leaves the queue.
     ///
     /// # Errors
-    /// Those that are not [transient](Error::is_transient): [`Error::Refused`] for a wrong name or number of permits,
+    /// Errors that are not [transient](Error::is_transient): [`Error::Refused`] for a wrong name or number of permits,
     /// [`Error::Full`], and [`Error::Closed`] once the node or client has ended.
     pub async fn next(&mut self) -> Result<Held> {
         loop {

@@ -29,9 +29,9 @@ const AGAIN: Duration = Duration::from_millis(50);
 
 /// A lease that is kept alive until it is ended, dropped or lost. Clones are handles to the same.
 ///
-/// What is held under it (locks, elections, keys) is certain only while [`Session::is_alive`]: from
-/// the last keep-alive that a quorum confirmed, counted from when it was asked for, on a clock that
-/// counts suspend. Once that time has passed the session stays ended, even if the lease still lives.
+/// Locks, elections and keys under a session are certain only while [`Session::is_alive`]: from the last keep-alive
+/// that a quorum confirmed, counted from when it was asked for, on a clock that counts suspend. Once that time has
+/// passed the session stays ended, even if the lease still lives.
 #[derive(Clone, Debug)]
 pub struct Session {
     inner: Arc<Inner>,
@@ -156,7 +156,7 @@ impl Session {
 }
 
 impl Inner {
-    /// It is kept alive no more, and what it was certain of it is no longer: others may be let in.
+    /// Stops the keep-alives and withdraws the certainty: others may be let in.
     fn stop(&self) {
         self.keeper.abort();
         self.until.send_replace(None);

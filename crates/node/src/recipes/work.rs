@@ -50,7 +50,7 @@ pub struct Work {
 struct Membership {
     session: Session,
     key: bytes::Bytes,
-    /// What writes it has an end: no copy of it is on its way any more.
+    /// The write of the key has ended: no copy of it is on its way any more.
     written: bool,
 }
 
@@ -210,7 +210,7 @@ impl Drop for Membership {
     }
 }
 
-/// Which of `shards` belong to `me`.
+/// The shards that belong to `me`.
 fn assigned(me: &str, members: &BTreeSet<String>, shards: &[String]) -> Vec<String> {
     let owner = |shard: &String| {
         members

@@ -14,7 +14,7 @@ const FULL_BELOW: u64 = 1 << 20;
 
 const FULL: &str = "the disk with the data directory is full: free some space. The node stops at the first write that does not fit; nothing acknowledged is lost";
 
-/// What the thread that owns the disk knows of it.
+/// The state of the disk, as the thread that owns it sees it.
 pub(crate) struct DiskWatch {
     dir: PathBuf,
     read_at: Option<Instant>,

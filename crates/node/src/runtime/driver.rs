@@ -46,8 +46,7 @@ const MAX_INPUTS: usize = 256;
 /// How old the shown state of the log may be.
 const SHOW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Who is there is shown no sooner again than after this for each of them: a look costs the more the
-/// more there are.
+/// The least time between two updates of the list of online nodes, for each node in it: a longer list costs more.
 const SHOW_EACH: Duration = Duration::from_micros(100);
 
 /// How often it is told that another client has the node's client id.
@@ -74,13 +73,13 @@ pub(crate) struct Driver {
 /// How a node ended.
 pub(crate) struct End {
     pub(crate) result: Result<()>,
-    /// What callers go on asking by, should another node take its place.
+    /// The callers' commands, for a node that takes this one's place.
     pub(crate) commands: mpsc::Receiver<Command>,
-    /// Whose cluster that node is to join.
+    /// The node whose cluster the new node is to join.
     pub(crate) successor: Option<Name>,
 }
 
-/// What a new session needs, for the task that connects.
+/// The will and subscriptions of a new session, for the task that connects.
 #[derive(Clone)]
 pub(crate) struct SharedPlan(Arc<Mutex<SessionPlan>>);
 
@@ -101,7 +100,7 @@ impl SharedPlan {
     }
 }
 
-/// What the driver remembers between steps.
+/// The driver's state between steps.
 #[derive(Default)]
 pub(crate) struct DriverState {
     inputs: Vec<Input>,
@@ -111,14 +110,14 @@ pub(crate) struct DriverState {
     tasks: BTreeMap<Token, (Token, TaskEnds)>,
     last_token: u64,
     reached: Reached,
-    /// It has been connected to a broker since it started.
+    /// The node has been connected to a broker since it started.
     was_connected: bool,
     told_warnings: Told,
     told_errors: Told,
     commit_timer: CommitTimer,
-    /// Who led last, for the count of changes.
+    /// The last known leader, for the count of changes.
     last_leader: Option<String>,
-    /// What was said of the sessions with each broker.
+    /// The log state of the sessions with each broker.
     contacts: BTreeMap<Link, Contact>,
     leader_topic: LeaderTopic,
     /// Brokers where another client has our client id, and when that was last told.
@@ -134,9 +133,9 @@ pub(crate) struct DriverState {
     new_keys: bool,
     is_leader: bool,
     shown_at: Time,
-    /// Who is there may be shown again.
+    /// When the list of online nodes may be updated again.
     nodes_at: Time,
-    /// It has changed, and is to be shown then.
+    /// The list has changed, and is to be updated then.
     nodes_late: bool,
     stopping: bool,
     /// The node's cluster has ended in favour of this node's.

@@ -1,4 +1,4 @@
-//! What clients have sent to a node and it has not taken yet: nodes come first.
+//! Clients' messages that a node has not handled yet: messages of nodes come first.
 //!
 //! One frame may hold hundreds of questions. If a step took all that has come, a leader would hear the other
 //! nodes' acknowledgements too late, and lose the lead for it.
@@ -13,7 +13,7 @@ const PART: usize = 64 << 10;
 /// How many bytes may wait. What comes beyond is dropped, and asked again by its client.
 const MOST: usize = 8 << 20;
 
-/// What a message counts beside its bytes.
+/// The overhead that each message adds to its bytes.
 const OVERHEAD: usize = 256;
 
 #[derive(Default)]

@@ -44,10 +44,10 @@ const COMMANDS: usize = 4_096;
 const ELECTION_TIMEOUTS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(50)..=Duration::from_secs(600);
 
-/// What [`NodeBuilder::expect_voters`] takes.
+/// The numbers that [`NodeBuilder::expect_voters`] takes.
 const EXPECTABLE: std::ops::RangeInclusive<u32> = 1..=9;
 
-/// What a node was told, known to work.
+/// A node's settings, checked.
 struct Checked {
     names: Names,
     topics: Topics,
@@ -78,7 +78,7 @@ struct Opened {
 struct Connected {
     links: Links,
     plan: SharedPlan,
-    /// What further sessions with the same brokers need.
+    /// The options of further sessions with the same brokers.
     brokers: Vec<mqtt::Options>,
     client_id: Option<ClientId>,
     drawn_ids: SessionPlan,
@@ -91,7 +91,7 @@ struct Begun {
     connected: Connected,
 }
 
-/// What outlives the node where another one takes its place in the process.
+/// The handles that outlive a node when another one takes its place in the process.
 struct Handles {
     commands: mpsc::Receiver<Command>,
     kv: Kv,
@@ -334,7 +334,7 @@ impl NodeBuilder {
         driver.run().await
     }
 
-    /// What answers requests and publishes the mirror, one for each broker; none where neither is wanted.
+    /// The services for requests and the mirror, one for each broker; none if neither is wanted.
     fn mqtt_apis(
         &self,
         checked: &Checked,

@@ -53,7 +53,7 @@ fn is_in_memory(path: &Path, layers: usize) -> bool {
     }
 }
 
-/// The same of a block device, given by its directory in `/sys`.
+/// Whether a block device, given by its directory in `/sys`, lies in memory.
 fn is_device_in_memory(device: &Path, layers: usize) -> bool {
     let Some(below) = layers.checked_sub(1) else {
         return false;

@@ -14,19 +14,19 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::metrics::Histogram;
 use crate::runtime::disk_watch::DiskWatch;
 
-/// What the thread is asked for.
+/// A job for the thread.
 enum Job {
     Persist(Vec<Persist>),
     Formation(Bytes),
 }
 
-/// What it reports.
+/// A report of the thread.
 pub(crate) enum Written {
     /// All writes up to this one are durable.
     Persisted(PersistSeq),
     /// The formation record is.
     Formation,
-    /// What an operator has to know of the disk has changed; `None`: nothing any more.
+    /// The disk's problem has changed; `None`: there is none any more.
     Trouble(Option<String>),
     /// Nothing more will be: the node must stop.
     Failed(WriteError),

@@ -1,4 +1,4 @@
-//! What handles ask of the task behind them: a node's driver, or a client's task.
+//! Requests of handles to the task behind them: a node's driver, or a client's task.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::metrics::Metrics;
 
-/// What a [`Kv`](crate::Kv) asks of a node or of a client.
+/// A request of a [`Kv`](crate::Kv) to a node or a client.
 #[derive(Debug)]
 pub(crate) enum Ask {
     Request {
@@ -28,7 +28,7 @@ pub(crate) enum Ask {
     },
 }
 
-/// What a handle asks of a node.
+/// A command of a handle to a node.
 #[derive(Debug)]
 pub(crate) enum Command {
     Ask(Ask),
@@ -45,5 +45,5 @@ pub(crate) enum Command {
     Shutdown,
 }
 
-/// Where it is told what came of tasks.
+/// The channel for the results of tasks.
 pub(crate) type TaskEnds = mpsc::UnboundedSender<(Token, TaskEnd)>;

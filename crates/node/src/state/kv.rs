@@ -60,7 +60,7 @@ pub struct Kv {
     first_answer: Option<FirstAnswer>,
     /// How many clusters its node has left for another one. A client has one cluster.
     clusters_left: Option<Arc<AtomicU64>>,
-    /// It asks only while its node has left so many.
+    /// Requests are made only while the node has left exactly so many clusters.
     cluster: Option<u64>,
     /// How many more ranges its client may watch for locks that wait in long queues.
     spare_ranges: Option<Arc<Semaphore>>,
@@ -180,8 +180,8 @@ impl Kv {
         }
     }
 
-    /// The same, for requests that mean something in the node's present cluster alone, as those that name a
-    /// lease do: in another one they fail with [`Error::NoSuchLease`].
+    /// A handle for requests that mean something in the node's present cluster alone, as those that name a lease do: in
+    /// another one they fail with [`Error::NoSuchLease`].
     pub(crate) fn in_this_cluster(&self) -> Kv {
         let left = self.clusters_left.as_ref();
         Kv {
@@ -207,7 +207,7 @@ impl Kv {
         awaited.map_or(timeout, |first| first.due.left().min(timeout))
     }
 
-    /// The same with another bound on how long a request may take; default 10 s.
+    /// Sets how long a request may take; default 10 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Kv {
         Kv {
@@ -217,7 +217,7 @@ impl Kv {
         }
     }
 
-    /// The same with a bound that is `timeout` on a fast link, and grows with [`Kv::commit_time`] on a slow one.
+    /// Sets a timeout that is `timeout` on a fast link, and grows with [`Kv::commit_time`] on a slow one.
     #[must_use]
     pub fn with_timeout_or_longer(self, timeout: Duration) -> Kv {
         Kv {
@@ -227,7 +227,7 @@ impl Kv {
         }
     }
 
-    /// The same with `factor` times the timeout.
+    /// A handle with `factor` times the timeout.
     pub(crate) fn with_timeout_times(&self, factor: u32) -> Kv {
         Kv {
             timeout: self.timeout.saturating_mul(factor),
@@ -345,11 +345,7 @@ impl Kv {
         conditions: impl Into<Vec<Condition>>,
         then: impl Into<Vec<Action>>,
     ) -> Result<Transacted> {
-        self.transact(Transaction {
-            conditions: conditions.into(),
-            then: then.into(),
-            otherwise: Vec::new(),
-        })
+        self.transact(Transaction::when(conditions.into(), then.into()))
         .await
     }
 
@@ -517,14 +513,14 @@ impl Kv {
 /// A lease as it was granted or kept alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Granted {
-    /// Which lease, and for how long.
+    /// The lease and its time to live.
     pub grant: LeaseGrant,
     /// The time at which it was asked for.
     pub asked_at: Time,
 }
 
 impl Granted {
-    /// Which lease.
+    /// The lease's id.
     pub fn lease(&self) -> LeaseId {
         self.grant.lease
     }
@@ -578,7 +574,7 @@ impl Watch {
         &self.range
     }
 
-    /// Where it goes on after what [`Watch::next_batch`] gave last.
+    /// The position after the last changes that [`Watch::next_batch`] gave.
     pub(crate) fn cursor(&self) -> Cursor {
         self.cursor
     }

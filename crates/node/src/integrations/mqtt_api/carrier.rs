@@ -110,7 +110,7 @@ pub(super) struct SecondSession {
     publisher: Publisher,
     /// `None` once the node's own session seems to have ended this one, which must not come back then.
     events: Option<Events>,
-    /// Since when it has been trying to come up.
+    /// The start of the attempts to connect.
     since: Time,
     up_at: Option<Time>,
     failures: u32,
@@ -187,7 +187,7 @@ impl SecondSession {
         may_be_a_takeover(reason) && came_with_us && returns.contains(&now)
     }
 
-    /// It was a takeover if the own session comes back; else the broker may have gone.
+    /// The session was taken over if the node's own session comes back; otherwise the broker may have gone.
     async fn confirm_takeover(&self) {
         if self.own.returns_at_once().await {
             self.own.become_only(

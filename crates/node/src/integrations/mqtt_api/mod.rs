@@ -1,11 +1,10 @@
-//! What a leader does for clients that are none of its cluster's: it answers requests of any MQTT
-//! client and keeps a mirror of chosen keys (docs/mqtt-api.md).
+//! The leader's service for clients outside the cluster: it answers requests of any MQTT client and keeps a mirror of
+//! chosen keys (docs/mqtt-api.md).
 //!
-//! It does so in a session of its own, which lasts as long as it leads. So a flood of the topics
-//! of requests fills that session's queues and not those that carry consensus; followers hear
-//! nothing of requests; and a new leader is told by the broker what is mirrored. Where the broker allows
-//! no second session the node's own carries it, within bounds (`carrier.rs`). To the node this is one
-//! more user of its state, without any right that others do not have.
+//! The service has a session of its own, which lasts as long as it leads. So a flood of the topics of requests fills
+//! that session's queues and not those that carry consensus; followers hear nothing of requests; and a new leader is
+//! told by the broker what is mirrored. Where the broker allows no second session the node's own carries it, within
+//! bounds (`carrier.rs`). To the node this is one more user of its state, without any right that others do not have.
 
 mod carrier;
 pub(crate) mod own_session;
@@ -54,16 +53,16 @@ const OPEN_RETRY: Duration = Duration::from_secs(5);
 /// How many kinds of trouble are told of.
 const MAX_TOLD: usize = 64;
 
-/// What a node is to others while it leads.
+/// JSON requests and the mirror at one broker, while the node leads.
 pub(crate) struct MqttApi {
-    /// What requests may write; `None`: there are none.
+    /// The rights of requests; `None`: requests are off.
     pub(crate) access: Option<WriteAccess>,
-    /// Which keys are mirrored.
+    /// The prefixes of the mirrored keys.
     pub(crate) prefixes: Vec<String>,
     pub(crate) options: mqtt::Options,
-    /// Which of the node's brokers that is.
+    /// The broker's number among the node's.
     pub(crate) link: Link,
-    /// What came by any of them; `None` where there is only one.
+    /// Requests seen at any of the brokers; `None` if there is only one.
     pub(crate) copies: Option<Arc<Mutex<Copies>>>,
     /// `<prefix>/<cluster>`.
     pub(crate) root: String,
@@ -71,11 +70,11 @@ pub(crate) struct MqttApi {
     pub(crate) name: Name,
     /// The node's session with that broker.
     pub(crate) own: Arc<OwnSession>,
-    /// What this broker has shown to forbid.
+    /// The topics that this broker has shown to forbid.
     pub(crate) forbidden: Arc<Mutex<ForbiddenTopics>>,
-    /// Of which the client ids of its sessions are made; `None`: they are drawn.
+    /// The base of the sessions' client ids; `None`: they are random.
     pub(crate) client_id: Option<ClientId>,
-    /// What drawn ones begin with.
+    /// The prefix of random client ids.
     pub(crate) drawn_id: String,
     /// A handle that does not keep the node running.
     pub(crate) kv: Kv,
@@ -312,7 +311,7 @@ fn unavailable(why: &impl std::fmt::Display) -> String {
     format!("MQTT requests and the mirror are unavailable: {why}")
 }
 
-/// What was logged, each thing once until a session has lasted.
+/// The warnings that were logged: each once, until a session has lasted.
 #[derive(Default)]
 struct Told {
     what: BTreeSet<String>,
@@ -336,7 +335,7 @@ impl Told {
     }
 }
 
-/// What the requests have to be told next.
+/// The next input for the requests.
 async fn next(requests: &mut Option<Requests>) -> ApiInput {
     match requests {
         Some(requests) => requests.next().await,
@@ -357,7 +356,7 @@ async fn until(status: &mut watch::Receiver<Status>, is_so: impl FnMut(&Status) 
 enum News {
     Listed(usize, Vec<KeyValue>),
     Changed(Vec<KeyEvent>),
-    /// These may have been mirrored once.
+    /// Keys that may have been mirrored once.
     Gone(Vec<Bytes>),
 }
 

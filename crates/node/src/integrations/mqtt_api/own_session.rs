@@ -1,7 +1,7 @@
 //! The node's own session with a broker, as the driver shares it with requests and the mirror.
 //!
-//! They have a second session. Some brokers allow one for each user or client id: then it has to be the
-//! node's own, and the driver passes on what comes in it for them.
+//! Requests and the mirror have a second session. Some brokers allow one for each user or client id: then it has to be
+//! the node's own, and the driver passes on what comes in it for them.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +17,7 @@ use crate::log::Log;
 /// How many bytes of messages may wait to be taken; what comes beyond is dropped.
 const MAX_WAITING: usize = 4 << 20;
 
-/// What a message counts beside its bytes.
+/// The overhead that each message adds to its bytes.
 const MESSAGE_OVERHEAD: usize = 256;
 
 /// How long after a second session came up the end of the first may be its doing.
@@ -26,7 +26,7 @@ pub(super) const AFTERMATH: Duration = Duration::from_secs(1);
 pub(crate) struct OwnSession {
     /// In the background, since consensus speaks in it too.
     pub(super) publisher: Publisher,
-    /// What stands before the topics of requests and of the mirror.
+    /// The prefixes of the topics of requests and of the mirror.
     roots: [String; 2],
     pub(super) log: Log,
     /// Whether it is the only one that the broker allows.
@@ -190,7 +190,7 @@ impl OwnSession {
         self.excused_until.store(until.0, Ordering::Relaxed);
     }
 
-    /// What comes from now on for requests and the mirror, in place of any listener before.
+    /// Events for requests and the mirror from now on. Replaces any earlier listener.
     pub(super) fn listen(&self) -> ListenerEvents {
         let (sender, events) = mpsc::unbounded_channel();
         let waiting = Arc::<AtomicUsize>::default();
@@ -227,7 +227,7 @@ pub(super) fn may_be_a_takeover(reason: &DisconnectReason) -> bool {
     )
 }
 
-/// What an event counts against the bound: those that tell of the session are few, and never dropped.
+/// The bytes that an event counts against the bound. Events about the session are few, and never dropped.
 fn weight(event: &Event) -> usize {
     match event {
         Event::Message(message) => message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD,

@@ -74,7 +74,7 @@ type Watcher = (Name, ReplyTo, Option<String>);
 /// A watch that goes on.
 struct Watching {
     task: AbortHandle,
-    /// The same client asks again, for longer.
+    /// Further requests of the same client, which extend the watch.
     renewals: mpsc::UnboundedSender<ApiWatch>,
 }
 
@@ -273,7 +273,8 @@ fn answer_room(speaker: &Speaker, reply: &ReplyTo) -> usize {
     speaker.publisher.max_packet().saturating_sub(beside)
 }
 
-/// The same, but waits for room: what follows would make no sense without it. False if there was none.
+/// Publishes in order and waits for room: later answers make no sense without the earlier ones. False if there was
+/// none.
 async fn publish_in_turn(speaker: &Speaker, reply: &ReplyTo, payloads: Vec<Bytes>) -> bool {
     for payload in payloads {
         let mut tries = 0..TRIES;

@@ -60,7 +60,7 @@ pub struct Held {
 }
 
 impl Held {
-    /// Of a place that is among the first of its queue.
+    /// Holds a place that is among the first of its queue.
     fn new(place: Place) -> Held {
         let (sender, removed) = watch::channel(false);
         let (session, key) = (&place.entry.session, place.entry.key.clone());
@@ -308,7 +308,7 @@ mod tests {
     use crate::state::kv::Asks;
     use crate::testing::lone_node;
 
-    /// The same state through a handle that counts its requests.
+    /// A handle to the same state that counts its requests.
     fn counted(kv: Kv) -> (Kv, Arc<AtomicUsize>) {
         let requests = Arc::<AtomicUsize>::default();
         let (asks, mut asked) = mpsc::channel(16);

@@ -41,7 +41,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 pub(super) struct Entry {
     pub(super) session: Session,
     pub(super) key: Bytes,
-    /// What writes it has an end: no copy of it is on its way any more.
+    /// The write of the key has ended: no copy of it is on its way any more.
     written: bool,
     left: bool,
 }
@@ -76,7 +76,7 @@ pub(crate) fn late_after(timeout: Duration) -> Duration {
 pub(super) enum Waits {
     /// As long as its session lives.
     Yes,
-    /// It only asks whether it is among the first.
+    /// The contender only asks whether it is among the first.
     No,
 }
 
@@ -86,7 +86,7 @@ pub(super) struct Place {
     prefix: Bytes,
     pub(super) created: u64,
     pub(super) term: u64,
-    /// From where on changes have not been seen.
+    /// The first revision whose changes have not been seen.
     pub(super) next: u64,
     /// The revision at which each key came to be.
     before: BTreeMap<Bytes, u64>,
@@ -195,7 +195,7 @@ impl Place {
         }
     }
 
-    /// The same for a contender that waits: a read that fails is no reason to give up the place.
+    /// Reads the queue for a contender that waits: a read that fails is no reason to give up the place.
     async fn read_until_answered(&mut self, queue: RangeRequest) -> Result<Vec<KeyValue>> {
         while self.entry.session.is_alive() {
             match self.read(queue.clone()).await {
