@@ -177,6 +177,7 @@ impl World {
             let keys = keys_on(&other.disk, true).into_iter();
             plant.intact.extend(keys.map(|key| (other.disk.key, key)));
         }
+        self.forget_lost_tokens();
         self.trace(host, || "gets an old image of its disk".to_owned());
         Some(())
     }

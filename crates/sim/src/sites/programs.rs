@@ -220,6 +220,21 @@ impl World {
         on_disks.max(retired.copied()) >= Some(start.token)
     }
 
+    /// An image has replaced a disk. Tokens that only that disk knew stay lost, however far the other disks' revisions
+    /// grow afterwards.
+    pub(super) fn forget_lost_tokens(&mut self) {
+        let mut starts = std::mem::take(&mut self.sites.programs.starts);
+        let retired = &self.sites.programs.retired;
+        starts.retain(|start| {
+            let mut survivors = retired
+                .keys()
+                .map(|(_, survivor)| *survivor)
+                .chain([start.cluster]);
+            survivors.any(|survivor| self.is_token_known(start, survivor))
+        });
+        self.sites.programs.starts = starts;
+    }
+
     pub(super) fn note_retired_tokens(&mut self, host: usize) {
         let (cluster, revision) = (
             self.hosts[host].cluster,
