@@ -74,11 +74,7 @@ impl World {
 
     pub(crate) fn draw_put(&mut self, key: Bytes) -> Operation {
         let value = self.draw_value();
-        Operation::Write(Write::Put {
-            key,
-            value,
-            lease: None,
-        })
+        Operation::Write(Write::put(key, value))
     }
 
     /// No two values are equal, so that each tells which request wrote it.

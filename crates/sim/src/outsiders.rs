@@ -135,11 +135,7 @@ impl Outsiders {
                 json!({ "op": "get", "key": key }),
             ),
             4..=6 => (
-                write(Write::Put {
-                    key: key.clone().into(),
-                    value: value.clone().into(),
-                    lease: None,
-                }),
+                write(Write::put(key.clone(), value.clone())),
                 json!({ "op": "put", "key": key, "value": value }),
             ),
             7 => (

@@ -78,17 +78,13 @@ pub(super) async fn lock_holders(session: &Session, name: &str, permits: u32) ->
 /// room for names, and most locks are gone before anyone asks. Never ends.
 pub(super) async fn sign_lock(session: &Session, machine: &str) -> Infallible {
     tokio::time::sleep(SIGN_AFTER).await;
-    let put = Action::Put {
-        key: machine_key(session.lease()),
-        value: machine.to_owned().into(),
-        lease: Some(session.lease()),
-    };
+    let put = Action::put_with(
+        machine_key(session.lease()),
+        machine.to_owned(),
+        Some(session.lease()),
+    );
     // Without it the holder is named by its lease.
-    let transaction = Transaction {
-        conditions: Vec::new(),
-        then: vec![put],
-        otherwise: Vec::new(),
-    };
+    let transaction = Transaction::of([put]);
     let _ = session.kv().transact(transaction).await;
     std::future::pending().await
 }

@@ -34,7 +34,7 @@ impl Writes {
         mark: Option<Mark>,
     ) -> Result<TaskEnd> {
         for range in unleased {
-            let pairs = self.kv.all_pages(keys_of(range)).await?.pairs;
+            let pairs = self.kv.all_pages(RangeRequest::keys(range)).await?.pairs;
             if pairs.iter().any(|pair| pair.lease != LeaseId::NONE) {
                 return Ok(TaskEnd::Leased);
             }
@@ -67,7 +67,11 @@ impl Writes {
                 revision: done.revision,
                 ..RangeReading::default()
             },
-            false => self.kv.range(keys_of(KeyRange::Key(key))).await?,
+            false => {
+                self.kv
+                    .range(RangeRequest::keys(KeyRange::Key(key)))
+                    .await?
+            }
         };
         Ok(TaskEnd::Written {
             applied,
@@ -91,14 +95,8 @@ impl Writes {
             return self.unless_recorded(transaction, record).await;
         }
         // A condition on the record would send a copy into the `else` branch. So an empty record is written first.
-        let reserve = Transaction {
-            then: vec![Action::Put {
-                key: record.clone(),
-                value: Bytes::new(),
-                lease: Some(lease),
-            }],
-            ..Transaction::default()
-        };
+        let reserve =
+            Transaction::of([Action::put_with(record.clone(), Bytes::new(), Some(lease))]);
         let (reserved, earlier) = self.unless_recorded(reserve, record.clone()).await?;
         if earlier.is_some() {
             return Ok((reserved, earlier));
@@ -119,15 +117,12 @@ impl Writes {
         mut transaction: Transaction,
         record: Bytes,
     ) -> Result<(Transacted, Option<KeyValue>)> {
-        transaction.otherwise.push(Action::Get {
-            range: KeyRange::Key(record.clone()),
-            oldest: 0,
-        });
-        transaction.conditions.push(Condition {
-            key: record,
-            target: Target::Version(0),
-            comparison: Comparison::Equal,
-        });
+        transaction
+            .otherwise
+            .push(Action::get(KeyRange::Key(record.clone())));
+        transaction
+            .conditions
+            .push(Condition::equal(record, Target::Version(0)));
         let mut done = self.kv.transact(transaction).await?;
         let record = match done.results.pop_if(|_| !done.succeeded) {
             Some(ActionResult::Got(mut pairs)) => pairs.pop(),
@@ -149,12 +144,5 @@ impl Writes {
 
     fn records(&self) -> MutexGuard<'_, Option<RecordLease>> {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn keys_of(range: KeyRange) -> RangeRequest {
-    RangeRequest {
-        keys_only: true,
-        ..RangeRequest::all(range)
     }
 }

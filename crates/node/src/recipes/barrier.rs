@@ -34,11 +34,7 @@ impl Session {
     pub async fn barrier(&self, name: &str, parties: u32) -> Result<u64> {
         let (kv, names) = (self.kv(), Names::of(name)?);
         let key = Bytes::from(format!("{}{:016x}", names.waiting, self.lease().0));
-        let put = Action::Put {
-            key: key.clone(),
-            value: parties.to_string().into(),
-            lease: Some(self.lease()),
-        };
+        let put = Action::put_with(key.clone(), parties.to_string(), Some(self.lease()));
         let read = |key: &Bytes| Action::Get {
             range: KeyRange::Key(key.clone()),
             oldest: 0,
@@ -169,11 +165,7 @@ async fn open(kv: &Kv, names: &Names, came: &KeyValue, stand: &[KeyValue]) -> Re
     };
     let mut conditions = vec![is_of(&key, 0), is_of(&came.key, came.created)];
     conditions.extend(stand.iter().map(|pair| is_of(&pair.key, pair.created)));
-    let put = Action::Put {
-        key: key.clone(),
-        value: Bytes::new(),
-        lease: None,
-    };
+    let put = Action::put(key.clone(), Bytes::new());
     match kv.act(conditions, [put]).await {
         Ok(_) | Err(Error::Unknown(_)) => {}
         Err(error) => return Err(error),

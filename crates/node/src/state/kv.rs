@@ -346,7 +346,7 @@ impl Kv {
         then: impl Into<Vec<Action>>,
     ) -> Result<Transacted> {
         self.transact(Transaction::when(conditions.into(), then.into()))
-        .await
+            .await
     }
 
     /// Reads a key, linearizably: what was written before the call is seen.

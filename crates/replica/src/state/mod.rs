@@ -228,8 +228,58 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// Carries out the actions, without a condition.
+    pub fn of(then: impl Into<Vec<Action>>) -> Transaction {
+        Transaction::when([], then)
+    }
+
+    /// Carries out the actions if all conditions hold, and otherwise nothing.
+    pub fn when(
+        conditions: impl Into<Vec<Condition>>,
+        then: impl Into<Vec<Action>>,
+    ) -> Transaction {
+        Transaction {
+            conditions: conditions.into(),
+            then: then.into(),
+            otherwise: Vec::new(),
+        }
+    }
+
     pub(crate) fn actions(&self) -> impl Iterator<Item = &Action> {
         self.then.iter().chain(&self.otherwise)
+    }
+}
+
+impl Condition {
+    /// Holds if the key's value, version, revision or lease equals `target`.
+    pub fn equal(key: impl Into<Bytes>, target: Target) -> Condition {
+        Condition {
+            key: key.into(),
+            target,
+            comparison: Comparison::Equal,
+        }
+    }
+}
+
+impl Action {
+    /// Sets a key.
+    pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Action {
+        Action::put_with(key, value, None)
+    }
+
+    /// Sets a key that is deleted when the lease ends.
+    pub fn put_with(
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        lease: Option<LeaseId>,
+    ) -> Action {
+        let (key, value) = (key.into(), value.into());
+        Action::Put { key, value, lease }
+    }
+
+    /// Reads all keys of a range.
+    pub fn get(range: KeyRange) -> Action {
+        Action::Get { range, oldest: 0 }
     }
 }
 
@@ -387,6 +437,14 @@ pub struct RangeRequest {
 }
 
 impl RangeRequest {
+    /// All keys of `range`, without their values.
+    pub fn keys(range: KeyRange) -> RangeRequest {
+        RangeRequest {
+            keys_only: true,
+            ..RangeRequest::all(range)
+        }
+    }
+
     /// All of `range`, from its beginning.
     pub fn all(range: KeyRange) -> RangeRequest {
         RangeRequest {

@@ -273,11 +273,7 @@ mod tests {
     }
 
     fn put(request: u64) -> Command {
-        let write = Write::Put {
-            key: format!("key-{request}").into(),
-            value: "v".into(),
-            lease: None,
-        };
+        let write = Write::put(format!("key-{request}"), "v");
         command(ClientId(1), RequestNumber(request), None, None, write)
     }
 

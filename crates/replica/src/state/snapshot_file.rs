@@ -295,11 +295,7 @@ mod tests {
     fn store(keys: u64) -> Store {
         let mut store = Store::default();
         for n in 1..=keys {
-            let write = Write::Put {
-                key: format!("key-{n}").into(),
-                value: vec![n as u8; 700].into(),
-                lease: None,
-            };
+            let write = Write::put(format!("key-{n}"), vec![n as u8; 700]);
             let request = RequestNumber(n);
             store.apply(&Entry {
                 index: Index(n),

@@ -28,11 +28,7 @@ fn world() -> World {
 
 /// Writes 1,000 bytes; looks at the world as often as a node may step meanwhile.
 fn put(world: &mut World, key: u64, mut look: impl FnMut(&World)) {
-    let write = Write::Put {
-        key: format!("k{key}").into(),
-        value: vec![b'v'; 1_000].into(),
-        lease: None,
-    };
+    let write = Write::put(format!("k{key}"), vec![b'v'; 1_000]);
     let token = world.submit("a", Operation::Write(write), Duration::from_secs(10));
     while world.answer("a", token).is_none() {
         world.run(Duration::from_micros(1));

@@ -141,11 +141,7 @@ fn no_offset_is_too_large() {
 fn write(world: &mut World, n: u64, bytes: usize) {
     let request = Input::Request {
         token: Token(1_000 + n),
-        operation: Operation::Write(Write::Put {
-            key: format!("key-{n}").into(),
-            value: vec![n as u8; bytes].into(),
-            lease: None,
-        }),
+        operation: Operation::Write(Write::put(format!("key-{n}"), vec![n as u8; bytes])),
         timeout: Duration::from_secs(20),
     };
     let before = world.node("b").replica.store().revision();

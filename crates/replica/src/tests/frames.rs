@@ -105,11 +105,7 @@ pub(super) fn payloads() -> Vec<Payload> {
         value: "v".into(),
         lease,
     };
-    let own = Action::Put {
-        key: "_/node/gw-1".into(),
-        value: "{}".into(),
-        lease: None,
-    };
+    let own = Action::put("_/node/gw-1", "{}");
     vec![
         logged(Some(Index(900)), put(None)),
         logged(None, put(Some(LeaseId(800)))),
@@ -170,11 +166,7 @@ pub(super) fn frames() -> Vec<(&'static str, Body)> {
     vec![
         (
             "request-put-lease",
-            write(Write::Put {
-                key: "k".into(),
-                value: "v".into(),
-                lease: Some(LeaseId(800)),
-            }),
+            write(Write::put_with("k", "v", Some(LeaseId(800)))),
         ),
         (
             "request-transaction",

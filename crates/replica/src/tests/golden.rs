@@ -103,11 +103,7 @@ fn append(entries: Vec<Payload>) -> Body {
 }
 
 fn put(value: usize) -> Write {
-    Write::Put {
-        key: "cell/7/state".into(),
-        value: vec![b'v'; value].into(),
-        lease: None,
-    }
+    Write::put("cell/7/state", vec![b'v'; value])
 }
 
 fn command(write: Write) -> Payload {
@@ -381,11 +377,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
         (
             "append-commands",
             append(vec![
-                command(Write::Put {
-                    key: "k".into(),
-                    value: "v".into(),
-                    lease: None,
-                }),
+                command(Write::put("k", "v")),
                 command(Write::Delete { key: "k".into() }),
                 command(swap(Some("a"), Some("b"))),
             ]),

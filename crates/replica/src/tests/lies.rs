@@ -305,15 +305,7 @@ fn other_lies() {
             Some(RequestNumber(MAX)),
             Operation::Write(Write::Delete { key: huge.clone() }),
         ),
-        request(
-            0,
-            None,
-            Operation::Write(Write::Put {
-                key: "k".into(),
-                value: "v".into(),
-                lease: None,
-            }),
-        ),
+        request(0, None, Operation::Write(Write::put("k", "v"))),
         request(
             MAX,
             Some(RequestNumber(MAX)),
@@ -392,11 +384,7 @@ fn configuration() -> BoxedStrategy<Configuration> {
 fn payload() -> BoxedStrategy<Payload> {
     let write = ("[a-c]", number(), number()).prop_map(|(key, request, settled)| {
         let settled = (settled > 3).then_some(RequestNumber(settled));
-        let write = Write::Put {
-            key: key.into(),
-            value: "v".into(),
-            lease: None,
-        };
+        let write = Write::put(key, "v");
         Payload::Command(command(
             ClientId(9),
             RequestNumber(request),

@@ -97,11 +97,7 @@ fn an_observer_whose_admission_is_undone_goes_on() {
     observe(&mut world, "o");
     let key = "k".into();
     let value = "v".into();
-    let write = Operation::Write(Write::Put {
-        key,
-        value,
-        lease: None,
-    });
+    let write = Operation::Write(Write::put(key, value));
     world.submit("a", write, SECOND);
     world.run(HOP);
     world.run(HOP);

@@ -55,23 +55,13 @@ impl Program {
         if until.since(now) < TTL * 2 / 3 {
             return Some(Operation::KeepAlive(lease));
         }
-        let put = Action::Put {
-            key: format!("{QUEUE}{lease}").into(),
-            value: Bytes::new(),
-            lease: Some(lease),
-        };
+        let put = Action::put_with(format!("{QUEUE}{lease}"), Bytes::new(), Some(lease));
         let first = Action::Get {
             range: KeyRange::Prefix(QUEUE.into()),
             oldest: 1,
         };
         let then = (!self.is_queued).then_some(put).into_iter().chain([first]);
-        (!self.runs).then(|| {
-            Operation::Write(Write::Transaction(Transaction {
-                conditions: Vec::new(),
-                then: then.collect(),
-                otherwise: Vec::new(),
-            }))
-        })
+        (!self.runs).then(|| Operation::Write(Write::Transaction(Transaction::of(then.collect()))))
     }
 
     /// The token, if the program starts now.

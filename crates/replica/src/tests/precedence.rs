@@ -45,16 +45,8 @@ fn claims_within(
     let Some(Ok(Answer::Granted(granted))) = ask(Write::Grant { ttl_ms }) else {
         return false;
     };
-    let put = Action::Put {
-        key: key.into(),
-        value: "".into(),
-        lease: Some(granted.lease),
-    };
-    let claim = Write::Transaction(Transaction {
-        conditions: Vec::new(),
-        then: vec![put],
-        otherwise: Vec::new(),
-    });
+    let put = Action::put_with(key, "", Some(granted.lease));
+    let claim = Write::Transaction(Transaction::of([put]));
     matches!(ask(claim), Some(Ok(_)))
 }
 

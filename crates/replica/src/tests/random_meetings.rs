@@ -46,11 +46,7 @@ impl Side {
             && let Some(node) = world.nodes.values().find(|node| !node.down)
         {
             let who = node.config.name.to_string();
-            let write = Write::Put {
-                key: who.clone().into(),
-                value: "v".into(),
-                lease: None,
-            };
+            let write = Write::put(who.clone(), "v");
             let token = world.submit(&who, Operation::Write(write), Duration::from_secs(5));
             self.written = Some((who, token));
             self.writes_at = None;

@@ -13,11 +13,7 @@ use crate::wire::{Answer, Change, Operation, Reply, WatchReply, Write, Written};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn put() -> Operation {
-    Operation::Write(Write::Put {
-        key: "k".into(),
-        value: "v".into(),
-        lease: None,
-    })
+    Operation::Write(Write::put("k", "v"))
 }
 
 fn submit(requests: &mut Requests, token: u64) {

@@ -38,11 +38,7 @@ fn run(sites: &mut Sites, seconds: u32) -> (usize, usize) {
 }
 
 fn put(world: &mut World, who: &str, key: &'static str) {
-    let write = Write::Put {
-        key: key.into(),
-        value: "v".into(),
-        lease: None,
-    };
+    let write = Write::put(key, "v");
     let done = world.ask(who, Operation::Write(write), 5 * SECOND);
     assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
 }
@@ -142,11 +138,7 @@ fn a_write_during_the_end_is_not_lost() {
     for after in coarsely.chain(shortly_before) {
         let mut sites = meet();
         sites.run(after);
-        let write = Write::Put {
-            key: "door".into(),
-            value: "v".into(),
-            lease: None,
-        };
+        let write = Write::put("door", "v");
         let token = sites.there.submit("x", Operation::Write(write), 5 * SECOND);
         sites.run(6 * SECOND);
         let is_written = matches!(sites.there.answer("x", token), Some(Ok(Answer::Written(_))));
@@ -202,15 +194,11 @@ fn leases_run_out_before_their_cluster_ends() {
     let Ok(Answer::Granted(granted)) = sites.there.ask("x", grant.clone(), SECOND) else {
         panic!("a lease");
     };
-    let claim = Write::Transaction(Transaction {
-        conditions: Vec::new(),
-        then: vec![Action::Put {
-            key: "_/election/collector/1".into(),
-            value: "x".into(),
-            lease: Some(granted.lease),
-        }],
-        otherwise: Vec::new(),
-    });
+    let claim = Write::Transaction(Transaction::of([Action::put_with(
+        "_/election/collector/1",
+        "x",
+        Some(granted.lease),
+    )]));
     let claimed = sites.there.ask("x", Operation::Write(claim), SECOND);
     assert!(matches!(claimed, Ok(Answer::Transacted(_))), "{claimed:?}");
     sites.bridge();

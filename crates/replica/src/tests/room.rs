@@ -67,10 +67,7 @@ fn add(key: &str) -> Action {
 }
 
 fn transact(then: impl Into<Vec<Action>>) -> Operation {
-    Operation::Write(Write::Transaction(Transaction {
-        then: then.into(),
-        ..Transaction::default()
-    }))
+    Operation::Write(Write::Transaction(Transaction::of(then.into())))
 }
 
 /// Fills what users' keys may take, but for some bytes.
@@ -96,11 +93,7 @@ fn a_full_state_says_so_and_logs_nothing() {
     fill(&mut world);
     world.run(SECOND);
     let last = world.node("a").replica.status().last_index;
-    let put_one = Action::Put {
-        key: "new".into(),
-        value: value(100),
-        lease: None,
-    };
+    let put_one = Action::put("new", value(100));
     let writes = [
         put("new", 100),
         put("f00", 1_001),
@@ -164,11 +157,11 @@ fn a_full_state_stops_no_coordination() {
         panic!("a lease takes no room");
     };
     let stand = |n: u32, lease: LeaseId| {
-        transact([Action::Put {
-            key: format!("_/lock/press/{n}").into(),
-            value: "1".into(),
-            lease: Some(lease),
-        }])
+        transact([Action::put_with(
+            format!("_/lock/press/{n}"),
+            "1",
+            Some(lease),
+        )])
     };
     let mut stood = 0;
     let refused = loop {
@@ -199,10 +192,7 @@ fn a_leaders_tasks_are_told_that_the_state_is_full() {
     let mut end = |world: &mut World, then: Action| {
         token += 1;
         let key = Bytes::from("f00");
-        let transaction = Transaction {
-            then: vec![then],
-            ..Transaction::default()
-        };
+        let transaction = Transaction::of([then]);
         let mark = Some(Mark {
             name: [token as u8; 16],
             words: [0; 16],

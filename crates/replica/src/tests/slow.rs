@@ -78,11 +78,7 @@ impl World {
 
     #[track_caller]
     fn assert_writes_within(&mut self, who: &str, limit: Duration) {
-        let put = Operation::Write(Write::Put {
-            key: "door".into(),
-            value: "open".into(),
-            lease: None,
-        });
+        let put = Operation::Write(Write::put("door", "open"));
         let result = self.ask(who, put, limit);
         let (links, disks) = (&self.delays.round_trips, &self.delays.syncs);
         assert!(
@@ -216,11 +212,7 @@ fn a_voter_that_missed_much_catches_up_over_a_slow_link() {
     let (leader, away) = (world.leader().unwrap(), world.followers()[0]);
     world.kill(away);
     for n in 0..12 {
-        let put = Operation::Write(Write::Put {
-            key: format!("large/{n}").into(),
-            value: vec![0; 60_000].into(),
-            lease: None,
-        });
+        let put = Operation::Write(Write::put(format!("large/{n}"), vec![0; 60_000]));
         world.ask(leader.as_str(), put, secs(1)).unwrap();
     }
     world.set_round_trip(&ABC, ms(1_500));

@@ -494,11 +494,7 @@ fn settings_are_the_clusters() {
         let raft = node.replica.raft().expect("formed");
         assert_eq!(raft.configuration().settings, settings);
     }
-    let write = Operation::Write(Write::Put {
-        key: "k".into(),
-        value: "v".into(),
-        lease: None,
-    });
+    let write = Operation::Write(Write::put("k", "v"));
     world.ask(&at, write, TIMEOUT).expect("written");
     world.run(SECOND);
     let before = world.captured.len();

@@ -39,15 +39,10 @@ fn put(value: &'static str, mark: Option<Mark>, modified: Option<u64>) -> Work {
     Work::Write {
         unleased: Vec::new(),
         key: "k".into(),
-        transaction: Transaction {
-            conditions: modified.map(condition).into_iter().collect(),
-            then: vec![Action::Put {
-                key: "k".into(),
-                value: value.into(),
-                lease: None,
-            }],
-            otherwise: Vec::new(),
-        },
+        transaction: Transaction::when(
+            modified.map(condition).into_iter().collect(),
+            [Action::put("k", value)],
+        ),
         mark,
     }
 }
@@ -183,10 +178,7 @@ fn a_copy_of_what_was_refused_is_refused() {
     let delete = Work::Write {
         unleased: Vec::new(),
         key: "k".into(),
-        transaction: Transaction {
-            then: vec![Action::Delete(KeyRange::Key("k".into()))],
-            ..Transaction::default()
-        },
+        transaction: Transaction::of([Action::Delete(KeyRange::Key("k".into()))]),
         mark: None,
     };
     assert!(written(&end(&mut world, leader, delete)).1 > revision);

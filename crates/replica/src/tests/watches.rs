@@ -198,11 +198,7 @@ fn turn_history_over(world: &mut World, who: &str) {
             value: "x".into(),
             lease: None,
         });
-        let transaction = Transaction {
-            conditions: Vec::new(),
-            then: puts.collect(),
-            otherwise: Vec::new(),
-        };
+        let transaction = Transaction::of(puts.collect());
         let write = Operation::Write(Write::Transaction(transaction));
         let done = world.ask(who, write, 5 * SECOND);
         assert!(matches!(done, Ok(Answer::Transacted(_))), "{done:?}");
@@ -323,10 +319,9 @@ fn a_watch_sees_all_leases_end() {
             value: "x".into(),
             lease: Some(grant.lease),
         };
-        Write::Transaction(Transaction {
-            then: (n * KEYS..(n + 1) * KEYS).map(put).collect(),
-            ..Transaction::default()
-        })
+        Write::Transaction(Transaction::of(
+            (n * KEYS..(n + 1) * KEYS).map(put).collect(),
+        ))
     });
     do_all(&mut world, puts.collect());
     let revision = world.node("a").replica.store().revision();

@@ -43,11 +43,7 @@ fn leader(world: &World) -> String {
 }
 
 fn put(world: &mut World, who: &str, key: &str, bytes: usize) -> Result<Answer, RequestError> {
-    let write = Write::Put {
-        key: key.to_owned().into(),
-        value: vec![b'v'; bytes].into(),
-        lease: None,
-    };
+    let write = Write::put(key.to_owned(), vec![b'v'; bytes]);
     world.ask(who, Operation::Write(write), 10 * SECOND)
 }
 

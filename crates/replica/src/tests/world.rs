@@ -466,11 +466,7 @@ impl World {
 
     /// The cluster goes on: a write at `who` is answered within some seconds.
     pub(super) fn assert_alive(&mut self, who: &str) {
-        let operation = Operation::Write(Write::Put {
-            key: "alive".into(),
-            value: self.tokens.to_be_bytes().to_vec().into(),
-            lease: None,
-        });
+        let operation = Operation::Write(Write::put("alive", self.tokens.to_be_bytes().to_vec()));
         let result = self.ask(who, operation, Duration::from_secs(20));
         assert!(matches!(result, Ok(Answer::Written(_))), "{result:?}");
         // All nodes learn of it.

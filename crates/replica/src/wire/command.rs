@@ -47,11 +47,7 @@ impl LoggedWrite {
         };
         (decoder.position() == data.len()).then_some(LoggedWrite {
             settled,
-            write: Write::Put {
-                key,
-                value,
-                lease: None,
-            },
+            write: Write::put(key, value),
             begun,
         })
     }

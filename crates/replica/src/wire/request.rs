@@ -227,11 +227,17 @@ pub enum Write {
 impl Write {
     /// Sets a key.
     pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Write {
-        Write::Put {
-            key: key.into(),
-            value: value.into(),
-            lease: None,
-        }
+        Write::put_with(key, value, None)
+    }
+
+    /// Sets a key that is deleted when the lease ends.
+    pub fn put_with(
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        lease: Option<LeaseId>,
+    ) -> Write {
+        let (key, value) = (key.into(), value.into());
+        Write::Put { key, value, lease }
     }
 
     /// Sets a key, or removes it for a `value` of `None`, if it has the expected value, where `None`

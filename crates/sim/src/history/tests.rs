@@ -103,11 +103,7 @@ impl Run {
         let revisions = self.stores.iter().map(|(_, revision, _)| *revision);
         let revision = revisions.max().expect("a node") + 1;
         let key = Bytes::from("lost");
-        let put = Write::Put {
-            key: key.clone(),
-            value: "kept".into(),
-            lease: None,
-        };
+        let put = Write::put(key.clone(), "kept");
         let written = Written {
             revision,
             applied: true,

@@ -80,11 +80,7 @@ fn draw(rng: &mut Rng) -> Vec<Call> {
         };
         let operation = match rng.below(5) {
             0 | 1 => Operation::Get(key),
-            2 => Operation::Write(Write::Put {
-                key,
-                value: value(rng.between(1, 3)).0,
-                lease: None,
-            }),
+            2 => Operation::Write(Write::put(key, value(rng.between(1, 3)).0)),
             3 => Operation::Write(Write::Delete { key }),
             _ => Operation::Write(Write::CompareAndSwap {
                 key,
@@ -184,13 +180,7 @@ fn an_acknowledged_write_is_lost() {
 #[test]
 fn a_write_of_unknown_outcome_is_applied_twice() {
     let key = || Bytes::from("k");
-    let put = |n| {
-        Operation::Write(Write::Put {
-            key: key(),
-            value: value(n).0,
-            lease: None,
-        })
-    };
+    let put = |n| Operation::Write(Write::put(key(), value(n).0));
     let get = |n, at| Call {
         operation: Operation::Get(key()),
         at,
@@ -229,11 +219,7 @@ fn a_write_of_unknown_outcome_is_applied_twice() {
 fn what_is_too_hard_is_counted() {
     let calls = (0..40).map(|n| Call {
         operation: match n % 2 {
-            0 => Operation::Write(Write::Put {
-                key: "k".into(),
-                value: value(n).0,
-                lease: None,
-            }),
+            0 => Operation::Write(Write::put("k", value(n).0)),
             _ => Operation::Get("k".into()),
         },
         at: n,

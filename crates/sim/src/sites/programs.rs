@@ -57,17 +57,9 @@ fn campaign(lease: LeaseId) -> Operation {
         range: KeyRange::Prefix(QUEUE.into()),
         oldest: 1,
     };
-    let put = Action::Put {
-        key: key.clone(),
-        value: Bytes::new(),
-        lease: Some(lease),
-    };
+    let put = Action::put_with(key.clone(), Bytes::new(), Some(lease));
     Operation::Write(Write::Transaction(Transaction {
-        conditions: vec![Condition {
-            key,
-            target: Target::Created(0),
-            comparison: Comparison::Equal,
-        }],
+        conditions: vec![Condition::equal(key, Target::Created(0))],
         then: vec![put, first.clone()],
         otherwise: vec![first],
     }))

@@ -203,20 +203,13 @@ impl Locker {
 
     fn take(&mut self, lease: LeaseId, mark: Action) -> Want {
         self.phase = Phase::Taking;
-        let own = Action::Get {
-            range: KeyRange::Key(self.key.clone()),
-            oldest: 0,
-        };
-        let put = Action::Put {
-            key: self.key.clone(),
-            value: self.habits.permits.to_string().into(),
-            lease: Some(lease),
-        };
-        let absent = Condition {
-            key: self.key.clone(),
-            target: Target::Created(0),
-            comparison: Comparison::Equal,
-        };
+        let own = Action::get(KeyRange::Key(self.key.clone()));
+        let put = Action::put_with(
+            self.key.clone(),
+            self.habits.permits.to_string(),
+            Some(lease),
+        );
+        let absent = Condition::equal(self.key.clone(), Target::Created(0));
         self.ask(Operation::Write(Write::Transaction(Transaction {
             conditions: vec![absent],
             then: vec![mark, put, own.clone()],
@@ -227,10 +220,9 @@ impl Locker {
     fn leave(&mut self, mark: Action) -> Want {
         self.phase = Phase::Leaving;
         let delete = Action::Delete(KeyRange::Key(self.key.clone()));
-        self.ask(Operation::Write(Write::Transaction(Transaction {
-            then: vec![mark, delete],
-            ..Transaction::default()
-        })))
+        self.ask(Operation::Write(Write::Transaction(Transaction::of([
+            mark, delete,
+        ]))))
     }
 
     fn look(&mut self) -> Vec<Want> {

@@ -182,10 +182,7 @@ impl State {
     /// A read of nothing, by which a write is known again.
     fn mark(&mut self) -> Action {
         self.next += 1;
-        Action::Get {
-            range: KeyRange::Key(format!("id/{}", self.next).into()),
-            oldest: 0,
-        }
+        Action::get(KeyRange::Key(format!("id/{}", self.next).into()))
     }
 
     fn draw(&mut self) -> Operation {
@@ -720,13 +717,10 @@ impl World {
         let Some(host) = hosts.first().copied() else {
             return;
         };
-        let transaction = Transaction {
-            then: vec![
-                self.state.mark(),
-                Action::Delete(KeyRange::Prefix("s/".into())),
-            ],
-            ..Transaction::default()
-        };
+        let transaction = Transaction::of([
+            self.state.mark(),
+            Action::Delete(KeyRange::Prefix("s/".into())),
+        ]);
         let operation = Operation::Write(Write::Transaction(transaction));
         self.ask_for(host, operation, MAKE_ROOM, By::Anyone);
     }

@@ -334,11 +334,7 @@ impl Model {
                     _ if held != expected.as_ref().map(|value| &value.0) => Ok(self.written(false)),
                     None => Ok(self.delete(key)),
                     Some(Value(value)) => {
-                        let put = Action::Put {
-                            key: key.clone(),
-                            value: value.clone(),
-                            lease: None,
-                        };
+                        let put = Action::put(key.clone(), value.clone());
                         self.user_put(&put, key)
                     }
                 }

@@ -103,26 +103,16 @@ fn everything() -> KeyRange {
 }
 
 fn put(key: &'static str, value: &'static str, lease: Option<LeaseId>) -> Write {
-    Write::Put {
-        key: key.into(),
-        value: value.into(),
-        lease,
-    }
+    Write::put_with(key, value, lease)
 }
 
 fn add(mark: u64) -> Write {
-    let mark = Action::Get {
-        range: KeyRange::Key(format!("id/{mark}").into()),
-        oldest: 0,
-    };
+    let mark = Action::get(KeyRange::Key(format!("id/{mark}").into()));
     let add = Action::Add {
         key: "n".into(),
         delta: 5,
     };
-    Write::Transaction(Transaction {
-        then: vec![mark, add],
-        ..Transaction::default()
-    })
+    Write::Transaction(Transaction::of([mark, add]))
 }
 
 fn added(sum: i64) -> Answer {

@@ -102,10 +102,7 @@ pub(super) async fn delete_prefix(kv: &Kv, prefix: String, format: Format) -> Re
             from: first.key.clone(),
             to: Some(raft_over_mqtt::Value(beyond.into())),
         });
-        let transaction = Transaction {
-            then: vec![delete],
-            ..Transaction::default()
-        };
+        let transaction = Transaction::of([delete]);
         let done = kv.transact(transaction).await?;
         revision = done.revision;
         if let Some(ActionResult::Deleted(more)) = done.results.first() {

@@ -82,16 +82,8 @@ async fn read(kv: &Kv) -> Result<(Option<MirrorRecord>, u64)> {
 }
 
 async fn write(kv: &Kv, record: &MirrorRecord) -> Result<()> {
-    let put = Action::Put {
-        key: MirrorRecord::KEY.into(),
-        value: record.to_value(),
-        lease: None,
-    };
-    let write = Transaction {
-        conditions: Vec::new(),
-        then: vec![put],
-        otherwise: Vec::new(),
-    };
+    let put = Action::put(MirrorRecord::KEY, record.to_value());
+    let write = Transaction::of([put]);
     kv.transact(write).await.map(drop)
 }
 

@@ -65,16 +65,11 @@ impl Kv {
     /// Writes the key under a new lease. A `known` key moves to that lease and keeps its position.
     async fn write_place(&self, place: &OwnedPlace, known: Option<&KeyValue>) -> Result<()> {
         let lease = self.grant(place.ttl).await?.lease();
-        let unchanged = Condition {
-            key: place.key.clone(),
-            target: Target::Created(known.map_or(0, |known| known.created)),
-            comparison: Comparison::Equal,
-        };
-        let put = Action::Put {
-            key: place.key.clone(),
-            value: place.value.clone(),
-            lease: Some(lease),
-        };
+        let unchanged = Condition::equal(
+            place.key.clone(),
+            Target::Created(known.map_or(0, |known| known.created)),
+        );
+        let put = Action::put_with(place.key.clone(), place.value.clone(), Some(lease));
         let written = self.act([unchanged], [put]).await;
         let unused = match &written {
             Ok(done) if done.succeeded => known.map(|known| known.lease),

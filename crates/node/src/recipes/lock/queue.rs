@@ -115,26 +115,15 @@ impl Place {
             written: false,
             left: false,
         };
-        let own = Action::Get {
-            range: KeyRange::Key(key.clone()),
-            oldest: 0,
-        };
-        let put = Action::Put {
-            key: key.clone(),
-            value,
-            lease: Some(lease),
-        };
+        let own = Action::get(KeyRange::Key(key.clone()));
+        let put = Action::put_with(key.clone(), value, Some(lease));
         let first = Action::Get {
             range: KeyRange::Prefix(prefix.clone()),
             oldest: permits.clamp(1, MAX_SHOWN),
         };
         // Asked again after an unknown outcome, it finds what it wrote.
         let mut transaction = Transaction {
-            conditions: vec![Condition {
-                key,
-                target: Target::Created(0),
-                comparison: Comparison::Equal,
-            }],
+            conditions: vec![Condition::equal(key, Target::Created(0))],
             then: vec![put, own.clone(), first.clone()],
             otherwise: vec![own, first],
         };
@@ -210,10 +199,7 @@ impl Place {
 
     /// Looks which contenders are before it now. No new one can come before it any more.
     async fn look(&mut self) -> Result<()> {
-        let keys = RangeRequest {
-            keys_only: true,
-            ..RangeRequest::all(self.range())
-        };
+        let keys = RangeRequest::keys(self.range());
         let pairs = self.read_until_answered(keys).await?;
         self.follow(&pairs);
         Ok(())

@@ -86,11 +86,7 @@ impl Story {
 }
 
 fn put_write() -> Write {
-    Write::Put {
-        key: "k".into(),
-        value: "v".into(),
-        lease: None,
-    }
+    Write::put("k", "v")
 }
 
 fn put() -> Operation {
@@ -294,10 +290,10 @@ fn ask_for_large_answers(story: &mut Story, timeout: Duration) -> usize {
     let large = Write::put("large", vec![0; 16_000]);
     story.apply(ClientId(1), RequestNumber(1), None, None, large);
     let range = crate::state::KeyRange::Key("large".into());
-    let read = Operation::Write(Write::Transaction(Transaction {
-        then: vec![Action::Get { range, oldest: 0 }],
-        ..Transaction::default()
-    }));
+    let read = Operation::Write(Write::Transaction(Transaction::of([Action::Get {
+        range,
+        oldest: 0,
+    }])));
     for operation in [put()].into_iter().chain(vec![read; READS]) {
         let submitted = story.requests.submit(Token(0), operation, timeout, Time(0));
         submitted.expect("room for it");

@@ -145,10 +145,7 @@ impl ActionForm {
             (None, Some(key), None, None, None, None) if lease.is_none() => {
                 Ok(Action::Delete(range(key)))
             }
-            (None, None, Some(key), None, None, None) if lease.is_none() => Ok(Action::Get {
-                range: range(key),
-                oldest: 0,
-            }),
+            (None, None, Some(key), None, None, None) if lease.is_none() => Ok(Action::get(range(key))),
             (None, None, None, Some(Data(key)), None, _) if lease.is_none() && !prefix => {
                 let delta = delta.unwrap_or(1);
                 Ok(Action::Add { key, delta })

@@ -615,19 +615,14 @@ fn write(
     let there = value.is_none().then_some(there);
     let conditions = [Some(unleased), target.map(equal), there];
     let action = match value {
-        Some(value) => Action::Put {
-            key: key.clone(),
-            value,
-            lease: None,
-        },
+        Some(value) => Action::put(key.clone(), value),
         None => Action::Delete(KeyRange::Key(key.clone())),
     };
     Ok(Question::Write {
-        transaction: Transaction {
-            conditions: conditions.into_iter().flatten().collect(),
-            then: vec![action],
-            otherwise: Vec::new(),
-        },
+        transaction: Transaction::when(
+            conditions.into_iter().flatten().collect::<Vec<_>>(),
+            [action],
+        ),
         key,
     })
 }

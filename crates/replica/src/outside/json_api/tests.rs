@@ -96,11 +96,7 @@ fn a_write_never_touches_a_key_with_a_lease() {
         let Question::Write { key, transaction } = question(payload) else {
             panic!("{payload}")
         };
-        let unleased = Condition {
-            key,
-            target: Target::Lease(LeaseId::NONE),
-            comparison: Comparison::Equal,
-        };
+        let unleased = Condition::equal(key, Target::Lease(LeaseId::NONE));
         assert_eq!(transaction.conditions.first(), Some(&unleased), "{payload}");
         assert!(transaction.otherwise.is_empty());
         assert_eq!(transaction.then.len(), 1);

@@ -154,19 +154,12 @@ fn changed_range(action: &Action) -> Option<KeyRange> {
 /// Reads a key, for its lease, and removes it. Succeeds if the key was there.
 fn release(key: &Bytes) -> Transaction {
     let range = KeyRange::Key(key.clone());
-    Transaction {
-        conditions: vec![Condition {
+    Transaction::when(
+        [Condition {
             key: key.clone(),
             target: Target::Version(0),
             comparison: Comparison::Greater,
         }],
-        then: vec![
-            Action::Get {
-                range: range.clone(),
-                oldest: 0,
-            },
-            Action::Delete(range),
-        ],
-        otherwise: Vec::new(),
-    }
+        [Action::get(range.clone()), Action::Delete(range)],
+    )
 }

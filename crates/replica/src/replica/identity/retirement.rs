@@ -316,11 +316,10 @@ impl Replica {
         }
         let value = Bytes::copy_from_slice(other.as_str().as_bytes());
         self.retirement.propose_at = self.now + AGAIN;
-        self.propose_own(Write::Own(vec![Action::Put {
-            key: Bytes::from_static(RETIRED),
+        self.propose_own(Write::Own(vec![Action::put(
+            Bytes::from_static(RETIRED),
             value,
-            lease: None,
-        }]));
+        )]));
     }
 
     /// Whether there has been no leader for so long that every lease has run out.

@@ -349,11 +349,7 @@ impl Replica {
             let actions = batch.into_iter().map(|(name, record)| {
                 let key = AgreedNode::state_key(&name);
                 match record {
-                    Some(value) => Action::Put {
-                        key,
-                        value,
-                        lease: None,
-                    },
+                    Some(value) => Action::put(key, value),
                     None => Action::Delete(KeyRange::Key(key)),
                 }
             });

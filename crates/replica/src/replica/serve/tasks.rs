@@ -359,10 +359,8 @@ impl Replica {
     }
 
     fn without_value(&self, key: &Bytes) -> RangeReading {
-        self.store.range(&RangeRequest {
-            keys_only: true,
-            ..RangeRequest::all(KeyRange::Key(key.clone()))
-        })
+        self.store
+            .range(&RangeRequest::keys(KeyRange::Key(key.clone())))
     }
 
     /// The lease for so many more records; `None`: it is being granted.

@@ -41,11 +41,10 @@ fn parse_floor(value: &[u8]) -> Option<u64> {
 impl Write {
     /// The leader's write that puts all later tokens above `floor`.
     pub(crate) fn raise_tokens(floor: u64) -> Write {
-        Write::Own(vec![Action::Put {
-            key: Bytes::from_static(TOKEN_FLOOR),
-            value: floor.to_string().into(),
-            lease: None,
-        }])
+        Write::Own(vec![Action::put(
+            Bytes::from_static(TOKEN_FLOOR),
+            floor.to_string(),
+        )])
     }
 
     /// The lowest revision that the state has before this write, if it is one of [`Write::raise_tokens`].

@@ -43,11 +43,7 @@ impl Story {
 }
 
 fn put(key: &'static str, value: &'static str) -> Write {
-    Write::Put {
-        key: key.into(),
-        value: value.into(),
-        lease: None,
-    }
+    Write::put(key, value)
 }
 
 fn written(revision: u64, applied: bool) -> Answer {
@@ -80,15 +76,8 @@ fn a_plain_put_does_what_a_transaction_of_it_does() {
         let key = Bytes::from(["a", "b", "c"][n as usize % 3]);
         let value = Bytes::from(vec![n as u8; n as usize * 37 % 180]);
         let lease = None;
-        let then = vec![Action::Put {
-            key: key.clone(),
-            value: value.clone(),
-            lease,
-        }];
-        let transaction = Transaction {
-            then,
-            ..Transaction::default()
-        };
+        let then = vec![Action::put_with(key.clone(), value.clone(), lease)];
+        let transaction = Transaction::of(then);
         let is_full = |answer| matches!(answer, Answer::Full(_));
         let short = is_full(plain.apply(1, n, n, Write::Put { key, value, lease }));
         let long = is_full(drafted.apply(1, n, n, Write::Transaction(transaction)));
@@ -106,11 +95,7 @@ fn a_plain_put_does_what_a_transaction_of_it_does() {
 /// And it is read as any other write is.
 #[test]
 fn a_plain_put_is_read_without_a_copy_and_as_ever() {
-    let leased = Write::Put {
-        key: "k".into(),
-        value: "v".into(),
-        lease: Some(LeaseId(7)),
-    };
+    let leased = Write::put_with("k", "v", Some(LeaseId(7)));
     for write in [put("key", "value"), leased, swap(None, Some("v"))] {
         for settled in [None, Some(RequestNumber(300))] {
             for begun in [None, Some(Index(70_000))] {
@@ -253,10 +238,7 @@ fn what_a_transaction_reads_fits_a_frame() {
             value: Bytes::new(),
             lease: None,
         };
-        let transaction = Transaction {
-            then: keys.iter().map(put).collect(),
-            ..Transaction::default()
-        };
+        let transaction = Transaction::of(keys.iter().map(put).collect());
         let number = story.store.applied().0 + 1;
         story.apply(1, number, number, Write::Transaction(transaction));
     }
@@ -266,10 +248,8 @@ fn what_a_transaction_reads_fits_a_frame() {
     };
     let prefixes = ["1", "2", "3", "4", "5", "6", "7", "8", "9", "a"];
     for most in 1..=prefixes.len() {
-        let transaction = Transaction {
-            then: prefixes[..most].iter().map(|prefix| get(prefix)).collect(),
-            ..Transaction::default()
-        };
+        let transaction =
+            Transaction::of(prefixes[..most].iter().map(|prefix| get(prefix)).collect());
         let number = story.store.applied().0 + 1;
         let answer = story.apply(1, number, number, Write::Transaction(transaction));
         let fits = to_vec(&answer).len() < crate::channel::frame::MAX_BODY / 2;
@@ -298,10 +278,7 @@ fn a_transaction_goes_through_so_many_keys() {
         oldest: 1,
     };
     let mut ask = |times: usize| {
-        let transaction = Transaction {
-            then: vec![oldest.clone(); times],
-            ..Transaction::default()
-        };
+        let transaction = Transaction::of(vec![oldest.clone(); times]);
         let number = story.store.applied().0 + 1;
         story.apply(1, number, number, Write::Transaction(transaction))
     };
