@@ -4,19 +4,18 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::recorded::{RELEASES, released_program};
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{
+    Bench, Mosquitto, PATIENCE, Process, bench_or_skip, eventually, logs_of, require_mosquitto,
+    wait_for,
+};
 
 fn start(bench: &Bench, id: &str) -> Process {
-    let dir = bench.path(id).display().to_string();
-    bench.process(&format!(
-        "node --auto --id {id} --data-dir {dir} {}",
-        bench.insecure()
-    ))
+    bench.launch_node(id, "--auto")
 }
 
 /// All members, and how many of them vote; none while there is no leader.
 fn members(bench: &Bench) -> (usize, usize) {
-    let list = bench.run(&format!("member list -o json {}", bench.insecure()));
+    let list = bench.ask("member list -o json");
     let list: Option<Value> = serde_json::from_str(&list.stdout).ok();
     let members = list.and_then(|list| list["members"].as_array().cloned());
     let members = members.unwrap_or_default();
@@ -49,7 +48,7 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
         let mut nodes: Vec<Process> = names.iter().map(|id| start(&bench, id)).collect();
         await_members(&bench, (names.len(), voters), &nodes);
         let writer = Writer::start(&bench);
-        assert!(wait_for(PATIENCE, || writer.acknowledged() > 50));
+        eventually!(|| writer.acknowledged() > 50);
         let leader = bench.await_leader();
         // The leader is among those that die.
         nodes.sort_by_key(|node| !node.is_called(&leader));
@@ -57,7 +56,7 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
             node.kill();
         }
         let then = writer.acknowledged();
-        assert!(wait_for(PATIENCE, || writer.acknowledged() > then + 50));
+        eventually!(|| writer.acknowledged() > then + 50);
         let written = writer.stop();
         assert_holds(&bench, 0..written);
     }
@@ -66,8 +65,7 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
 /// One after the other, the smallest name last. One is killed; then either of the two that are left can be stopped.
 #[test]
 fn nodes_come_and_go_one_by_one() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = Vec::new();
     for (id, expected) in [("c", (1, 1)), ("b", (2, 1)), ("a", (3, 3))] {
         nodes.push(start(&bench, id));
@@ -75,22 +73,20 @@ fn nodes_come_and_go_one_by_one() {
     }
     let put = format!("put door open {}", bench.insecure());
     nodes.remove(0).kill();
-    assert!(nodes[0].await_log("2 of 3 voters"), "{}", nodes[0].log());
+    nodes[0].expect_log("2 of 3 voters");
     await_members(&bench, (3, 3), &nodes);
-    bench.run(&put).expect_exit(0);
+    bench.run_ok(&put);
     let mut stopped = nodes.remove(0);
-    stopped.signal(Signal::TERM);
-    assert_eq!(stopped.exit_code(), Some(0), "{}", stopped.log());
+    stopped.expect_exit_on(Signal::TERM, 0);
     await_members(&bench, (3, 1), &nodes);
-    bench.run(&put).expect_exit(0);
+    bench.run_ok(&put);
     // A cluster that is stopped is not founded anew beside itself.
-    nodes[0].signal(Signal::TERM);
-    assert_eq!(nodes[0].exit_code(), Some(0));
+    nodes[0].expect_exit_on(Signal::TERM, 0);
     let other = start(&bench, "z");
-    assert!(other.await_log("this cluster exists, a led it last"));
+    other.expect_log("this cluster exists, a led it last");
     nodes[0] = start(&bench, "a");
     bench.await_leader();
-    let value = bench.run(&format!("get door {}", bench.insecure()));
+    let value = bench.ask("get door");
     assert_eq!(value.expect_exit(0).stdout, "open");
 }
 
@@ -102,45 +98,36 @@ fn an_empty_cluster_ends_where_it_meets_another() {
     let (bench, elsewhere) = (Bench::start(), Bench::start());
     let mut moving = start(&elsewhere, "x");
     elsewhere.await_leader();
-    moving.signal(Signal::TERM);
-    assert_eq!(moving.exit_code(), Some(0), "{}", moving.log());
+    moving.expect_exit_on(Signal::TERM, 0);
     let here = start(&bench, "a");
     bench.await_leader();
-    let put = format!("put door open {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    bench.ask_ok("put door open");
     std::fs::write(elsewhere.path("x").join("notes.txt"), "").expect("room");
     let dir = elsewhere.path("x").display().to_string();
-    let moved = bench.process(&format!(
-        "node --auto --id x --data-dir {dir} {}",
-        bench.insecure()
-    ));
+    let moved = bench.launch(&format!("node --auto --id x --data-dir {dir}"));
     let nodes = [here, moved];
     await_members(&bench, (2, 1), &nodes);
-    let is_told = nodes[1].await_log("joining the cluster of a");
-    assert!(is_told, "{}", nodes[1].log());
+    nodes[1].expect_log("joining the cluster of a");
 }
 
 /// The only voter loses its disk: the other node has all that is left, so the log says how to go on from that, and
 /// no cluster is founded beside it.
 #[test]
 fn a_voter_without_its_disk_founds_nothing_beside_the_keys() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = vec![start(&bench, "a")];
     await_members(&bench, (1, 1), &nodes);
     nodes.push(start(&bench, "b"));
-    assert!(nodes[1].await_log("learners: b"), "{}", nodes[1].log());
-    bench
-        .run(&format!("put door open {}", bench.insecure()))
-        .expect_exit(0);
+    nodes[1].expect_log("learners: b");
+    bench.ask_ok("put door open");
     nodes.remove(0).kill();
     std::fs::remove_dir_all(bench.path("a")).expect("its disk");
     let again = start(&bench, "a");
-    assert!(again.await_log("joined cluster"), "{}", again.log());
+    again.expect_log("joined cluster");
     for node in [&again, &nodes[0]] {
-        assert!(node.await_log("`mqraft recover`"), "{}", node.log());
+        node.expect_log("`mqraft recover`");
     }
-    assert!(!again.log().contains("became leader"), "{}", again.log());
+    again.assert_not_logged("became leader");
 }
 
 /// Each of two sites runs its program, since neither hears the other. Once they do, one of the two programs ends in
@@ -159,14 +146,14 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     };
     let (a, x) = (site(0, "a"), site(1, "x"));
     for site in [&a, &x] {
-        assert!(site.await_log("program started"), "{}", site.log());
+        site.expect_log("program started");
     }
     let bridge = benches.iter().fold(Mosquitto::builder(), |bridge, bench| {
-        bridge.bridge(bench.broker.as_ref().expect("a broker"))
+        bridge.bridge(bench.mosquitto())
     });
     let _bridge = bridge.start();
-    assert!(x.await_log("program ended"), "{}", x.log());
-    assert!(x.await_log("joining the cluster of a"), "{}", x.log());
+    x.expect_log("program ended");
+    x.expect_log("joining the cluster of a");
     let log = x.log();
     let (before, _) = log.split_once("joining the cluster of a").expect("it did");
     assert!(before.contains("program ended"), "{log}");
@@ -181,9 +168,9 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     let sites = [a, x];
     await_members(&benches[0], (2, 1), &sites);
     // Both had the same token, so the program that goes on is started again with a higher one.
-    let logs = || sites.iter().map(Process::log).collect::<String>();
+    let logs = || logs_of(&sites);
     let has_risen = || logs().contains("won election \"default\", fencing token 10485");
-    assert!(wait_for(PATIENCE, has_risen), "{}", logs());
+    eventually!(has_risen, "{}", logs());
 }
 
 /// A node of a release beside such nodes: its cluster is joined and keeps its voters, and in a cluster that
@@ -214,12 +201,10 @@ fn a_released_node_works_on_beside_them() {
                 (old, start(&bench, "new"))
             }
         };
-        bench
-            .run(&format!("put door open {}", bench.insecure()))
-            .expect_exit(0);
+        bench.ask_ok("put door open");
         let mut nodes = Value::Null;
         let agree = wait_for(PATIENCE, || {
-            let status = bench.run(&format!("status -o json {}", bench.insecure()));
+            let status = bench.ask("status -o json");
             let status: Option<Value> = serde_json::from_str(&status.stdout).ok();
             nodes = status.map_or(Value::Null, |status| status["nodes"].clone());
             let nodes = nodes.as_array().cloned().unwrap_or_default();
@@ -237,14 +222,13 @@ fn a_released_node_works_on_beside_them() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_directory_that_will_vanish_is_named() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let dir = testkit::TempDir::new_in("/dev/shm").expect("a directory in memory");
     let dir = dir.path().display();
     let flags = format!("--id a --data-dir {dir} {}", bench.insecure());
     let node = bench.process(&format!("node --auto {flags}"));
     let warning = format!("the data directory {dir} is in memory");
-    assert!(node.await_log(&warning), "{}", node.log());
+    node.expect_log(&warning);
     bench.await_leader();
 }
 
@@ -252,8 +236,7 @@ fn a_directory_that_will_vanish_is_named() {
 #[cfg(target_os = "linux")]
 #[test]
 fn an_overlay_on_memory_is_named() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mount = "mkdir -p card memory root && mount -t tmpfs tmpfs memory && mkdir memory/upper memory/work &&
         mount -t overlay overlay -o lowerdir=card,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work root &&
         exec \"$@\"";
@@ -278,7 +261,7 @@ fn an_overlay_on_memory_is_named() {
     let mut command = on_overlay(node.get_program());
     command.args(node.get_args());
     let node = Process::start(command, &bench);
-    assert!(node.await_log("root/a is in memory"), "{}", node.log());
+    node.expect_log("root/a is in memory");
 }
 
 /// A broker that knows its clients by certificates stands for the cluster key, but only over TLS.
@@ -301,17 +284,14 @@ fn a_trusted_broker_needs_tls_and_no_key() {
         ))
     };
     let nodes = ["a", "b"].map(node);
-    assert!(nodes[1].await_log("joined cluster"), "{}", nodes[1].log());
+    nodes[1].expect_log("joined cluster");
     let operator = trusting("operator");
-    bench
-        .run(&format!("put door open {operator}"))
-        .expect_exit(0);
+    bench.run_ok(&format!("put door open {operator}"));
     assert_eq!(bench.run(&format!("get door {operator}")).stdout, "open");
 
     let plain = format!(
         "node --auto --id c --data-dir c --trust-broker --broker {}",
         bench.url()
     );
-    let refused = bench.run(&plain).expect_exit(2);
-    assert!(refused.stderr.contains("TLS"), "{refused:?}");
+    bench.run(&plain).expect_failure(2, "TLS");
 }

@@ -10,7 +10,8 @@ use raft_over_mqtt::{Mqtt, Probe};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for,
+    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, Text, bench_or_skip, eventually,
+    require_mosquitto,
 };
 
 /// Each measure short, with the rows of its floor and its own: those are in docs/bench.md.
@@ -53,11 +54,9 @@ const MEASURES: [(&str, &[&str], &[&str]); 5] = [
 /// On a broker that others use: every row is there, and what the broker retains afterwards is theirs.
 #[test]
 fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _live = bench.process(&bench.lone_node("gw-1"));
-    let put = format!("put door open {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    let bench = bench_or_skip!();
+    let _live = bench.lone_voter();
+    bench.ask_ok("put door open");
     let before = retained(&bench.url());
     assert!(before.iter().any(|topic| topic == "raft/default/leader"));
     for (measure, floor, ours) in MEASURES {
@@ -71,7 +70,7 @@ fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
         assert_eq!(retained(&bench.url()), before, "{measure}");
     }
     let get = format!("get door {}", bench.insecure());
-    assert_eq!(bench.run(&get).expect_exit(0).stdout, "open");
+    assert_eq!(bench.run_ok(&get).stdout, "open");
 }
 
 /// Without a broker it brings one along, and prints floor and cluster in one table.
@@ -94,8 +93,7 @@ fn without_a_broker_it_brings_one_along() {
 /// retains nothing; so it is whatever was going on.
 #[test]
 fn an_interrupted_bench_leaves_nothing_behind() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     for (measure, step) in [
         ("failover --kills 1000", "kill 2 of"),
         ("latency --puts 1000", "round 6 of"),
@@ -107,15 +105,11 @@ fn an_interrupted_bench_leaves_nothing_behind() {
         command.env("TMPDIR", &temp);
         let mut process = Process::start(command, &bench);
         let shown = || process.stdout().contains(step);
-        let has_begun = wait_for(PATIENCE, shown);
-        assert!(has_begun, "{}{}", process.stdout(), process.log());
-        process.signal(Signal::INT);
-        assert_eq!(process.exit_code(), Some(0), "{}", process.log());
+        eventually!(shown, "{}{}", process.stdout(), process.log());
+        process.expect_exit_on(Signal::INT, 0);
         let shown = process.stdout();
-        assert!(
-            shown.contains("floor: ") && shown.contains("interrupted"),
-            "{shown}"
-        );
+        shown.assert_contains("floor: ");
+        shown.assert_contains("interrupted");
         assert_eq!(retained(&bench.url()), [""; 0], "{measure}");
         assert_eq!(fs::read_dir(&temp).unwrap().count(), 0, "{measure}");
     }
@@ -149,8 +143,7 @@ fn a_broker_with_passwords_and_an_acl_will_do() {
         .acl("user ann\ntopic readwrite plant/bench/#\n")
         .start();
     let bench = Bench::of(broker);
-    let password = bench.path("password");
-    fs::write(&password, "a secret\n").unwrap();
+    let password = bench.write("password", "a secret\n");
     let words = format!(
         "bench latency --puts 20 --prefix plant/bench --username ann --password-file {} \
          --broker {} -o json",
@@ -168,7 +161,7 @@ fn a_broker_that_asks_for_certificates_will_do() {
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(dir.path());
     let bench = Bench::of(Mosquitto::builder().mutual_tls(&certificates).start());
-    let url = bench.broker.as_ref().expect("a broker").tls_url();
+    let url = bench.mosquitto().tls_url();
     let client = certificates.client("bench");
     for at in [0, 4] {
         let (measure, _, ours) = MEASURES[at];
@@ -203,8 +196,7 @@ fn a_bench_that_cannot_work_says_why() {
             "directory",
         ),
     ] {
-        let answer = run(&bench, &words).expect_exit(code);
-        assert!(answer.stderr.contains(why), "{words}: {answer:?}");
+        run(&bench, &words).expect_failure(code, why);
     }
 }
 

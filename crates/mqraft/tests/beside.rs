@@ -1,29 +1,28 @@
 //! The legacy fleet and Home Assistant, from the command line.
 
-use testkit::{Bench, require_mosquitto};
+use testkit::{Bench, Text, bench_or_skip};
 
 /// The device of a cluster can be removed when none of its nodes runs any more, and more than once.
 #[test]
 fn a_device_is_removed() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let remove = format!(
         "homeassistant remove --cluster plant-a {}",
         bench.insecure()
     );
     for _ in 0..2 {
-        let removed = bench.run(&remove).expect_exit(0);
+        let removed = bench.run_ok(&remove);
         assert_eq!(removed.stdout, "plant-a is removed from Home Assistant\n");
     }
     let log = bench.broker().log();
-    assert!(log.contains("homeassistant/device/raft-plant-a-"), "{log}");
+    log.assert_contains("homeassistant/device/raft-plant-a-");
 }
 
 /// A prefix that cannot stand in a topic is named at the start.
 #[test]
 fn a_wrong_prefix_is_named() {
     let bench = Bench::at("mqtt://127.0.0.1:1".to_owned());
-    std::fs::write(bench.path("node.toml"), "[legacy]\nprefix = 'Plant +'\n").expect("written");
+    bench.write("node.toml", "[legacy]\nprefix = 'Plant +'\n");
     let cases = [
         (
             "--config node.toml",
@@ -36,8 +35,7 @@ fn a_wrong_prefix_is_named() {
     ];
     for (wrong, why) in cases {
         let node = format!("{} {wrong}", bench.lone_node("gw-1"));
-        let refused = bench.run(&node).expect_exit(2);
-        assert!(refused.stderr.contains(why), "{refused:?}");
+        bench.run(&node).expect_failure(2, why);
     }
     assert!(!bench.path("gw-1").exists(), "nothing was made");
 }

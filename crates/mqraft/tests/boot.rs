@@ -7,7 +7,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{Bench, Certificates, KeyPair, Mosquitto, PATIENCE, free_port, require_mosquitto};
+use testkit::{
+    Bench, Certificates, KeyPair, Mosquitto, bench_or_skip, free_port, require_mosquitto,
+};
 
 /// Makes this user the only one that a broker with this file knows.
 fn admit_only(users: &Path, name: &str, password: &str) {
@@ -45,7 +47,7 @@ fn a_member_outlives_changed_passwords_and_a_broker_that_does_not_know_it_yet() 
     };
     let put = |value: &str| {
         let put = format!("put k {value} {connection} --timeout 30s");
-        bench.run(&put).expect_exit(0);
+        bench.run_ok(&put);
     };
     let mut member = node("data");
     put("before");
@@ -54,27 +56,22 @@ fn a_member_outlives_changed_passwords_and_a_broker_that_does_not_know_it_yet() 
     fs::write(&password, "second\n").unwrap();
     broker.restart();
     put("with-the-new-password");
-    member.signal(Signal::TERM);
-    assert_eq!(member.exit_code(), Some(0), "{}", member.log());
+    member.expect_exit_on(Signal::TERM, 0);
 
     admit_only(&users, "nobody", "x");
     broker.restart();
     let member = node("data");
-    assert!(
-        member.await_log("refused the connection"),
-        "{}",
-        member.log()
-    );
+    member.expect_log("refused the connection");
     // A node that was never let in has a mistake in its settings.
     let mut first = node("another");
-    assert_eq!(first.exit_code(), Some(3), "{}", first.log());
+    first.expect_exit(3);
     // The same where it is a program's.
     let dir = bench.path("third");
     let dir = dir.display();
     let mut first = bench.process(&format!(
         "run {connection} --id gw-1 --auto --data-dir {dir} -- sleep 60"
     ));
-    assert_eq!(first.exit_code(), Some(3), "{}", first.log());
+    first.expect_exit(3);
     admit_only(&users, "gw-1", "second");
     broker.restart();
     put("after");
@@ -117,7 +114,7 @@ fn three_machines_start_in_any_order() {
     };
     let put = |value: &str| {
         let put = format!("put k {value} {} --timeout 30s", connection("ops"));
-        bench.run(&put).expect_exit(0);
+        bench.run_ok(&put);
     };
     let first = ["gw-1", "gw-2", "gw-3"]
         .iter()
@@ -129,13 +126,12 @@ fn three_machines_start_in_any_order() {
         broker.kill();
         let nodes: Vec<_> = order.iter().map(start).collect();
         for node in &nodes {
-            assert!(node.await_log("cannot reach the broker"), "{}", node.log());
+            node.expect_log("cannot reach the broker");
         }
         admit_only(&users, "nobody", "x");
         broker.restart();
         for node in &nodes {
-            let refused = node.await_log("refused the connection");
-            assert!(refused, "{}", node.log());
+            node.expect_log("refused the connection");
         }
         admit_all();
         broker.restart();
@@ -192,7 +188,7 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     ));
     let put = |pair: &KeyPair, value: &str| {
         let put = format!("put k {value} {}", connection(pair));
-        bench.run(&put).expect_exit(0);
+        bench.run_ok(&put);
     };
     put(&own, "before");
 
@@ -200,11 +196,7 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     fs::write(&own.certificate, "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
     broker.restart();
     put(&old.client("ops"), "meanwhile");
-    assert!(
-        node.await_log("read from the files before stays in use"),
-        "{}",
-        node.log()
-    );
+    node.expect_log("read from the files before stays in use");
 
     install(&new.client("gw-1"), &own);
     fs::copy(&new.ca, &trusted).unwrap();
@@ -228,28 +220,25 @@ fn a_certificate_that_is_not_yet_valid_is_waited_for() {
         "node {connection} --id gw-1 --voters gw-1 --data-dir {}",
         bench.path("data").display()
     ));
-    assert!(node.await_log("not yet valid"), "{}", node.log());
-    bench.run(&format!("put k v {connection}")).expect_exit(0);
+    node.expect_log("not yet valid");
+    bench.run_ok(&format!("put k v {connection}"));
     assert_eq!(node.log().matches("not yet valid").count(), 1);
 }
 
 /// A program that waits for its claim says that the broker is away, and not that there is no leader.
 #[test]
 fn a_site_says_that_the_broker_is_away() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
-    let words = format!(
+    let mut bench = bench_or_skip!();
+    let _node = bench.lone_leader();
+    let run = bench.process(&format!(
         "run {} --id a --ttl 3500ms --grace 200ms -- sleep 99",
         bench.insecure()
-    );
-    let run = bench.process(&words);
-    assert!(run.await_log("started"), "{}", run.log());
+    ));
+    run.expect_log("started");
     bench.broker().kill();
-    assert!(run.await_log("no broker: "), "{}", run.log());
-    assert!(!run.log().contains("is there a leader"), "{}", run.log());
+    run.expect_log("no broker: ");
+    run.assert_not_logged("is there a leader");
     bench.broker().restart();
     let started = || run.log().matches("started").count() == 2;
-    assert!(testkit::wait_for(PATIENCE, started), "{}", run.log());
+    run.expect_soon(started);
 }

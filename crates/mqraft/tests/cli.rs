@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, VOTERS, require_mosquitto, wait_for,
+    Answer, Bench, Certificates, Mosquitto, Process, Text, VOTERS, bench_or_skip, eventually,
+    require_mosquitto,
 };
 
 // The quick start.
@@ -17,8 +18,7 @@ use testkit::{
 /// and a put from the same machine is answered by their leader.
 #[test]
 fn the_quick_start_works_as_written() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let url = bench.url();
     let _nodes: Vec<Process> = ["gw-1", "gw-2", "gw-3"]
         .into_iter()
@@ -32,7 +32,7 @@ fn the_quick_start_works_as_written() {
         })
         .collect();
     let put = format!("put door open --broker {url} --cluster plant-a --insecure");
-    let put = bench.run(&put).expect_exit(0);
+    let put = bench.run_ok(&put);
     assert!(put.stdout.starts_with("revision "), "{put:?}");
     let get = bench.run(&format!(
         "get door --broker {url} --cluster plant-a --insecure"
@@ -43,30 +43,26 @@ fn the_quick_start_works_as_written() {
 /// With a key file instead of `--insecure` the same works, and without the key nothing does.
 #[test]
 fn a_cluster_key_opens_the_cluster_and_nothing_else_does() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let key = bench.path("key");
-    let written = bench
-        .run(&format!("keygen {}", key.display()))
-        .expect_exit(0);
-    assert!(written.stdout.contains("--cluster-key-file"), "{written:?}");
+    let written = bench.run_ok(&format!("keygen {}", key.display()));
+    written.assert_stdout_has("--cluster-key-file");
     assert_eq!(fs::read_to_string(&key).unwrap().lines().count(), 1);
     let again = bench.run(&format!("keygen {}", key.display()));
-    assert!(again.expect_exit(6).stderr.contains("exists"));
+    again.expect_failure(6, "exists");
     let flags = format!("--broker {} --key-file {}", bench.url(), key.display());
     let _nodes = bench.cluster(&flags);
-    bench.run(&format!("put door open {flags}")).expect_exit(0);
+    bench.run_ok(&format!("put door open {flags}"));
     assert_eq!(bench.run(&format!("get door {flags}")).stdout, "open");
 
-    let insecure = format!("get door {} --timeout 300ms", bench.insecure());
-    bench.run(&insecure).expect_exit(4);
-    let other = bench.path("other-key");
     bench
-        .run(&format!("keygen {}", other.display()))
-        .expect_exit(0);
+        .run(&format!("get door {} --timeout 300ms", bench.insecure()))
+        .expect_exit(4);
+    let other = bench.path("other-key");
+    bench.run_ok(&format!("keygen {}", other.display()));
     let url = bench.url();
     let foreign = format!("status --broker {url} --key-file {}", other.display());
-    assert!(bench.run(&foreign).expect_exit(4).stderr.contains("key"));
+    bench.run(&foreign).expect_failure(4, "key");
 }
 
 // Asking and writing.
@@ -74,11 +70,9 @@ fn a_cluster_key_opens_the_cluster_and_nothing_else_does() {
 /// Every question has a text and a JSON answer, and a negative answer is exit code 1.
 #[test]
 fn every_question_is_answered_as_text_and_as_json() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _nodes = bench.cluster(&bench.insecure());
-    bench.await_leader();
-    let run = |command: &str| bench.run(&format!("{command} {}", bench.insecure()));
+    let bench = bench_or_skip!();
+    let _nodes = bench.cluster_with_leader();
+    let run = |command: &str| bench.ask(command);
     let json = |command: &str| run(&format!("{command} -o json")).json();
 
     let open = run("put door open").expect_exit(0).stdout;
@@ -98,8 +92,7 @@ fn every_question_is_answered_as_text_and_as_json() {
     assert_eq!(run("get window").expect_exit(1).stdout, "");
     assert_eq!(json("get window")["value"], Value::Null);
 
-    let file = bench.path("value");
-    fs::write(&file, [0xff, 0x00]).unwrap();
+    let file = bench.write("value", [0xff, 0x00]);
     run(&format!("put bytes --file {}", file.display())).expect_exit(0);
     assert_eq!(json("get bytes")["value_base64"], "/wA=");
 
@@ -111,10 +104,9 @@ fn every_question_is_answered_as_text_and_as_json() {
 
     // A node's own copy may be a moment behind.
     let stale = || json("get --stale --from gw-2 door")["value"] == "shut";
-    assert!(wait_for(PATIENCE, stale));
+    eventually!(stale);
     assert_eq!(json("get --stale door")["key"], "door");
-    let absent = run("get --stale --from gw-9 door --timeout 300ms").expect_exit(4);
-    assert!(absent.stderr.contains("gw-9"));
+    run("get --stale --from gw-9 door --timeout 300ms").expect_failure(4, "gw-9");
 
     let leader = run("leader").expect_exit(0).stdout;
     assert!(
@@ -146,11 +138,10 @@ fn every_question_is_answered_as_text_and_as_json() {
 /// `leader --watch` prints a line for the leader, and another one when it changes.
 #[test]
 fn a_watcher_sees_the_leader_change() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = bench.cluster(&bench.insecure());
     let first = bench.await_leader();
-    let watch = bench.process(&format!("leader --watch {}", bench.insecure()));
+    let watch = bench.launch("leader --watch");
     let lines = || {
         watch
             .stdout()
@@ -158,11 +149,7 @@ fn a_watcher_sees_the_leader_change() {
             .map(str::to_owned)
             .collect::<Vec<_>>()
     };
-    assert!(
-        wait_for(PATIENCE, || lines() == [first.clone()]),
-        "{:?}",
-        lines()
-    );
+    eventually!(|| lines() == [first.clone()], "{:?}", lines());
     let leading = nodes
         .iter_mut()
         .find(|node| node.is_called(&first))
@@ -173,17 +160,16 @@ fn a_watcher_sees_the_leader_change() {
             .last()
             .is_some_and(|last| *last != first && last != "none")
     };
-    assert!(wait_for(PATIENCE, next), "{:?}", lines());
+    eventually!(next, "{:?}", lines());
 }
 
 /// A single node of three cannot form the cluster: a write is not "unknown" but was never sent,
 /// and the message names the nodes that it waits for.
 #[test]
 fn a_cluster_that_is_not_formed_says_whom_it_waits_for() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let node = bench.process(&bench.node("gw-1", &bench.insecure()));
-    assert!(node.await_log("connected to the broker"), "{}", node.log());
+    node.expect_log("connected to the broker");
     let put = format!("put door open --timeout 2s {}", bench.insecure());
     let mut said = String::new();
     let named = || {
@@ -191,7 +177,7 @@ fn a_cluster_that_is_not_formed_says_whom_it_waits_for() {
         said = answer.stderr;
         said.contains("gw-2") && said.contains("gw-3")
     };
-    assert!(wait_for(PATIENCE, named), "{said}");
+    eventually!(named, "{said}");
 }
 
 // Settings.
@@ -199,20 +185,17 @@ fn a_cluster_that_is_not_formed_says_whom_it_waits_for() {
 /// Flag over environment over file over default, seen in what the node says of itself.
 #[test]
 fn a_flag_wins_over_the_environment_and_that_over_the_file() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let config = bench.path("node.toml");
+    let bench = bench_or_skip!();
     let text = format!(
         "broker = \"{}\"\ncluster = \"from-file\"\ninsecure = true\nid = \"gw-1\"\n\
          voters = [\"gw-1\"]\ndata-dir = \"data\"\nmetric = 1\nelection-timeout = \"500ms\"\n",
         bench.url()
     );
-    fs::write(&config, text).unwrap();
+    let config = bench.write("node.toml", text);
     let config = config.display().to_string();
     let shown = |node: &Process| {
         let line = || node.stdout().lines().last().map(str::to_owned);
-        assert!(wait_for(PATIENCE, || line()
-            .is_some_and(|l| l.contains("\"connected\":true"))));
+        eventually!(|| line().is_some_and(|l| l.contains("\"connected\":true")));
         let status: Value = serde_json::from_str(&line().unwrap()).unwrap();
         status["metric"].as_f64()
     };
@@ -234,7 +217,7 @@ fn a_flag_wins_over_the_environment_and_that_over_the_file() {
     assert_eq!(shown(&from_flag), Some(3.0));
     // The client commands read the same file.
     let leads = || bench.run(&format!("leader --config {config}")).stdout == "gw-1\n";
-    assert!(wait_for(PATIENCE, leads));
+    eventually!(leads);
 }
 
 /// What cannot work is refused before anything is started, with the name of what is wrong.
@@ -326,16 +309,12 @@ fn wrong_settings_are_named() {
         ));
     }
     for (command, word) in table {
-        let refused = bench.run(&command).expect_exit(2);
-        assert!(refused.stderr.contains(word), "{command}: {refused:?}");
+        bench.run(&command).expect_failure(2, word);
     }
     let mut empty = bench.command(&format!("{node} --data-dir {dir}"));
     empty.args(["--id", ""]);
     let refused = Answer::of(empty, &bench).expect_exit(2);
-    assert!(
-        refused.stderr.contains("a name must not be empty"),
-        "{refused:?}"
-    );
+    refused.assert_stderr_has("a name must not be empty");
     assert!(
         !Path::new(&dir).exists(),
         "nothing was made for a node that never was"
@@ -346,31 +325,26 @@ fn wrong_settings_are_named() {
 #[test]
 fn an_unknown_key_in_the_file_is_named_with_its_line() {
     let bench = Bench::without_broker();
-    let config = bench.path("c.toml");
-    fs::write(&config, "cluster = \"a\"\nmetrik = 3\n").unwrap();
+    let config = bench.write("c.toml", "cluster = \"a\"\nmetrik = 3\n");
     let status = format!("status --config {}", config.display());
     let refused = bench.run(&status).expect_exit(2).stderr;
-    assert!(
-        refused.contains("metrik") && refused.contains("line 2"),
-        "{refused}"
-    );
+    refused.assert_contains("metrik");
+    refused.assert_contains("line 2");
     let mut command = bench.command("status --insecure --broker mqtt://localhost");
     command.env("MQRAFT_TIMEOUT", "soon");
     let refused = Answer::of(command, &bench).expect_exit(2).stderr;
-    assert!(refused.contains("MQRAFT_TIMEOUT=soon"), "{refused}");
+    refused.assert_contains("MQRAFT_TIMEOUT=soon");
 }
 
 /// What is probably a mistake is told, and the node starts: services have run with such settings.
 #[test]
 fn a_node_starts_with_doubtful_settings_and_names_them() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let config = bench.path("node.toml");
-    fs::write(&config, "[tags]\ncluster = \"plant-a\"\n").unwrap();
+    let bench = bench_or_skip!();
+    let config = bench.write("node.toml", "[tags]\ncluster = \"plant-a\"\n");
     let words = bench.lone_node("gw-1");
     let doubtful = "--voters gw-1,gw-1 --config node.toml --log warm";
     let node = bench.process(&words.replace("--voters gw-1", doubtful));
-    assert!(node.await_log("became leader"), "{}", node.log());
+    node.expect_log("became leader");
     for told in [
         "`cluster` stands below [tags]: move it above the first table",
         "gw-1 stands twice in the list of voters",
@@ -383,12 +357,11 @@ fn a_node_starts_with_doubtful_settings_and_names_them() {
 /// A node that is not in the list of voters may be meant to be an observer, or be misspelt.
 #[test]
 fn a_node_says_that_it_is_not_among_the_voters() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let words = bench.lone_node("gw-2");
     let words = words.replace("--voters gw-2", "--voters gw-1,gw2");
     let node = bench.process(&words);
-    assert!(node.await_log("is gw2 the same machine?"), "{}", node.log());
+    node.expect_log("is gw2 the same machine?");
 }
 
 /// A misspelt variable is named with the one that was meant; what `mqraft run` and others set is no mistake.
@@ -402,9 +375,8 @@ fn a_misspelt_variable_is_named() {
         Answer::of(command, &bench).expect_exit(3).stderr
     };
     let told = answer(&[("MQRAFT_VOTER", "gw-1")]);
-    assert!(
-        told.contains("MQRAFT_VOTER is not a setting and is ignored: did you mean MQRAFT_VOTERS?"),
-        "{told}"
+    told.assert_contains(
+        "MQRAFT_VOTER is not a setting and is ignored: did you mean MQRAFT_VOTERS?",
     );
     let quiet = answer(&[
         ("MQRAFT_NODE", "gw-1"),
@@ -413,7 +385,7 @@ fn a_misspelt_variable_is_named() {
         ("MQRAFT_SERVICE_HOST", "10.0.0.1"),
         ("MQRAFT_PORT_1883_TCP", "tcp://10.0.0.1:1883"),
     ]);
-    assert!(!quiet.contains("MQRAFT_"), "{quiet}");
+    quiet.assert_lacks("MQRAFT_");
 }
 
 /// After `mqraft init` a command needs no flag. Where the file cannot be read, the command says so.
@@ -450,16 +422,11 @@ fn commands_find_the_configuration_in_its_usual_place() {
         }
         Answer::of(command, &bench)
     };
-    let found = ask("status --timeout 200ms").expect_exit(3);
-    assert!(
-        found.stderr.contains("cannot reach the broker"),
-        "{found:?}"
-    );
+    ask("status --timeout 200ms").expect_failure(3, "cannot reach the broker");
     let flag = ask("status --timeout 200ms --broker nonsense --insecure").expect_exit(2);
     assert!(flag.stderr.contains("--broker: "), "a flag wins: {flag:?}");
     let shown = config.display().to_string();
-    let node = ask("node --id gw-1 --voters gw-1").expect_exit(2);
-    assert!(node.stderr.contains(&shown), "{node:?}");
+    ask("node --id gw-1 --voters gw-1").expect_failure(2, &shown);
     assert!(!home.join(".local").exists(), "no node was started");
     open(&config, 0o000);
     let closed = ask("status").expect_exit(2);
@@ -488,30 +455,25 @@ fn a_failure_is_json_where_json_was_asked_for() {
 /// A node waits for a broker that is not there, says so once, and joins when it comes.
 #[test]
 fn a_node_waits_for_its_broker() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     bench.broker().kill();
-    let insecure = bench.insecure();
-    let node = bench.process(&bench.lone_node("gw-1"));
-    assert!(node.await_log("cannot reach the broker"), "{}", node.log());
+    let node = bench.lone_voter();
+    node.expect_log("cannot reach the broker");
     bench.broker().restart();
-    assert!(node.await_log("became leader"), "{}", node.log());
+    node.expect_log("became leader");
     assert_eq!(
         node.log().matches("cannot reach the broker").count(),
         1,
         "{}",
         node.log()
     );
-    bench
-        .run(&format!("put door open {insecure}"))
-        .expect_exit(0);
+    bench.ask_ok("put door open");
 }
 
 /// The log of a node begins with how the run before it ended, where that was not a shutdown.
 #[test]
 fn a_run_that_was_killed_is_told_from_one_that_was_stopped() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let warning = "the last run ended without a shutdown";
     for (signal, is_warned) in [
         (Signal::TERM, false),
@@ -519,8 +481,8 @@ fn a_run_that_was_killed_is_told_from_one_that_was_stopped() {
         (Signal::TERM, true),
         (Signal::TERM, false),
     ] {
-        let mut node = bench.process(&bench.lone_node("gw-1"));
-        assert!(node.await_log("is_leader is true"), "{}", node.log());
+        let mut node = bench.lone_voter();
+        node.expect_log("is_leader is true");
         assert_eq!(node.log().contains(warning), is_warned, "{}", node.log());
         node.signal(signal);
         node.exit_code();
@@ -535,10 +497,9 @@ fn a_node_without_a_broker_ends_when_told() {
     let mut node = bench.process(&format!(
         "node --broker mqtt://127.0.0.1:1 --insecure --id a --voters a --data-dir {dir}"
     ));
-    assert!(node.await_log("cannot reach the broker"), "{}", node.log());
+    node.expect_log("cannot reach the broker");
     let told = Instant::now();
-    node.signal(Signal::TERM);
-    assert_eq!(node.exit_code(), Some(0));
+    node.expect_exit_on(Signal::TERM, 0);
     assert!(
         told.elapsed() < Duration::from_secs(1),
         "{:?}",
@@ -549,28 +510,25 @@ fn a_node_without_a_broker_ends_when_told() {
 /// SIGINT is a farewell: the others see the node gone before any timeout.
 #[test]
 fn an_interrupted_node_says_farewell() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = bench.cluster(&bench.insecure());
     let leader = bench.await_leader();
     let leading = nodes
         .iter_mut()
         .find(|node| node.is_called(&leader))
         .unwrap();
-    leading.signal(Signal::INT);
-    assert_eq!(leading.exit_code(), Some(0));
+    leading.expect_exit_on(Signal::INT, 0);
     let next = || {
-        let now = bench.run(&format!("leader {}", bench.insecure()));
+        let now = bench.ask("leader");
         now.code == Some(0) && now.stdout.trim_end() != leader
     };
-    assert!(wait_for(PATIENCE, next));
+    eventually!(next);
 }
 
 /// A broker that refuses us is no broker to wait for: the reason, and exit code 3.
 #[test]
 fn a_refusal_names_its_reason() {
-    require_mosquitto!();
-    let bench = Bench::of(Mosquitto::builder().user("ann", "right").start());
+    let bench = bench_or_skip!(Mosquitto::builder().user("ann", "right"));
     let good = bench.path("good");
     let bad = bench.path("bad");
     fs::write(&good, "right\n").unwrap();
@@ -586,14 +544,14 @@ fn a_refusal_names_its_reason() {
         let refused = bench.run(&with(&command, &bad)).expect_exit(3);
         let reason = refused.stderr.contains("password") && refused.stderr.contains("refused");
         assert!(reason, "{refused:?}");
-        assert!(!refused.stderr.contains("retrying"), "{refused:?}");
+        refused.stderr.assert_lacks("retrying");
         assert!(
             !refused.stderr.contains("wrong"),
             "a password is never shown"
         );
     }
     let node = bench.process(&with(&bench.lone_node_without_flags("gw-1"), &good));
-    assert!(node.await_log("became leader"), "{}", node.log());
+    node.expect_log("became leader");
     let mut command = bench.command(&format!("status --username ann {}", bench.insecure()));
     command.env("MQRAFT_PASSWORD", "right");
     Answer::of(command, &bench).expect_exit(0);
@@ -624,7 +582,7 @@ fn tls_faults_name_their_reason() {
         ))
     };
     let nobody = status(&tls_url, &certificates.ca, &own).expect_exit(4);
-    assert!(nobody.stderr.contains("no node answered"), "{nobody:?}");
+    nobody.assert_stderr_has("no node answered");
     let table = [
         (
             tls_url.clone(),
@@ -636,8 +594,7 @@ fn tls_faults_name_their_reason() {
         (tls_url, &certificates.ca, "", "certificate"),
     ];
     for (url, ca, own, word) in table {
-        let refused = status(&url, ca, own).expect_exit(3);
-        assert!(refused.stderr.contains(word), "{word}: {refused:?}");
+        status(&url, ca, own).expect_failure(3, word);
     }
 }
 
@@ -646,23 +603,15 @@ fn tls_faults_name_their_reason() {
 /// Two processes of one name: the second stops and says why, the first goes on.
 #[test]
 fn a_name_is_for_one_process() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let first = bench.process(&bench.lone_node("gw-1"));
-    assert!(first.await_log("became leader"), "{}", first.log());
+    let bench = bench_or_skip!();
+    let first = bench.lone_voter();
+    first.expect_log("became leader");
     let dir = bench.path("another").display().to_string();
-    let second = format!(
-        "node --id gw-1 --voters gw-1 --data-dir {dir} {}",
-        bench.insecure()
-    );
-    let second = bench.run(&second).expect_exit(7);
-    assert!(
-        second.stderr.contains("another process is running as gw-1"),
-        "{second:?}"
-    );
-    bench
-        .run(&format!("put door open {}", bench.insecure()))
-        .expect_exit(0);
+    let second = bench
+        .ask(&format!("node --id gw-1 --voters gw-1 --data-dir {dir}"))
+        .expect_exit(7);
+    second.assert_stderr_has("another process is running as gw-1");
+    bench.ask_ok("put door open");
 }
 
 /// A data directory that cannot be used is exit code 6, and says what it is.
@@ -673,74 +622,48 @@ fn an_unusable_data_directory_is_told_from_a_usable_one() {
         let dir = dir.display();
         format!("node --broker mqtt://127.0.0.1:1 --insecure --id a --voters a --data-dir {dir}")
     };
-    let file = bench.path("file");
-    fs::write(&file, "").unwrap();
-    let refused = bench.run(&node(&file)).expect_exit(6);
-    assert!(refused.stderr.contains("file"), "{refused:?}");
+    let file = bench.write("file", "");
+    bench.run(&node(&file)).expect_failure(6, "file");
 
     let foreign = bench.path("foreign");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("holiday.jpg"), "").unwrap();
-    let refused = bench.run(&node(&foreign)).expect_exit(6);
-    assert!(refused.stderr.contains("holiday.jpg"), "{refused:?}");
+    bench.run(&node(&foreign)).expect_failure(6, "holiday.jpg");
 
     let good = bench.path("good");
     let mut first = bench.process(&node(&good));
-    assert!(
-        first.await_log("cannot reach the broker"),
-        "{}",
-        first.log()
-    );
-    let refused = bench.run(&node(&good)).expect_exit(6);
-    assert!(refused.stderr.contains("in use"), "{refused:?}");
-    first.signal(Signal::TERM);
-    assert_eq!(first.exit_code(), Some(0));
+    first.expect_log("cannot reach the broker");
+    bench.run(&node(&good)).expect_failure(6, "in use");
+    first.expect_exit_on(Signal::TERM, 0);
     // It has found no cluster yet: the name may have been a mistake.
     let mut renamed = bench.process(&node(&good).replace("--id a", "--id b"));
-    assert!(
-        renamed.await_log("cannot reach the broker"),
-        "{}",
-        renamed.log()
-    );
-    renamed.signal(Signal::TERM);
-    assert_eq!(renamed.exit_code(), Some(0));
+    renamed.expect_log("cannot reach the broker");
+    renamed.expect_exit_on(Signal::TERM, 0);
 
     write_newer_format(&good.join("identity"));
     let refused = bench.run(&node(&good)).expect_exit(6);
-    assert!(refused.stderr.contains("newer version"), "{refused:?}");
-    assert!(
-        refused.stderr.contains(&good.display().to_string()),
-        "{refused:?}"
-    );
+    refused.assert_stderr_has("newer version");
+    refused.assert_stderr_has(&good.display().to_string());
 }
 
 #[test]
 fn the_data_directory_of_a_member_is_no_other_nodes() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let command = bench.lone_node("gw-1");
     let mut node = bench.process(&command);
-    assert!(node.await_log("is_leader is true"), "{}", node.log());
-    node.signal(Signal::TERM);
-    assert_eq!(node.exit_code(), Some(0));
+    node.expect_log("is_leader is true");
+    node.expect_exit_on(Signal::TERM, 0);
     let other = command.replace("--id gw-1", "--id gw-2");
-    let refused = bench.run(&other).expect_exit(6);
-    assert!(refused.stderr.contains("belongs to node"), "{refused:?}");
+    bench.run(&other).expect_failure(6, "belongs to node");
 }
 
 /// Three nodes that were told how many voters there are, not which: two wait and say so, the third
 /// completes them, and a fourth follows.
 #[test]
 fn expected_nodes_choose_their_voters() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let insecure = bench.insecure();
-    let start = |id: &str| {
-        let dir = bench.path(id).display().to_string();
-        bench.process(&format!(
-            "node --id {id} --expect 3 --data-dir {dir} {insecure}"
-        ))
-    };
+    let start = |id: &str| bench.launch_node(id, "--expect 3");
     let mut nodes = vec![start("gw-1"), start("gw-2")];
     let put = format!("put door open {insecure} --timeout 1s");
     let waits = || {
@@ -749,116 +672,86 @@ fn expected_nodes_choose_their_voters() {
             .stderr
             .contains("waits for 1 more of 3 nodes")
     };
-    assert!(wait_for(PATIENCE, waits), "{:?}", bench.run(&put));
+    eventually!(waits, "{:?}", bench.run(&put));
     nodes.push(start("gw-3"));
     bench.await_leader();
     nodes.push(start("gw-0"));
-    let shown = || bench.run(&format!("members {insecure}")).stdout;
+    let shown = || bench.ask("members").stdout;
     let expected =
         "gw-0  observer  yes\ngw-1  voter     yes\ngw-2  voter     yes\ngw-3  voter     yes\n";
-    assert!(
-        wait_for(PATIENCE, || shown().contains(expected)),
-        "{}",
-        shown()
-    );
-    bench
-        .run(&format!("put door open {insecure}"))
-        .expect_exit(0);
+    eventually!(|| shown().contains(expected), "{}", shown());
+    bench.ask_ok("put door open");
 }
 
 /// The tags of a node stand in what all have agreed on; a node that goes is told of.
 #[test]
 fn members_shows_tags_and_watches_who_comes_and_goes() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let insecure = bench.insecure();
-    let _nodes = bench.cluster(&insecure);
-    bench.await_leader();
-    let watch = bench.process(&format!("members --watch {insecure}"));
+    let _nodes = bench.cluster_with_leader();
+    let watch = bench.launch("members --watch");
     let told = || watch.stdout();
-    assert!(
-        wait_for(PATIENCE, || told().matches("voter").count() >= 3),
-        "{}",
-        told()
-    );
+    eventually!(|| told().matches("voter").count() >= 3, "{}", told());
     let dir = bench.path("cam-7").display().to_string();
-    let mut camera = bench.process(&format!(
+    let mut camera = bench.launch(&format!(
         "node --id cam-7 --voters {VOTERS} --data-dir {dir} --tag zone=north --tag kind=camera \
-         --metric 4 {insecure}"
+         --metric 4"
     ));
     let listed = "cam-7  observer  4       kind=camera zone=north";
-    let shown = || bench.run(&format!("members {insecure}")).stdout;
-    assert!(
-        wait_for(PATIENCE, || shown().contains(listed)),
-        "{}",
-        shown()
-    );
-    let agreed = bench.run(&format!("members -o json {insecure}")).json();
+    let shown = || bench.ask("members").stdout;
+    eventually!(|| shown().contains(listed), "{}", shown());
+    let agreed = bench.ask("members -o json").json();
     assert_eq!(agreed["agreed"]["nodes"][0]["tags"]["zone"], "north");
     camera.kill();
     let gone = || told().contains("cam-7 arrived observer 4") && told().contains("cam-7 departed");
-    assert!(wait_for(PATIENCE, gone), "{}", told());
+    eventually!(gone, "{}", told());
     let bad = format!("node --id x --voters x --data-dir {dir} --tag zone {insecure}");
-    assert!(bench.run(&bad).expect_exit(2).stderr.contains("KEY=VALUE"));
+    bench.run(&bad).expect_failure(2, "KEY=VALUE");
 }
 
 /// What an operator has to look at stands below the table, and in the document.
 #[test]
 fn a_trouble_is_shown_with_the_status() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let insecure = bench.insecure();
-    let start = |id: &str, choice: &str| {
-        let dir = bench.path(id).display().to_string();
-        bench.process(&format!(
-            "node --id {id} {choice} --data-dir {dir} {insecure}"
-        ))
-    };
+    let bench = bench_or_skip!();
+    let start = |id: &str, choice: &str| bench.launch_node(id, choice);
     let _nodes = [
         start("gw-1", "--voters gw-1,gw-2"),
         start("gw-2", "--expect 2"),
     ];
-    let shown = || bench.run(&format!("status {insecure}")).stdout;
+    let shown = || bench.ask("status").stdout;
     let line = "gw-2: gw-1 and this node were started differently";
-    assert!(wait_for(PATIENCE, || shown().contains(line)), "{}", shown());
-    let json = bench.run(&format!("status -o json {insecure}")).json();
+    eventually!(|| shown().contains(line), "{}", shown());
+    let json = bench.ask("status -o json").json();
     let trouble = json["nodes"][0]["trouble"].as_str().expect("a trouble");
-    assert!(trouble.contains("started differently"), "{trouble}");
+    trouble.assert_contains("started differently");
 }
 
 /// One of two brokers is down: the other is cleared all the same, and the first is named.
 #[test]
 fn the_home_assistant_device_is_removed_where_a_broker_answers() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let (url, port) = (bench.url(), testkit::free_port());
     let remove = format!(
         "homeassistant remove --timeout 4s --insecure --broker mqtt://127.0.0.1:{port} --broker {url}"
     );
     let removed = bench.run(&remove).expect_exit(3);
     let said = format!("removed at {url}; the device remains at mqtt://127.0.0.1:{port}");
-    assert!(removed.stderr.contains(&said), "{removed:?}");
+    removed.assert_stderr_has(&said);
     let log = bench.broker().log();
-    assert!(log.contains("'homeassistant/device/"), "{log}");
+    log.assert_contains("'homeassistant/device/");
 }
 
 /// A voter that lost its disk is a new node under the old name: there, but not as the voter.
 #[test]
 fn a_wiped_voter_is_not_shown_as_a_voter() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let mut nodes = bench.cluster(&bench.insecure());
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let mut nodes = bench.cluster_with_leader();
     nodes[2].kill();
     fs::remove_dir_all(bench.path("gw-3")).unwrap();
     let _wiped = bench.process(&bench.node("gw-3", &bench.insecure()));
-    let shown = || bench.run(&format!("members {}", bench.insecure())).stdout;
+    let shown = || bench.ask("members").stdout;
     let expected = "gw-3  observer  yes\ngw-3  voter     no\n";
-    assert!(
-        wait_for(PATIENCE, || shown().contains(expected)),
-        "{}",
-        shown()
-    );
+    eventually!(|| shown().contains(expected), "{}", shown());
     let advice = "gw-3: the voter gw-3 is gone: this node has the same name but a new node id";
     assert!(shown().contains(advice), "{}", shown());
 }
@@ -882,7 +775,7 @@ fn the_demo_prints_both_figures_and_cleans_up() {
         "was killed",
         "starts again",
     ] {
-        assert!(shown.contains(words), "{words}: {shown}");
+        shown.assert_contains(words);
     }
     assert_eq!(
         fs::read_dir(&temp).unwrap().count(),
@@ -919,17 +812,13 @@ fn the_demos_nodes_do_not_outlive_it() {
         let mut command = bench.command("demo");
         command.env("TMPDIR", &temp);
         let mut demo = Process::start(command, &bench);
-        assert!(
-            wait_for(PATIENCE, || demo.stdout().contains("kill -9")),
-            "{}",
-            demo.log()
-        );
+        demo.expect_soon(|| demo.stdout().contains("kill -9"));
         let pids = testkit::children_of(demo.child.id());
         assert_eq!(pids.len(), 3);
         demo.signal(signal);
         assert_eq!(demo.exit_code(), code);
         let all_gone = || pids.iter().all(|pid| testkit::is_dead(*pid));
-        assert!(wait_for(PATIENCE, all_gone), "{signal:?}");
+        eventually!(all_gone, "{signal:?}");
         if code == Some(0) {
             assert_eq!(fs::read_dir(&temp).unwrap().count(), 0);
         }
@@ -940,19 +829,10 @@ fn the_demos_nodes_do_not_outlive_it() {
 fn help_names_the_exit_codes_and_shells_can_complete() {
     let bench = Bench::without_broker();
     for command in ["--help", "-h", "exit-codes"] {
-        assert!(
-            bench
-                .run(command)
-                .expect_exit(0)
-                .stdout
-                .contains("outcome unknown")
-        );
+        assert!(bench.run_ok(command).stdout.contains("outcome unknown"));
     }
     for shell in ["bash", "zsh", "fish"] {
-        let script = bench
-            .run(&format!("completions {shell}"))
-            .expect_exit(0)
-            .stdout;
+        let script = bench.run_ok(&format!("completions {shell}")).stdout;
         assert!(script.contains("election-timeout"), "{shell}");
     }
     let keys: BTreeSet<String> = (0..3).map(|_| bench.run("keygen").stdout).collect();

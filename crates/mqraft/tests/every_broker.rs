@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::Remote;
 use serde_json::Value;
 use testkit::{
-    Bench, Mosquitto, Nats, PATIENCE, Process, RabbitMq, SlowPath, VOTERS, nats_or_skip,
-    rabbitmq_or_skip, require_mosquitto, runtime, wait_for,
+    Bench, Mosquitto, Nats, Process, RabbitMq, SlowPath, Text, VOTERS, broker_or_skip, eventually,
+    nats_or_skip, rabbitmq_or_skip, require_mosquitto, runtime, wait_for,
 };
 
 const CLIENTS: usize = 4;
@@ -19,8 +19,7 @@ const SMALL_PACKETS: usize = 20_480;
 
 #[test]
 fn on_mosquitto() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     a_day_of_a_cluster("Mosquitto", broker.url());
 }
 
@@ -34,8 +33,7 @@ fn on_mosquitto_with_small_packets() {
 
 #[test]
 fn on_a_broker_that_hangs_up_at_large_packets() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let path = SlowPath::hanging_up_above(broker.port(), SMALL_PACKETS);
     a_day_of_a_cluster("hangs up", path.url());
 }
@@ -71,14 +69,14 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
     write(&bench);
     clock.lap("200 writes");
     nodes[away] = start(&bench, ids.clone().nth(away).expect("its name"));
-    assert!(wait_for(PATIENCE, || all_agree(&bench)), "{}", said(&nodes));
+    eventually!(|| all_agree(&bench), "{}", said(&nodes));
     clock.lap("a follower was away");
 
     let leader = bench.await_leader();
     let leader = ids.clone().position(|id| id == leader);
     nodes[leader.expect("one of three")].kill();
     let put = format!("put after yes {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    bench.run_ok(&put);
     clock.lap("the leader was killed, and a write");
     read(&bench);
     clock.lap("200 reads");
@@ -92,8 +90,7 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
     assert_eq!(mirrored, "open");
     clock.lap("the mirror");
 
-    let doctor = format!("doctor --id gw-4 --voters {VOTERS} {}", bench.insecure());
-    bench.run(&doctor).expect_exit(0);
+    bench.ask_ok(&format!("doctor --id gw-4 --voters {VOTERS}"));
     clock.lap("the doctor");
 
     // Neither of the doctor, nor of a broker that could not reach the leader that was killed.
@@ -103,7 +100,7 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
         "with the same name and cluster key",
         "refused a message",
     ] {
-        assert!(!said.contains(complaint), "{complaint}: {said}");
+        said.assert_lacks(complaint);
     }
 }
 
@@ -131,7 +128,7 @@ fn said(nodes: &[Process]) -> String {
 
 /// Whether three nodes have applied the same.
 fn all_agree(bench: &Bench) -> bool {
-    let status = bench.run(&format!("status -o json {}", bench.insecure()));
+    let status = bench.ask("status -o json");
     let Ok(status) = serde_json::from_str::<Value>(&status.stdout) else {
         return false;
     };
@@ -207,7 +204,7 @@ fn ask(bench: &Bench, request: &str) -> Value {
         assert!(published.expect("mosquitto_pub starts").success());
         wait_for(Duration::from_secs(1), || answers.has_ended())
     };
-    assert!(wait_for(PATIENCE, answered), "no answer to {request}");
+    eventually!(answered, "no answer to {request}");
     let answer = first_message(answers);
     serde_json::from_str(&answer).unwrap_or_else(|error| panic!("{error}: {answer}"))
 }

@@ -286,7 +286,7 @@ fn clusters_that_meet_become_one() {
         if let Some(side) = written {
             let url = founding.brokers[side].url();
             let put = format!("put {KEY} open --insecure --broker {url}");
-            founding.bench.run(&put).expect_exit(0);
+            founding.bench.run_ok(&put);
         }
         let bridge = Mosquitto::builder();
         let bridge = founding
@@ -302,7 +302,7 @@ fn clusters_that_meet_become_one() {
                 "get {KEY} --insecure --broker {}",
                 founding.brokers[0].url()
             );
-            assert_eq!(founding.bench.run(&get).expect_exit(0).stdout, "open");
+            assert_eq!(founding.bench.run_ok(&get).stdout, "open");
         }
         let joined = "joining the cluster of";
         let mut moved = 0;

@@ -6,15 +6,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use raft_over_mqtt::{Error, Mqtt, Remote};
-use testkit::{Bench, Process, remote, require_mosquitto, runtime, todays_program};
+use testkit::{Bench, Process, Text, bench_or_skip, remote, runtime, todays_program};
 
 const SOON: Duration = Duration::from_secs(60);
 const VALUE: usize = 32 << 10;
 
 #[test]
 fn a_full_disk_stops_the_node_and_loses_nothing() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     // Room for the log's first two segments and little more.
     let Some(disk) = SmallDisk::mount_or_skip(bench.path("disk"), "size=10m") else {
         return;
@@ -22,8 +21,8 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
     let mut node = start_node(&bench);
     let acknowledged = runtime().block_on(fill(&bench));
     assert!(acknowledged > 0, "some writes fit");
-    assert_eq!(node.exit_code(), Some(6), "{}", node.log());
-    assert!(node.log().contains("no space left"), "{}", node.log());
+    node.expect_exit(6);
+    node.assert_logged("no space left");
 
     disk.resize("size=200m");
     let _node = start_node(&bench);
@@ -41,8 +40,7 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
 /// Before a write fails, the status says that the next one may, and it says so no longer once there is room.
 #[test]
 fn a_full_disk_is_told_while_the_node_runs() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let Some(disk) = SmallDisk::mount_or_skip(bench.path("disk"), "size=40m") else {
         return;
     };
@@ -50,7 +48,7 @@ fn a_full_disk_is_told_while_the_node_runs() {
     let mut last = String::new();
     let mut is = |verdict: &str, code: i32| {
         testkit::wait_for(SOON, || {
-            let status = bench.run(&format!("status --check {}", bench.insecure()));
+            let status = bench.ask("status --check");
             last = status.stdout;
             let line = last.lines().last().unwrap_or_default();
             line.starts_with(verdict) && status.code == Some(code)
@@ -73,12 +71,11 @@ fn a_full_disk_is_told_while_the_node_runs() {
 /// A failed restore leaves no cluster: neither a broken one nor, to a node that is started there, an empty one.
 #[test]
 fn a_restore_without_room_can_be_tried_again() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let Some(disk) = SmallDisk::mount_or_skip(bench.path("disk"), "size=6m") else {
         return;
     };
-    let _node = bench.process(&bench.lone_node("gw-1"));
+    let _node = bench.lone_voter();
     runtime().block_on(async {
         let mut remote = remote(&bench.url()).await;
         for number in 0..100 {
@@ -86,15 +83,14 @@ fn a_restore_without_room_can_be_tried_again() {
             put.await.expect("a write");
         }
     });
-    let save = format!("snapshot save saved {}", bench.insecure());
-    bench.run(&save).expect_exit(0);
+    bench.ask_ok("snapshot save saved");
     let restore = || bench.run("snapshot restore saved --data-dir disk --id gw-1");
     // Not even the first file of the log fits, or the state does not.
     for size in ["size=1m", "size=6m"] {
         disk.resize(size);
         let said = restore().expect_exit(6).stderr;
-        assert!(said.contains("holds no cluster"), "{said}");
-        assert!(said.contains("free some and try again"), "{said}");
+        said.assert_contains("holds no cluster");
+        said.assert_contains("free some and try again");
     }
     disk.resize("size=40m");
     assert_eq!(restore().expect_exit(0).stderr, "");
@@ -119,7 +115,7 @@ fn a_key_or_configuration_without_room_can_be_written_again() {
             .expect("sh starts");
         assert_eq!(full.status.code(), Some(6), "{full:?}");
         assert!(!bench.path(file).exists(), "{full:?}");
-        bench.run(words).expect_exit(0);
+        bench.run_ok(words);
         assert!(bench.path(file).exists());
     }
 }
@@ -127,7 +123,7 @@ fn a_key_or_configuration_without_room_can_be_written_again() {
 /// Starts a lone voter on the small disk.
 fn start_node(bench: &Bench) -> Process {
     let node = "node --id gw-1 --voters gw-1 --data-dir disk/gw-1";
-    bench.process(&format!("{node} {}", bench.insecure()))
+    bench.launch(node)
 }
 
 /// Puts until no answer comes; returns how many puts were acknowledged.

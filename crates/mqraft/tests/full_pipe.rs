@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, PATIENCE, Process, bench_or_skip, eventually, wait_for};
 
 /// Starts mqraft with a pipe for stdout and stderr that is full already. Returns the pipe too.
 fn into_full_pipe(bench: &Bench, words: &str) -> (Process, File) {
@@ -33,13 +33,10 @@ fn into_full_pipe(bench: &Bench, words: &str) -> (Process, File) {
 
 #[test]
 fn a_node_serves_while_its_output_is_not_read_and_the_lines_follow() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (_node, mut pipe) = into_full_pipe(&bench, &format!("{} -o json", bench.lone_node("gw-1")));
     bench.await_leader();
-    bench
-        .run(&format!("put door open {}", bench.insecure()))
-        .expect_exit(0);
+    bench.ask_ok("put door open");
     let mut read = Vec::new();
     let has_caught_up = wait_for(PATIENCE, || {
         // Fails when the pipe is empty, and keeps what it has read.
@@ -52,19 +49,17 @@ fn a_node_serves_while_its_output_is_not_read_and_the_lines_follow() {
 
 #[test]
 fn a_program_is_started_and_ended_while_the_log_is_not_read() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    std::fs::write(bench.path("program"), ": > started; exec sleep 600").expect("a script");
+    let bench = bench_or_skip!();
+    bench.write("program", ": > started; exec sleep 600");
     let words = bench.lone_node("gw-1").replacen("node ", "run ", 1);
     let (mut run, _pipe) = into_full_pipe(&bench, &format!("{words} -- sh program"));
-    assert!(wait_for(PATIENCE, || bench.path("started").exists()));
-    run.signal(Signal::TERM);
-    assert_eq!(run.exit_code(), Some(128 + 15));
+    eventually!(|| bench.path("started").exists());
+    run.expect_exit_on(Signal::TERM, 128 + 15);
 }
 
 #[test]
 fn a_node_that_fails_ends_although_it_cannot_say_why() {
     let bench = Bench::without_broker();
     let (mut node, _pipe) = into_full_pipe(&bench, "node --broker nonsense://here --insecure");
-    assert_eq!(node.exit_code(), Some(2));
+    node.expect_exit(2);
 }

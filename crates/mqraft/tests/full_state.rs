@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_over_mqtt::{Action, Client, Error, Kv, Mqtt, Transaction};
-use testkit::{Bench, require_mosquitto};
+use testkit::bench_or_skip;
 
 /// How long a write may take that comes behind a snapshot of everything.
 const SLOW: Duration = Duration::from_secs(60);
@@ -37,10 +37,8 @@ async fn fill(kv: Kv, writer: usize) {
 /// go on, and the node and its status warn.
 #[test]
 fn a_full_state_stops_no_coordination() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let node = bench.lone_leader();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let mqtt = Mqtt::new(&bench.url()).expect("a URL");
@@ -53,16 +51,15 @@ fn a_full_state_stops_no_coordination() {
     });
     assert!(node.await_log("80 % full") && node.await_log("95 % full"));
 
-    let run = |line: &str| bench.run(&format!("{line} {}", bench.insecure()));
+    let run = |line: &str| bench.ask(line);
     let value = bench.path("value");
     std::fs::write(&value, vec![b'y'; 65_000]).expect("a file");
     for n in 0..10 {
         let put = run(&format!("put more/{n} --file {}", value.display())).expect_exit(1);
-        assert!(put.stderr.contains("state is full"), "{put:?}");
+        put.assert_stderr_has("state is full");
     }
     for claim in ["lock press --no-wait", "run --name press --once"] {
-        let line = format!("{claim} {} -- true", bench.insecure());
-        bench.run(&line).expect_exit(0);
+        bench.ask_ok(&format!("{claim} -- true"));
     }
     run("lease grant 10s").expect_exit(0);
     assert!(run("status").expect_exit(0).stdout.contains("95 % full"));

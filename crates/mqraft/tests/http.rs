@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use testkit::http::{ask, get, port_of, send};
 use testkit::page::{blocks, comparable};
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, PATIENCE, Process, bench_or_skip, eventually, require_mosquitto};
 
 const DOC: &str = include_str!("../../../docs/mqtt-api.md");
 
@@ -20,32 +20,30 @@ fn lone(bench: &Bench, id: &str, flags: &str) -> (Process, u16) {
     let lone = bench.lone_node(id);
     let node = bench.process(&format!("{lone} --cluster {id} --http 127.0.0.1:0 {flags}"));
     let port = port_of(&node);
-    assert!(node.await_log("is_leader is true"), "{}", node.log());
+    node.expect_log("is_leader is true");
     (node, port)
 }
 
 fn with_token(bench: &Bench, id: &str) -> (Process, u16) {
-    std::fs::write(bench.path("http.token"), format!("{TOKEN}\n")).expect("a file");
+    bench.write("http.token", format!("{TOKEN}\n"));
     lone(bench, id, "--http-token-file http.token")
 }
 
 #[test]
 fn monitoring_sees_a_node_from_its_start_on() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     // One of three: it waits for the others.
     let flags = format!("{} --http 127.0.0.1:0", bench.insecure());
     let waiting = bench.process(&bench.node("gw-1", &flags));
     let port = port_of(&waiting);
     assert_eq!(get(port, "/healthz").status, 200);
     let unready = || get(port, "/readyz").body == "the cluster is not formed\n";
-    assert!(wait_for(PATIENCE, unready), "{:?}", get(port, "/readyz"));
+    eventually!(unready, "{:?}", get(port, "/readyz"));
     assert_eq!(get(port, "/readyz").status, 503);
 
     let (_node, port) = lone(&bench, "alone", "");
     assert_eq!(get(port, "/readyz").status, 200);
-    let put = format!("put door open --cluster alone {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    bench.ask_ok("put door open --cluster alone");
     let page = get(port, "/metrics").body;
     for line in [
         "mqraft_server_has_leader 1",
@@ -118,8 +116,7 @@ fn check_by_promtool(page: &str) {
 
 #[test]
 fn strangers_get_a_short_refusal() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (_node, port) = lone(&bench, "open", "");
     let get_with =
         |headers: &str| send(port, "GET", "/api/get?key=door", headers, "").expect("an answer");
@@ -170,7 +167,7 @@ fn other_machines_need_a_token() {
     let refused = bench
         .run(&format!("{node} --http 0.0.0.0:7373"))
         .expect_exit(2);
-    assert!(refused.stderr.contains("--http-token-file"), "{refused:?}");
+    refused.assert_stderr_has("--http-token-file");
 }
 
 /// The `curl` lines of the manual, each with the answer that the page shows.
@@ -208,8 +205,7 @@ fn the_page_is_what_happens() {
 
 #[test]
 fn a_request_that_is_sent_again_is_done_once() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (_node, port) = lone(&bench, "open", "--request-write door/");
     let put = r#"{"op":"put","key":"door/1","value":"open","id":"7"}"#;
     let first = ask(port, "", put).json();
@@ -228,8 +224,7 @@ fn a_request_that_is_sent_again_is_done_once() {
 /// A lock over HTTP and one of `mqraft lock` exclude each other, and the one that waits is next.
 #[test]
 fn a_lock_is_the_same_for_programs() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (_node, port) = with_token(&bench, "closed");
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let lock = r#"{"op":"lock","name":"backup","owner":"nas","seconds":60}"#;
@@ -247,14 +242,13 @@ fn a_lock_is_the_same_for_programs() {
     bench.run(&program).expect_exit(1);
     let unlock = r#"{"op":"unlock","name":"backup","owner":"nas"}"#;
     assert_eq!(ask(port, &token, unlock).json()["released"], true);
-    bench.run(&program).expect_exit(0);
+    bench.run_ok(&program);
 }
 
 /// A lock that is asked for again for another time lives for that time, and its owner keeps its place.
 #[test]
 fn a_lock_lives_for_as_long_as_was_asked_last() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (_node, port) = with_token(&bench, "closed");
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let lock = |owner: &str, seconds: u32| {
@@ -282,8 +276,7 @@ fn a_lock_lives_for_as_long_as_was_asked_last() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_scrape_takes_little() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (node, port) = lone(&bench, "open", "");
     // In hundredths of a second, user and system.
     let used = || {
@@ -306,8 +299,7 @@ fn a_scrape_takes_little() {
 /// As many requests as one process can send: most are refused, and the cluster keeps its leader.
 #[test]
 fn a_flood_does_not_reach_the_cluster() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let (node, port) = lone(&bench, "open", "");
     let refused = AtomicUsize::new(0);
     let until = Instant::now() + PATIENCE;
@@ -324,24 +316,19 @@ fn a_flood_does_not_reach_the_cluster() {
     });
     assert!(refused.into_inner() >= 500, "the flood is let in");
     assert_eq!(get(port, "/healthz").status, 200);
-    assert!(!node.log().contains("is_leader is false"), "{}", node.log());
+    node.assert_not_logged("is_leader is false");
     let answers = || get(port, "/api/leader").status == 200;
-    assert!(wait_for(PATIENCE, answers));
+    eventually!(answers);
 }
 
 /// `mqraft ui` needs no server of any node, and gives its page a token.
 #[test]
 fn the_page_of_a_client_may_do_what_an_operator_may() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let nodes = bench.cluster(&bench.insecure());
     let leader = bench.await_leader();
-    let ui = bench.process(&format!("ui --http 127.0.0.1:0 {}", bench.insecure()));
-    assert!(
-        wait_for(PATIENCE, || ui.stdout().contains('#')),
-        "{}",
-        ui.log()
-    );
+    let ui = bench.launch("ui --http 127.0.0.1:0");
+    ui.expect_soon(|| ui.stdout().contains('#'));
     let said = ui.stdout();
     let url = said.split_whitespace().nth(1).expect("an address");
     let (address, token) = url.split_once("/#").expect("a token");

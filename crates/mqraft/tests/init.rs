@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use testkit::terminal::in_terminal;
-use testkit::{Answer, Bench, PATIENCE, Process, VOTERS, require_mosquitto, wait_for};
+use testkit::{Answer, Bench, Process, Text, VOTERS, bench_or_skip, require_mosquitto};
 
 /// On one machine after the other: each is told by the one before what to type, and the nodes form a cluster.
 #[test]
@@ -31,7 +31,7 @@ fn follow_the_lines(voters: &str) {
             dir.display()
         );
         let words = line.strip_prefix("mqraft ").expect("a command");
-        let said = bench.run(&format!("{words} {own}")).expect_exit(0).json();
+        let said = bench.run_ok(&format!("{words} {own}")).json();
         let key = dir.join("cluster.key");
         let mode = fs::metadata(&key).expect("a key").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
@@ -50,7 +50,7 @@ fn follow_the_lines(voters: &str) {
         let answer = bench.run(&format!("leader --config {}", config.display()));
         answer.code == Some(0)
     };
-    assert!(wait_for(PATIENCE, leads), "{}", nodes[0].log());
+    nodes[0].expect_soon(leads);
 }
 
 /// A configuration and a key may be the only ones: they are never overwritten, and a key is used.
@@ -59,22 +59,20 @@ fn nothing_that_is_there_is_overwritten() {
     let bench = Bench::without_broker();
     let dir = bench.path("etc");
     let init = format!("init --id gw-1 --dir {}", dir.display());
-    let nameless = bench.run(&init).expect_exit(2);
-    assert!(nameless.stderr.contains("--broker URL"), "{nameless:?}");
+    bench.run(&init).expect_failure(2, "--broker URL");
     let wrong = bench.run(&format!("{init} --broker nonsense"));
     wrong.expect_exit(2);
     assert!(!dir.exists(), "what is wrong leaves nothing behind");
 
     let init = format!("{init} --broker mqtts://broker.example --data-dir data");
-    bench.run(&init).expect_exit(0);
+    bench.run_ok(&init);
     let (config, key) = (dir.join("mqraft.toml"), dir.join("cluster.key"));
     let written = [&config, &key].map(|path| fs::read_to_string(path).expect("a file"));
     assert!(written[0].contains("\n# "), "it has comments");
-    let refused = bench.run(&init).expect_exit(6);
-    assert!(refused.stderr.contains("mqraft.toml exists"), "{refused:?}");
+    bench.run(&init).expect_failure(6, "mqraft.toml exists");
     fs::remove_file(&config).expect("it was there");
-    let again = bench.run(&init).expect_exit(0);
-    assert!(again.stdout.contains("kept"), "{again:?}");
+    let again = bench.run_ok(&init);
+    again.assert_stdout_has("kept");
     let now = [&config, &key].map(|path| fs::read_to_string(path).expect("a file"));
     assert_eq!(now, written);
 }
@@ -97,29 +95,25 @@ fn a_configuration_is_checked_as_its_node_will_check_it() {
         ),
     ];
     for (flags, why) in refused {
-        let answer = init(&flags).expect_exit(2);
-        assert!(answer.stderr.contains(why), "{answer:?}");
+        init(&flags).expect_failure(2, why);
         assert!(!dir.exists(), "what is wrong leaves nothing behind");
     }
     let warned = init(&["--id", "gw-2", "--voters", "gw-1, gw2"]).expect_exit(0);
-    assert!(
-        warned.stdout.contains("is gw2 the same machine?"),
-        "{warned:?}"
-    );
+    warned.assert_stdout_has("is gw2 the same machine?");
 }
 
 /// The next machine needs the authority too.
 #[test]
 fn the_next_machine_is_told_of_all_files_to_copy() {
     let bench = Bench::without_broker();
-    fs::write(bench.path("site-ca.pem"), "an authority").expect("a file");
+    bench.write("site-ca.pem", "an authority");
     let flags = format!("--dir {} --data-dir data", bench.path("etc").display());
     let said = bench.run(&format!(
         "init --id gw-1 {flags} --broker mqtts://broker.example --ca site-ca.pem"
     ));
     let said = said.expect_exit(0).stdout;
-    assert!(said.contains("cluster.key and "), "{said}");
-    assert!(said.contains("--ca site-ca.pem"), "{said}");
+    said.assert_contains("cluster.key and ");
+    said.assert_contains("--ca site-ca.pem");
 }
 
 /// Credentials in a broker URL stay on their machine, in a file that only its owner can read.
@@ -150,13 +144,13 @@ fn credentials_in_a_url_stay_on_their_machine() {
         // The umask of who runs this may take more away.
         assert_eq!(written & 0o777 & !mode, 0, "{written:o}");
         let text = fs::read_to_string(&config).expect("a file");
-        assert!(text.contains(url), "{text}");
+        text.assert_contains(url);
     }
     let dir = bench.path("etc").display().to_string();
     let flags = format!("--id gw-1 --data-dir data --dir {dir} --username gw-1");
     let said = bench.run(&format!("init {flags} --broker mqtts://broker.example"));
     let said = said.expect_exit(0).stdout;
-    assert!(said.contains("are not in that command"), "{said}");
+    said.assert_contains("are not in that command");
 }
 
 /// At a terminal it asks for the broker, and for nothing else.
@@ -166,24 +160,19 @@ fn a_person_is_asked_what_must_be_known() {
     let dir = bench.path("etc");
     let init = format!("init --id gw-1 --data-dir data --dir {}", dir.display());
     let (mut asking, terminal) = in_terminal(&bench, &init);
-    assert!(asking.await_log("MQTT broker"), "{}", asking.log());
+    asking.expect_log("MQTT broker");
     rustix::io::write(&terminal, b"mqtts://broker.example\n").expect("it reads");
-    assert_eq!(asking.exit_code(), Some(0), "{}", asking.log());
+    asking.expect_exit(0);
     let written = fs::read_to_string(dir.join("mqraft.toml")).expect("a file");
-    assert!(
-        written.contains("\nbroker = \"mqtts://broker.example\"\n"),
-        "{written}"
-    );
-    assert!(written.contains("\nauto = true\n"), "{written}");
+    written.assert_contains("\nbroker = \"mqtts://broker.example\"\n");
+    written.assert_contains("\nauto = true\n");
 }
 
 /// A node without a data directory takes the usual one and says so; a key that others can read is warned of.
 #[test]
 fn a_node_says_what_it_chose_and_what_is_not_safe() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let key = bench.path("key").display().to_string();
-    bench.run(&format!("keygen {key}")).expect_exit(0);
+    let bench = bench_or_skip!();
+    let key = bench.keygen("key");
     let flags = format!(
         "--id gw-1 --voters gw-1 --cluster-key-file {key} --broker {}",
         bench.url()
@@ -195,12 +184,12 @@ fn a_node_says_what_it_chose_and_what_is_not_safe() {
     };
     let warning = "every user of this machine can read";
     let mut node = start();
-    assert!(node.await_log("became leader"), "{}", node.log());
+    node.expect_log("became leader");
     let chosen = format!("data directory {}", bench.path("state").display());
-    assert!(node.log().contains(&chosen), "{}", node.log());
-    assert!(!node.log().contains(warning), "{}", node.log());
+    node.assert_logged(&chosen);
+    node.assert_not_logged(warning);
     node.kill();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).expect("ours");
     let node = start();
-    assert!(node.await_log(warning), "{}", node.log());
+    node.expect_log(warning);
 }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use testkit::{
-    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for,
+    Answer, Bench, Certificates, Mosquitto, Process, Text, bench_or_skip, eventually,
+    require_mosquitto,
 };
 
 /// With what people get wrong about passwords: a space at its end, and a quote.
@@ -53,22 +54,21 @@ impl Site {
         ] {
             fs::copy(from, bench.path(name)).expect("a copy");
         }
-        fs::write(bench.path("password"), PASSWORD).expect("a file");
-        let key = bench.path("cluster.key").display().to_string();
-        bench.run(&format!("keygen {key}")).expect_exit(0);
-        let url = bench.broker.as_ref().expect("a broker").tls_url();
+        bench.write("password", PASSWORD);
+        let key = bench.keygen("cluster.key");
+        let url = bench.mosquitto().tls_url();
         let settings = format!(
             "# What to ask.\nbroker = \"{url}\"\nusername = \"ann\"\npassword-file = \"password\"\nca = \"ca.pem\"\n\
              cert = \"cert.pem\"\nkey = \"cert.key\"\nkey-file = \"cluster.key\"\ntimeout = \"5s\"\n\n[tags]\nsite = \"Köln\"\n"
         );
-        fs::write(bench.path("mqraft.toml"), settings).expect("a file");
+        bench.write("mqraft.toml", settings);
         let node = bench.process(&format!(
             "{} --config mqraft.toml",
             bench.lone_node_without_flags("gw-1")
         ));
         let site = Site { bench, _node: node };
         let put = || site.ask("put door open").code == Some(0);
-        assert!(wait_for(PATIENCE, put), "{:?}", site.ask("put door open"));
+        eventually!(put, "{:?}", site.ask("put door open"));
         site
     }
 
@@ -139,7 +139,7 @@ fn every_variable_is_read_however_it_was_typed() {
     let site = Site::start();
     let path = |name: &str| site.path(name).display().to_string();
     let key = fs::read_to_string(site.path("cluster.key")).expect("text");
-    let url = site.bench.broker.as_ref().expect("a broker").tls_url();
+    let url = site.bench.mosquitto().tls_url();
     let variables = [
         ("MQRAFT_BROKER", url.clone()),
         ("MQRAFT_CLUSTER", "default".to_owned()),
@@ -208,10 +208,8 @@ fn every_variable_is_read_however_it_was_typed() {
         ("MQRAFT_INSECURE", "maybe", "write 1 or 0"),
     ] {
         let got = get(name, &|_| typed.to_owned()).expect_exit(2);
-        assert!(
-            got.stderr.contains(name) && got.stderr.contains(why),
-            "{got:?}"
-        );
+        got.assert_stderr_has(name);
+        got.assert_stderr_has(why);
     }
 }
 
@@ -239,14 +237,13 @@ fn a_password_is_never_changed() {
         assert!(said && !refused.stderr.contains("cret"), "{refused:?}");
     }
     let plain = ask("wrong").expect_exit(3);
-    assert!(!plain.stderr.contains("MQRAFT_PASSWORD"), "{plain:?}");
+    plain.stderr.assert_lacks("MQRAFT_PASSWORD");
 }
 
 /// Both lists and names, of a node: where a quote stayed, the cluster would never be formed.
 #[test]
 fn a_node_reads_its_variables_as_they_were_meant() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut command = bench.command("node");
     for (name, value) in [
         ("MQRAFT_BROKER", format!("\"{}\"", bench.url())),
@@ -264,14 +261,10 @@ fn a_node_reads_its_variables_as_they_were_meant() {
         command.env(name, value);
     }
     let node = Process::start(command, &bench);
-    assert!(node.await_log("became leader"), "{}", node.log());
-    let members = || bench.run(&format!("members {}", bench.insecure()));
+    node.expect_log("became leader");
+    let members = || bench.ask("members");
     let listed = "gw-1  voter  -5.5    rack=7 site=north";
-    assert!(
-        wait_for(PATIENCE, || members().stdout.contains(listed)),
-        "{:?}",
-        members()
-    );
+    eventually!(|| members().stdout.contains(listed), "{:?}", members());
 }
 
 #[test]
@@ -309,15 +302,14 @@ fn a_configuration_that_cannot_be_meant_names_the_remedy() {
         let refused = bench.run("status --config mqraft.toml").expect_exit(2);
         let said = refused.stderr.contains(why) && refused.stderr.contains("mqraft.toml");
         assert!(said, "{text}: {refused:?}");
-        assert!(!refused.stderr.contains("password = "), "{refused:?}");
+        refused.stderr.assert_lacks("password = ");
     }
 }
 
 /// A setting that stands below `[tags]` by mistake is told, unless it is also set.
 #[test]
 fn a_setting_among_the_tags_is_told() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let head = format!(
         "broker = '{}'\ninsecure = true\nid = 'gw-1'\nvoters = 'gw-1'\ndata-dir = 'data'\n",
         bench.url()
@@ -327,25 +319,23 @@ fn a_setting_among_the_tags_is_told() {
     for (set, is_told) in [("", true), ("cluster = 'default'\n", false)] {
         fs::write(&file, format!("{head}{set}{tags}")).expect("a file");
         let node = bench.process("node --config mqraft.toml");
-        assert!(node.await_log("became leader"), "{}", node.log());
+        node.expect_log("became leader");
         let told = "`cluster` stands below [tags]: move it above the first table";
         assert_eq!(node.log().contains(told), is_told, "{}", node.log());
-        assert!(!node.log().contains("`timeout`"), "{}", node.log());
+        node.assert_not_logged("`timeout`");
     }
 }
 
 /// Negative numbers are values like others.
 #[test]
 fn a_value_may_be_a_negative_number() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
-    bench.run(&format!("put temp -5.5 {flags}")).expect_exit(0);
+    let _node = bench.lone_leader();
+    bench.ask_ok("put temp -5.5");
     let swap = format!("cas temp -7 --expect -5.5 {flags}");
-    bench.run(&swap).expect_exit(0);
-    let sum = bench.run(&format!("add temp -3 {flags}")).expect_exit(0);
+    bench.run_ok(&swap);
+    let sum = bench.ask_ok("add temp -3");
     assert_eq!(sum.stdout, "-10\n");
 }
 
@@ -364,14 +354,12 @@ fn printed_to(command: &mut Command, file: &Path) -> (Option<i32>, String) {
 /// An answer that cannot be read is no success, whatever the command.
 #[test]
 fn an_answer_that_cannot_be_written_is_a_failure() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
-    fs::write(bench.path("txn.json"), "{}").expect("a file");
+    let _node = bench.lone_leader();
+    bench.write("txn.json", "{}");
     let txn = format!("txn {}", bench.path("txn.json").display());
-    bench.run(&format!("put door open {flags}")).expect_exit(0);
+    bench.ask_ok("put door open");
     let asking = [
         "status",
         "leader",
@@ -422,13 +410,11 @@ fn an_answer_that_cannot_be_written_is_a_failure() {
 /// As with `| head -1`: the reader closes the pipe, and what would go on ends.
 #[test]
 fn a_reader_that_goes_away_ends_a_command_in_quiet() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
+    let _node = bench.lone_leader();
     for key in ["door/1", "door/2"] {
-        bench.run(&format!("put {key} open {flags}")).expect_exit(0);
+        bench.ask_ok(&format!("put {key} open"));
     }
     for words in ["list", "watch door/ --initial", "status"] {
         let (reader, writer) = std::io::pipe().expect("a pipe");

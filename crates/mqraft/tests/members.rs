@@ -7,23 +7,18 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Answer, Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Answer, Bench, Process, Text, bench_or_skip, eventually, take_node};
 
 /// No single write may take longer while members change: two elections' worth, on a busy machine.
 const PAUSE: Duration = Duration::from_secs(4);
 
 /// An observer of the cluster of three.
 fn observer(bench: &Bench, id: &str) -> Process {
-    let dir = bench.path(id).display().to_string();
-    bench.process(&format!(
-        "node --id {id} --data-dir {dir} {}",
-        bench.insecure()
-    ))
+    bench.launch_node(id, "")
 }
 
 fn members(bench: &Bench) -> Vec<String> {
-    let list = format!("member list -o json {}", bench.insecure());
-    let list = bench.run(&list).expect_exit(0).json();
+    let list = bench.ask_ok("member list -o json").json();
     let members = list["members"].as_array().expect("members");
     let voter = |member: &&Value| member["voter"] == true;
     let name = |member: &Value| member["node"].as_str().expect("a name").to_owned();
@@ -32,35 +27,33 @@ fn members(bench: &Bench) -> Vec<String> {
 
 fn change(bench: &Bench, words: &str) -> Answer {
     let words = format!("member {words} --timeout 30s {}", bench.insecure());
-    bench.run(&words).expect_exit(0)
+    bench.run_ok(&words)
 }
 
 /// All three voters are replaced one by one under load. No write fails, and none takes longer than
 /// the pause that docs/operations.md states.
 #[test]
 fn all_voters_are_replaced_under_load() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let mut nodes = bench.cluster(&bench.insecure());
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > 100));
+    eventually!(|| writer.acknowledged() > 100);
     for number in 1..=3 {
         let (old, new) = (format!("gw-{number}"), format!("gw-{}", number + 3));
         nodes.push(observer(&bench, &new));
         let begun = Instant::now();
         let there = || {
-            let answer = bench.run(&format!("members -o json {}", bench.insecure()));
+            let answer = bench.ask("members -o json");
             answer.stdout.contains(&new)
         };
-        assert!(wait_for(PATIENCE, there), "{new} is not there");
+        eventually!(there, "{new} is not there");
         change(&bench, &format!("replace {old} {new}"));
         let mut gone = nodes.remove(0);
-        assert_eq!(gone.exit_code(), Some(7), "{}", gone.log());
-        assert!(gone.log().contains("no longer a member"), "{}", gone.log());
+        gone.expect_exit(7);
+        gone.assert_logged("no longer a member");
         let before = writer.acknowledged();
-        assert!(
-            wait_for(PATIENCE, || writer.acknowledged() > before + 50),
+        eventually!(
+            || writer.acknowledged() > before + 50,
             "it goes on with {new}"
         );
         println!("{old} -> {new} in {:?}", begun.elapsed());
@@ -77,27 +70,23 @@ fn all_voters_are_replaced_under_load() {
 /// former self by one command.
 #[test]
 fn a_wiped_voter_is_replaced_by_its_successor() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let mut nodes = bench.cluster(&bench.insecure());
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > 20));
-    let at = nodes.iter().position(|node| node.is_called("gw-2"));
-    let mut lost = nodes.remove(at.expect("gw-2"));
+    eventually!(|| writer.acknowledged() > 20);
+    let mut lost = take_node(&mut nodes, "gw-2");
     lost.kill();
     fs::remove_dir_all(bench.path("gw-2")).expect("its disk");
     nodes.push(bench.process(&bench.node("gw-2", &bench.insecure())));
     let replace = format!("member replace gw-2 {}", bench.insecure());
-    assert!(wait_for(PATIENCE, || bench.run(&replace).code == Some(0)));
+    eventually!(|| bench.run(&replace).code == Some(0));
     let again = bench.run(&replace).expect_exit(1).stderr;
-    assert!(again.contains("nothing to replace"), "{again}");
+    again.assert_contains("nothing to replace");
     assert_eq!(members(&bench), ["gw-1", "gw-2", "gw-3"]);
     // The new one counts: with it alone beside one other, writes go on.
-    let at = nodes.iter().position(|node| node.is_called("gw-3"));
-    nodes.remove(at.expect("gw-3")).kill();
+    take_node(&mut nodes, "gw-3").kill();
     let before = writer.acknowledged();
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > before + 20));
+    eventually!(|| writer.acknowledged() > before + 20);
     let written = writer.stop();
     assert_holds(&bench, 0..written);
 }
@@ -106,20 +95,17 @@ fn a_wiped_voter_is_replaced_by_its_successor() {
 /// told to end hands over first.
 #[test]
 fn the_lead_is_handed_over() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let mut nodes = bench.cluster(&bench.insecure());
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    let flags = bench.insecure();
     for to in ["gw-1", "gw-2", "gw-3"] {
-        let answer = bench.run(&format!("transfer {to} {flags}")).expect_exit(0);
+        let answer = bench.ask_ok(&format!("transfer {to}"));
         assert_eq!(answer.stdout, format!("{to} is leader\n"));
         assert_eq!(bench.await_leader(), to);
     }
     // To the best voter: it goes once, and the answer says where it is.
     for _ in 0..5 {
-        let answer = bench.run(&format!("transfer {flags}")).expect_exit(0);
+        let answer = bench.ask_ok("transfer");
         let said = answer
             .stdout
             .trim_end()
@@ -127,20 +113,14 @@ fn the_lead_is_handed_over() {
             .to_owned();
         assert_eq!(bench.await_leader(), said);
     }
-    bench.run(&format!("transfer gw-3 {flags}")).expect_exit(0);
-    let unknown = bench.run(&format!("transfer gw-9 {flags}")).expect_exit(1);
-    assert!(unknown.stderr.contains("no member gw-9"), "{unknown:?}");
-    let at = nodes.iter().position(|node| node.is_called("gw-3"));
-    let mut leader = nodes.remove(at.expect("gw-3"));
-    leader.signal(Signal::TERM);
-    assert_eq!(leader.exit_code(), Some(0), "{}", leader.log());
-    assert!(
-        leader.log().contains("transferring leadership"),
-        "{}",
-        leader.log()
-    );
+    bench.ask_ok("transfer gw-3");
+    let unknown = bench.ask("transfer gw-9").expect_exit(1);
+    unknown.assert_stderr_has("no member gw-9");
+    let mut leader = take_node(&mut nodes, "gw-3");
+    leader.expect_exit_on(Signal::TERM, 0);
+    leader.assert_logged("transferring leadership");
     let before = writer.acknowledged();
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > before + 20));
+    eventually!(|| writer.acknowledged() > before + 20);
     let longest = Duration::from_micros(writer.longest.load(Ordering::Relaxed));
     println!("the longest write took {longest:?}");
     let written = writer.stop();
@@ -151,78 +131,60 @@ fn the_lead_is_handed_over() {
 /// often than the tenure allows.
 #[test]
 fn the_better_metric_leads_in_the_end() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let quick = "--hand-over-after 200ms --hand-over-tenure 1s";
     let flags = |metric: u32| format!("--metric {metric} {quick} {}", bench.insecure());
     let mut nodes: Vec<Process> = [("gw-1", 10), ("gw-2", 20), ("gw-3", 30)]
         .map(|(id, metric)| bench.process(&bench.node(id, &flags(metric))))
         .into();
-    assert!(wait_for(PATIENCE, || bench.await_leader() == "gw-1"));
-    let at = nodes.iter().position(|node| node.is_called("gw-1"));
-    nodes.remove(at.expect("gw-1")).kill();
-    assert!(wait_for(PATIENCE, || bench.await_leader() == "gw-2"));
+    eventually!(|| bench.await_leader() == "gw-1");
+    take_node(&mut nodes, "gw-1").kill();
+    eventually!(|| bench.await_leader() == "gw-2");
     nodes.push(bench.process(&bench.node("gw-1", &flags(5))));
-    assert!(wait_for(PATIENCE, || bench.await_leader() == "gw-1"));
+    eventually!(|| bench.await_leader() == "gw-1");
     let former = nodes.iter().find(|node| node.is_called("gw-2"));
     let former = former.expect("gw-2");
-    assert!(
-        former.await_log("transferring leadership"),
-        "{}",
-        former.log()
-    );
+    former.expect_log("transferring leadership");
 }
 
 /// The autopilot gives the vote of a voter that stays silent to an observer, and leaves a voter alone
 /// that comes back in time.
 #[test]
 fn the_autopilot_keeps_three_voters() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = format!("--autopilot 3 --autopilot-dwell 3s {}", bench.insecure());
     let mut nodes: Vec<Process> = ["gw-1", "gw-2", "gw-3"]
         .map(|id| bench.process(&bench.node(id, &flags)))
         .into();
     bench.await_leader();
     nodes.push(observer(&bench, "spare"));
-    let at = nodes.iter().position(|node| node.is_called("gw-3"));
-    nodes.remove(at.expect("gw-3")).kill();
+    take_node(&mut nodes, "gw-3").kill();
     let replaced = || members(&bench) == ["gw-1", "gw-2", "spare"];
-    assert!(wait_for(PATIENCE, replaced), "{:?}", members(&bench));
+    eventually!(replaced, "{:?}", members(&bench));
     let told = || nodes.iter().any(|node| node.log().contains("autopilot"));
-    assert!(wait_for(PATIENCE, told), "it says what it does");
+    eventually!(told, "it says what it does");
     // A removed node learns it when it is back.
     let mut late = bench.process(&bench.node("gw-3", &flags));
-    assert_eq!(late.exit_code(), Some(7), "{}", late.log());
+    late.expect_exit(7);
 }
 
 /// Settings are the cluster's: changed once, they hold everywhere, and outlive a restart.
 #[test]
 fn settings_are_replicated() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let mut nodes = bench.cluster(&bench.insecure());
-    bench.await_leader();
-    let flags = bench.insecure();
+    let bench = bench_or_skip!();
+    let mut nodes = bench.cluster_with_leader();
     let changed = bench
-        .run(&format!(
-            "settings --lease 2s --lease-reads on -o json {flags}"
-        ))
-        .expect_exit(0)
+        .ask_ok("settings --lease 2s --lease-reads on -o json")
         .json();
     assert_eq!(changed["lease_ms"], 2_000);
     assert_eq!(changed["lease_reads"], true);
-    bench.run(&format!("put door open {flags}")).expect_exit(0);
-    assert_eq!(bench.run(&format!("get door {flags}")).stdout, "open");
+    bench.ask_ok("put door open");
+    assert_eq!(bench.ask("get door").stdout, "open");
     nodes.clear();
-    let _nodes = bench.cluster(&flags);
-    bench.await_leader();
-    let shown = bench
-        .run(&format!("settings -o json {flags}"))
-        .expect_exit(0)
-        .json();
+    let _nodes = bench.cluster_with_leader();
+    let shown = bench.ask_ok("settings -o json").json();
     assert_eq!(shown["lease_ms"], 2_000);
-    let wrong = bench.run(&format!("settings --lease 1ms {flags}"));
-    assert!(wrong.stderr.contains("10 ms"), "{wrong:?}");
+    let wrong = bench.ask("settings --lease 1ms");
+    wrong.assert_stderr_has("10 ms");
     wrong.expect_exit(1);
 }

@@ -1,6 +1,6 @@
 //! What clients that are gone cost a node.
 
-use testkit::{Bench, Usage, require_mosquitto, runtime};
+use testkit::{Bench, Usage, bench_or_skip, runtime};
 
 /// Each client is a process of its own to the node, as a command is.
 fn come_and_go(bench: &Bench, clients: usize) {
@@ -20,10 +20,8 @@ fn come_and_go(bench: &Bench, clients: usize) {
 /// Each used to cost 6.5 KiB for good.
 #[test]
 fn clients_that_are_gone_cost_next_to_nothing() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let node = bench.lone_leader();
     come_and_go(&bench, 200);
     let resident_kib = || (Usage::of(node.child.id()).resident_mib * 1024.0) as u64;
     let before = resident_kib();

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use testkit::machines::now;
-use testkit::{Bench, Process, SlowPath, require_mosquitto, wait_for};
+use testkit::{Bench, SlowPath, logs_of, require_mosquitto, wait_for};
 
 /// How long a first start may take, until three have a vote.
 const FIRST_START: Duration = Duration::from_secs(180);
@@ -38,7 +38,7 @@ fn run_plant(round_trip: Duration, has_witness: bool, time: Duration) -> (String
         bench.machine("b", &flags()),
         third,
     ];
-    let logs = || machines.iter().map(Process::log).collect::<String>();
+    let logs = || logs_of(&machines);
     let has_started = || !bench.lives().is_empty();
     assert!(wait_for(FIRST_START, has_started), "{}", logs());
     let from = bench.lives()[0].from;
@@ -51,7 +51,7 @@ fn run_plant(round_trip: Duration, has_witness: bool, time: Duration) -> (String
         .map(|life| life.until.min(end).saturating_sub(life.from))
         .sum();
     let has_three_votes = || {
-        let status = bench.run(&format!("status {}", bench.insecure()));
+        let status = bench.ask("status");
         status.stdout.contains("3 of 3 voters online")
     };
     assert!(wait_for(FIRST_START, has_three_votes), "{}", logs());

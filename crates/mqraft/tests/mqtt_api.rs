@@ -5,7 +5,10 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use testkit::page::{Block, blocks, comparable};
-use testkit::{Bench, Mosquitto, PATIENCE, Process, VOTERS, require_mosquitto, wait_for};
+use testkit::{
+    Bench, Mosquitto, PATIENCE, Process, Text, VOTERS, bench_or_skip, eventually, require,
+    require_mosquitto, wait_for,
+};
 
 const DOC: &str = include_str!("../../../docs/mqtt-api.md");
 const README: &str = include_str!("../../../README.md");
@@ -46,7 +49,7 @@ impl Listener {
         let before = bench.broker().log().matches(&filter).count();
         let process = Process::start(shell(&format!("exec {words}")), bench);
         let subscribed = || bench.broker().log().matches(&filter).count() > before;
-        assert!(wait_for(PATIENCE, subscribed), "{words}");
+        eventually!(subscribed, "{words}");
         Listener(process)
     }
 
@@ -56,8 +59,11 @@ impl Listener {
 
     /// Waits for the end, and returns all messages.
     fn finish(mut self) -> String {
-        let ended = wait_for(PATIENCE, || self.0.has_ended());
-        assert!(ended, "still waiting, after {:?}", self.heard());
+        eventually!(
+            || self.0.has_ended(),
+            "still waiting, after {:?}",
+            self.heard()
+        );
         self.heard()
     }
 }
@@ -127,11 +133,8 @@ fn check(page: &str, least: usize, bench: &mut Bench) {
 /// The page's commands in its order, each with the answer that the page shows.
 #[test]
 fn the_page_is_what_happens() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
+    require!(tools_or_skip());
     let _nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     check(DOC, 7, &mut bench);
@@ -149,7 +152,7 @@ fn ask(bench: &Bench, flags: &str, json: &str) -> String {
 }
 
 fn ask_within(seconds: u64, bench: &Bench, flags: &str, json: &str) -> String {
-    let port = bench.broker.as_ref().expect("a broker").port();
+    let port = bench.mosquitto().port();
     output(&format!(
         "mosquitto_rr -h 127.0.0.1 -p {port} -W {seconds} -t raft/plant-a/req/panel \
          -e raft/plant-a/req/panel/1 {flags} -m '{json}' 2>/dev/null"
@@ -159,17 +162,14 @@ fn ask_within(seconds: u64, bench: &Bench, flags: &str, json: &str) -> String {
 /// Until gw-1 answers: any other leader would soon hand over to it.
 fn await_answers(bench: &Bench) {
     let answered = || ask(bench, "", r#"{"op":"leader"}"#).contains("gw-1");
-    assert!(wait_for(PATIENCE, answered), "gw-1 does not answer");
+    eventually!(answered, "gw-1 does not answer");
 }
 
 /// A file is sent as it is, and Windows saves it in its own ways.
 #[test]
 fn a_request_is_read_however_it_was_saved() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
+    require!(tools_or_skip());
     let lone = bench.lone_node("gw-1");
     let _node = bench.process(&format!("{lone} --cluster plant-a --requests"));
     await_answers(&bench);
@@ -189,28 +189,21 @@ fn a_request_is_read_however_it_was_saved() {
         listener.finish()
     };
     let clean = send(request.into());
-    assert!(
-        clean.contains("Köln") && !clean.contains("error"),
-        "{clean}"
-    );
+    clean.assert_contains("Köln");
+    clean.assert_lacks("error");
     assert_eq!(send(marked.clone().into()), clean);
     assert_eq!(send(utf16), clean);
     let refused = send(b"{\"op\":\"get\",\"key\":\"K\xf6ln\"}".to_vec());
-    assert!(
-        refused.contains("bad_request") && refused.contains("save it as UTF-8"),
-        "{refused}"
-    );
+    refused.assert_contains("bad_request");
+    refused.assert_contains("save it as UTF-8");
 }
 
 /// After kill -9 of the leader the next one answers, and brings the mirror up to date: also what was
 /// deleted, and what another client put there, while there was no leader.
 #[test]
 fn the_next_leader_answers_and_mirrors() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
+    require!(tools_or_skip());
     let mut nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     for key in ["door/1", "door/2", "door/+"] {
@@ -229,7 +222,7 @@ fn the_next_leader_answers_and_mirrors() {
         lines
     };
     let all = ["door/%2B=open", "door/1=open", "door/2=open"];
-    assert!(wait_for(PATIENCE, || kept() == all), "{:?}", kept());
+    eventually!(|| kept() == all, "{:?}", kept());
     let leader = await_leader(&bench);
     let at = nodes
         .iter()
@@ -242,9 +235,9 @@ fn the_next_leader_answers_and_mirrors() {
         ));
     }
     let delete = r#"{"op":"delete","key":"door/+","id":"once"}"#;
-    assert!(wait_for(PATIENCE, || ask(&bench, "", delete).contains("true")));
+    eventually!(|| ask(&bench, "", delete).contains("true"));
     let rest = ["door/1=open", "door/2=open"];
-    assert!(wait_for(PATIENCE, || kept() == rest), "{:?}", kept());
+    eventually!(|| kept() == rest, "{:?}", kept());
 }
 
 fn await_leader(bench: &Bench) -> String {
@@ -257,11 +250,8 @@ fn await_leader(bench: &Bench) -> String {
 /// have a request done twice by the broker's keeping it.
 #[test]
 fn a_request_cannot_reach_beyond_its_own_topic() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
+    require!(tools_or_skip());
     let port = bench.broker().port();
     let everything =
         format!("mosquitto_sub -p {port} -v -t 'raft/#' -t elsewhere -T 'raft/plant-a/rpc/#'");
@@ -284,7 +274,7 @@ fn a_request_cannot_reach_beyond_its_own_topic() {
         "mosquitto_pub -p {port} -r -q 1 -t raft/plant-a/req/other -m '{{\"op\":\"put\",\"key\":\"door/1\",\"value\":\"x\"}}'"
     ));
     let refusals = || listener.heard().matches("an answer goes below").count() == wrong.len();
-    assert!(wait_for(PATIENCE, refusals), "{}", listener.heard());
+    eventually!(refusals, "{}", listener.heard());
     let heard = listener.heard();
     for line in heard
         .lines()
@@ -301,25 +291,20 @@ fn a_request_cannot_reach_beyond_its_own_topic() {
     );
     // What is retained is a request once, while it is new; the copy that the broker keeps is ignored.
     let done = || ask(&bench, "", r#"{"op":"get","key":"door/1"}"#).contains("\"x\"");
-    assert!(wait_for(PATIENCE, done));
+    eventually!(done);
     assert!(answer_to(&bench, r#"{"op":"put","key":"door/1","value":"y"}"#).contains("true"));
     let leader = await_leader(&bench);
     let to = if leader == "gw-2" { "gw-3" } else { "gw-2" };
-    let transfer = format!("transfer {to} --cluster plant-a {}", bench.insecure());
-    bench.run(&transfer).expect_exit(0);
-    assert!(wait_for(PATIENCE, || ask(&bench, "", r#"{"op":"leader"}"#)
-        .contains(to)));
+    bench.ask_ok(&format!("transfer {to} --cluster plant-a"));
+    eventually!(|| ask(&bench, "", r#"{"op":"leader"}"#).contains(to));
     assert!(answer_to(&bench, r#"{"op":"get","key":"door/1"}"#).contains("\"y\""));
 }
 
 /// A flood of one name is refused, costs the others nothing, and the cluster does not lose its leader.
 #[test]
 fn a_flood_is_refused_and_the_cluster_goes_on() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
+    require!(tools_or_skip());
     let nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     let term = answer_to(&bench, r#"{"op":"leader"}"#);
@@ -332,9 +317,9 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
     );
     let mut flood = shell(&flood).spawn().expect("sh starts");
     let busy = || listener.heard().contains("ask again in a second");
-    assert!(wait_for(PATIENCE, busy), "heard: {}", listener.heard());
+    eventually!(busy, "heard: {}", listener.heard());
     let is_led = || ask(&bench, "", r#"{"op":"leader"}"#) == term;
-    assert!(wait_for(PATIENCE, is_led), "{}", nodes[0].log());
+    nodes[0].expect_soon(is_led);
     assert!(flood.wait().expect("it ends").success());
     assert_eq!(
         answer_to(&bench, r#"{"op":"leader"}"#),
@@ -353,9 +338,7 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
 #[test]
 fn the_acl_of_the_page_is_enough_and_binds_the_name() {
     require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
+    require!(tools_or_skip());
     let acl = DOC
         .split("```acl\n")
         .nth(1)
@@ -367,13 +350,13 @@ fn the_acl_of_the_page_is_enough_and_binds_the_name() {
         .acl(acl.expect("the page has an ACL"))
         .start();
     let mut bench = Bench::of(broker);
-    std::fs::write(bench.path("password"), "n").expect("a file");
+    bench.write("password", "n");
     let password = bench.path("password").display().to_string();
     let login = format!("--username node --password-file {password}");
     let _nodes = cluster(&bench, &format!("{} {login} {FLAGS}", bench.insecure()));
     let panel = "-u panel -P p";
     let put = r#"{"op":"put","key":"door/1","value":"open"}"#;
-    assert!(wait_for(PATIENCE, || ask(&bench, panel, put).contains("true")));
+    eventually!(|| ask(&bench, panel, put).contains("true"));
     let port = bench.broker().port();
     // Under another name the panel gets no answer.
     let as_other = format!(
@@ -388,7 +371,7 @@ fn the_acl_of_the_page_is_enough_and_binds_the_name() {
         ))
     };
     let mirrored = || seen("raft/plant-a/#").contains("raft/plant-a/kv/door/1 open\n");
-    assert!(wait_for(PATIENCE, mirrored));
+    eventually!(mirrored);
     assert!(seen("raft/plant-a/leader").contains("gw-"));
     assert_eq!(seen("raft/plant-a/nodes/+/status").lines().count(), 3);
     assert_eq!(
@@ -401,20 +384,15 @@ fn the_acl_of_the_page_is_enough_and_binds_the_name() {
 /// Off is off: without the flags no node answers and nothing is mirrored.
 #[test]
 fn it_is_off_by_default() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
+    require!(tools_or_skip());
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let node = bench.process(&format!(
         "{} {flags}",
         bench.lone_node_without_flags("gw-1")
     ));
-    assert!(node.await_log("became leader"));
-    bench
-        .run(&format!("put door/1 open {flags}"))
-        .expect_exit(0);
+    node.expect_log("became leader");
+    bench.run_ok(&format!("put door/1 open {flags}"));
     assert_eq!(ask(&bench, "", r#"{"op":"leader"}"#), "");
     let port = bench.broker().port();
     let clients = bench.broker().log();
@@ -427,11 +405,8 @@ fn it_is_off_by_default() {
 /// A key that goes with a lease is its holder's: requests read it, and do not change it.
 #[test]
 fn a_key_with_a_lease_is_its_holders() {
-    require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
+    require!(tools_or_skip());
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let lone = bench.lone_node_without_flags("gw-1");
     let _node = bench.process(&format!("{lone} {flags} {FLAGS}"));
@@ -439,7 +414,7 @@ fn a_key_with_a_lease_is_its_holders() {
     let grant = bench.run(&format!("lease grant 1m -o json {flags}"));
     let lease = grant.expect_exit(0).json()["lease"].clone();
     let put = format!("put door/1 held --lease {lease} {flags}");
-    bench.run(&put).expect_exit(0);
+    bench.run_ok(&put);
     for change in [
         r#"{"op":"put","key":"door/1","value":"taken"}"#,
         r#"{"op":"cas","key":"door/1","expected":"held","value":"taken"}"#,
@@ -450,9 +425,7 @@ fn a_key_with_a_lease_is_its_holders() {
     }
     let get = r#"{"op":"get","key":"door/1"}"#;
     assert!(answer_to(&bench, get).contains("\"held\""));
-    bench
-        .run(&format!("lease revoke {lease} {flags}"))
-        .expect_exit(0);
+    bench.run_ok(&format!("lease revoke {lease} {flags}"));
     let put = r#"{"op":"put","key":"door/1","value":"free"}"#;
     assert!(answer_to(&bench, put).contains("\"applied\":true"));
 }
@@ -461,9 +434,7 @@ fn a_key_with_a_lease_is_its_holders() {
 #[test]
 fn a_value_too_large_for_the_broker_does_not_hold_up_the_mirror() {
     require_mosquitto!();
-    if !tools_or_skip() {
-        return;
-    }
+    require!(tools_or_skip());
     let broker = Mosquitto::builder().line("max_packet_size 20000").start();
     let mut bench = Bench::of(broker);
     let flags = format!("{} --cluster plant-a", bench.insecure());
@@ -473,7 +444,7 @@ fn a_value_too_large_for_the_broker_does_not_hold_up_the_mirror() {
         let wide = Bench::start();
         let wide_flags = format!("{} --cluster plant-a", wide.insecure());
         let mut node = bench.process(&format!("{lone} {wide_flags}"));
-        assert!(node.await_log("became leader"), "{}", node.log());
+        node.expect_log("became leader");
         let value = "x".repeat(30_000);
         wide.run(&format!("put door/1 {value} {wide_flags}"))
             .expect_exit(0);
@@ -483,12 +454,12 @@ fn a_value_too_large_for_the_broker_does_not_hold_up_the_mirror() {
         bench.broker().port()
     };
     let node = bench.process(&format!("{lone} {flags} {FLAGS}"));
-    assert!(node.await_log("door/1 is not mirrored"), "{}", node.log());
+    node.expect_log("door/1 is not mirrored");
     let mirrored = || {
         let words = format!(
             "mosquitto_sub -p {port} -t 'raft/plant-a/kv/#' --retained-only -W 1 -F %t 2>/dev/null"
         );
         output(&words) == "raft/plant-a/kv/door/2\n"
     };
-    assert!(wait_for(PATIENCE, mirrored));
+    eventually!(mirrored);
 }

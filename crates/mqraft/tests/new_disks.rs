@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::machines::{Life, now};
-use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, Mosquitto, Process, bench_or_skip, require_mosquitto, wait_for};
 
 /// Two claims have to run out, one after the other.
 const TWO_CLAIMS: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ fn boot(bench: &Bench, id: &str) -> Process {
 }
 
 fn ask(bench: &Bench, words: &str) -> String {
-    bench.run(&format!("{words} {}", bench.insecure())).stdout
+    bench.ask(words).stdout
 }
 
 fn await_status(bench: &Bench, words: &str) {
@@ -28,8 +28,7 @@ fn await_status(bench: &Bench, words: &str) {
 }
 
 fn put(bench: &Bench, key: &str) {
-    let words = format!("put {key} open {}", bench.insecure());
-    bench.run(&words).expect_exit(0);
+    bench.ask_ok(&format!("put {key} open"));
 }
 
 /// The machines die, and the broker forgets what it had retained.
@@ -67,8 +66,7 @@ fn assert_highest_token(bench: &Bench) {
 
 #[test]
 fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let machines = ["a", "b", "c"].map(|id| boot(&bench, id));
     await_status(&bench, "3 of 3 voters online");
     put(&bench, "door");
@@ -82,7 +80,7 @@ fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
     let (b, c) = (boot(&bench, "b"), boot(&bench, "c"));
     await_program(&bench, cut, &[&b, &c]);
     assert_highest_token(&bench);
-    assert!(a.await_log("takes precedence"), "{}", a.log());
+    a.expect_log("takes precedence");
     for _ in 0..5 {
         assert_eq!(ask(&bench, "get door").trim(), "open");
     }
@@ -93,8 +91,7 @@ fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
 
 #[test]
 fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let mut a = boot(&bench, "a");
     await_program(&bench, Duration::ZERO, &[&a]);
     a.signal(Signal::TERM);
@@ -117,7 +114,7 @@ fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
     await_program(&bench, cut, &[&a]);
 
     let b = boot(&bench, "b");
-    assert!(b.await_log("put back from an old copy"), "{}", b.log());
+    b.expect_log("put back from an old copy");
     let (c, met) = (boot(&bench, "c"), now());
     await_program(&bench, met, &[&a, &b, &c]);
     assert_highest_token(&bench);
@@ -127,13 +124,12 @@ fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
 
 #[test]
 fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut a = boot(&bench, "a");
     let b = bench.machine("b", &format!("--join {}", bench.insecure()));
     await_program(&bench, Duration::ZERO, &[&a, &b]);
     let is_member = || ask(&bench, "member list").contains("learner");
-    assert!(wait_for(PATIENCE, is_member), "{}", b.log());
+    b.expect_soon(is_member);
     a.kill();
     bench.replace_disk("a");
     let (a, replaced) = (boot(&bench, "a"), now());
@@ -147,8 +143,7 @@ fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
     require_mosquitto!();
     for (state, voters) in [("stopping", "1 of 3"), ("running", "1 of 1")] {
         let bench = Bench::start();
-        let systemctl = bench.path("systemctl");
-        fs::write(&systemctl, format!("#!/bin/sh\necho {state}\n")).unwrap();
+        let systemctl = bench.write("systemctl", format!("#!/bin/sh\necho {state}\n"));
         fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
         let path = format!(
             "{}:{}",

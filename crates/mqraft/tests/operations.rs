@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, Process, Text, bench_or_skip, eventually};
 
 const RAISE: u64 = 1 << 32;
 
@@ -21,19 +21,17 @@ const RAISE: u64 = 1 << 32;
 /// begins with it, and nothing that the old one gave out is given out again.
 #[test]
 fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
-    let nodes = bench.cluster(&flags);
-    bench.await_leader();
+    let nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > 200));
+    eventually!(|| writer.acknowledged() > 200);
 
     let save = |file: &str, words: &str| {
         let before = writer.acknowledged();
         let file = bench.path(file);
         let save = format!("snapshot save {} {words} {flags}", file.display());
-        bench.run(&save).expect_exit(0);
+        bench.run_ok(&save);
         (before, inspect(&bench, &file))
     };
     for (file, words) in [
@@ -67,30 +65,25 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
     let (file, dir) = (bench.path("last"), bench.path("restored"));
     let (file, dir) = (file.display(), dir.display());
     let restore = format!("snapshot restore {file} --data-dir {dir} --id gw-9 -o json");
-    let restored = bench.run(&restore).expect_exit(0).json();
+    let restored = bench.run_ok(&restore).json();
     assert_eq!(
         restored["revision"],
         saved["revision"].as_u64().unwrap() + RAISE
     );
     assert_ne!(restored["formation"], saved["formation"]);
-    let again = bench.run(&restore).expect_exit(6);
-    assert!(again.stderr.contains("is not empty"), "{again:?}");
+    bench.run(&restore).expect_failure(6, "is not empty");
 
-    let _node = bench.process(&format!("node --id gw-9 --data-dir {dir} {flags}"));
+    let _node = bench.launch(&format!("node --id gw-9 --data-dir {dir}"));
     bench.await_leader();
     assert_holds(&bench, 0..before);
-    let put = bench
-        .run(&format!("put after restore -o json {flags}"))
-        .expect_exit(0);
+    let put = bench.ask_ok("put after restore -o json");
     // A node that begins at zero takes terms and indexes that begin so high.
     let dir = bench.path("gw-8").display().to_string();
-    let _empty = bench.process(&format!("node --id gw-8 --data-dir {dir} {flags}"));
+    let _empty = bench.launch(&format!("node --id gw-8 --data-dir {dir}"));
     let followed = format!("get --stale --from gw-8 after {flags}");
-    assert!(wait_for(PATIENCE, || bench.run(&followed).stdout == "restore"));
-    bench
-        .run(&format!("member add gw-8 {flags}"))
-        .expect_exit(0);
-    bench.run(&format!("put with two {flags}")).expect_exit(0);
+    eventually!(|| bench.run(&followed).stdout == "restore");
+    bench.ask_ok("member add gw-8");
+    bench.ask_ok("put with two");
     let new = status_of(&bench, "gw-9");
     assert_eq!(new["voters"], serde_json::json!(["gw-8", "gw-9"]));
     let grown = |what: &str| (new[what].as_u64().unwrap(), old[what].as_u64().unwrap());
@@ -108,16 +101,14 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
 /// What is no whole snapshot is refused with a reason, and nothing is made of it.
 #[test]
 fn a_damaged_snapshot_is_refused_with_a_reason() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
-    bench.run(&format!("put door open {flags}")).expect_exit(0);
+    let _node = bench.lone_leader();
+    bench.ask_ok("put door open");
     let file = bench.path("good");
     let save = format!("snapshot save {} {flags}", file.display());
-    bench.run(&save).expect_exit(0);
-    bench.run(&save).expect_exit(0); // Once more, in its place.
+    bench.run_ok(&save);
+    bench.run_ok(&save); // Once more, in its place.
     assert_eq!(inspect(&bench, &file)["keys"], 1);
 
     let good = fs::read(&file).unwrap();
@@ -139,14 +130,13 @@ fn a_damaged_snapshot_is_refused_with_a_reason() {
         let restore = format!("snapshot restore {file} --data-dir {never} --id gw-1");
         for command in [format!("snapshot inspect {file}"), restore] {
             let refused = bench.run(&command).expect_exit(6);
-            assert!(refused.stderr.contains(word), "{refused:?}");
-            assert!(refused.stderr.contains(&file.to_string()), "{refused:?}");
+            refused.assert_stderr_has(word);
+            refused.assert_stderr_has(&file.to_string());
         }
         assert!(!dir.exists());
     }
     let absent = format!("snapshot save x --from gw-7 --timeout 1s {flags}");
-    let absent = bench.run(&absent).expect_exit(4);
-    assert!(absent.stderr.contains("gw-7"), "{absent:?}");
+    bench.run(&absent).expect_failure(4, "gw-7");
     assert!(!bench.path("x").exists());
 }
 
@@ -156,23 +146,21 @@ fn a_damaged_snapshot_is_refused_with_a_reason() {
 /// and a node of the old cluster that comes back does not mix with the new one.
 #[test]
 fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
-    let mut nodes = bench.cluster(&flags);
-    bench.await_leader();
+    let mut nodes = bench.cluster_with_leader();
     let mut writer = Writer::start(&bench);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > 100));
+    eventually!(|| writer.acknowledged() > 100);
     let both = writer.stop();
     // Everything acknowledged so far is on the third node too.
     let held = || {
         let index = |node: &str, what: &str| status_of(&bench, node)[what].as_u64();
         index("gw-3", "last_index") >= index("gw-1", "commit_index")
     };
-    assert!(wait_for(PATIENCE, held));
+    eventually!(held);
     nodes[2].kill();
     writer = Writer::from(&bench, both);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > both + 50));
+    eventually!(|| writer.acknowledged() > both + 50);
     let last = writer.stop();
     let live = &mut nodes[..2];
     live.iter_mut().for_each(Process::kill);
@@ -182,7 +170,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
         let before = files(&from);
         let (shown, to) = (from.display(), to.display());
         let recover = format!("recover --unsafe --data-dir {shown} --to {to} -o json");
-        let said = bench.run(&recover).expect_exit(0).json();
+        let said = bench.run_ok(&recover).json();
         assert_eq!(files(&from), before, "the directory is only read");
         said
     };
@@ -200,7 +188,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
     assert!(third["keys"].as_u64() >= Some(both) && third["keys"].as_u64() < Some(last));
     let dir = bench.path("new-3").display().to_string();
     {
-        let _alone = bench.process(&format!("node --id gw-3 --data-dir {dir} {flags}"));
+        let _alone = bench.launch(&format!("node --id gw-3 --data-dir {dir}"));
         bench.await_leader();
         assert_holds(&bench, 0..both);
         let lost = format!("get key-{} {flags}", last - 1);
@@ -208,7 +196,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
     }
 
     let dir = bench.path(&node.replace("gw", "new")).display().to_string();
-    let new = bench.process(&format!("node --id {node} --data-dir {dir} {flags}"));
+    let new = bench.launch(&format!("node --id {node} --data-dir {dir}"));
     bench.await_leader();
     assert_holds(&bench, 0..last);
     let term = status_of(&bench, &node)["term"].as_u64();
@@ -220,19 +208,9 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
         .filter(|id| *id != node)
         .map(|id| bench.process(&bench.node(id, &flags)))
         .collect();
-    assert!(
-        new.await_log("with the same name and cluster key"),
-        "{}",
-        new.log()
-    );
-    assert!(
-        old[0].await_log("with the same name and cluster key"),
-        "{}",
-        old[0].log()
-    );
-    assert!(wait_for(PATIENCE, || old
-        .iter()
-        .any(|old| old.log().contains("became leader"))));
+    new.expect_log("with the same name and cluster key");
+    old[0].expect_log("with the same name and cluster key");
+    eventually!(|| old.iter().any(|old| old.log().contains("became leader")));
     let still = status_of(&bench, &node);
     assert_eq!(
         still["term"].as_u64(),
@@ -246,22 +224,17 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
 /// in it, is refused.
 #[test]
 fn recover_is_refused_unless_it_is_meant() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let node = bench.lone_leader();
     let (from, to) = (bench.path("gw-1"), bench.path("new"));
     let recover = |words: &str| {
         let (from, to) = (from.display(), to.display());
         bench.run(&format!("recover {words} --data-dir {from} --to {to}"))
     };
     let refused = recover("").expect_exit(2);
-    assert!(
-        refused.stderr.contains("lost") && refused.stderr.contains("--unsafe"),
-        "{refused:?}"
-    );
-    let refused = recover("--unsafe").expect_exit(6);
-    assert!(refused.stderr.contains("in use"), "{refused:?}");
+    refused.assert_stderr_has("lost");
+    refused.assert_stderr_has("--unsafe");
+    recover("--unsafe").expect_failure(6, "in use");
     assert!(!to.exists());
     drop(node);
 
@@ -269,19 +242,18 @@ fn recover_is_refused_unless_it_is_meant() {
     let flags = bench.insecure();
     let waiting = format!("node --id a --voters a,b,c --data-dir {never} {flags}");
     let waiting = bench.process(&waiting);
-    assert!(waiting.await_log("connected"), "{}", waiting.log());
+    waiting.expect_log("connected");
     drop(waiting);
     let to = bench.path("of-nothing").display().to_string();
     let refused = format!("recover --unsafe --data-dir {never} --to {to}");
-    let refused = bench.run(&refused).expect_exit(6);
-    assert!(refused.stderr.contains("nothing in it"), "{refused:?}");
+    bench.run(&refused).expect_failure(6, "nothing in it");
     let absent = format!("recover --unsafe --data-dir {never}-absent --to {to}");
     bench.run(&absent).expect_exit(6);
     let rest = bench.path("rest");
     fs::create_dir(&rest).expect("a directory");
     let damaged = format!("recover --unsafe --data-dir {} --to {to}", rest.display());
     let refused = bench.run(&damaged).expect_exit(6).stderr;
-    assert!(refused.contains("Keep it as it is"), "{refused}");
+    refused.assert_contains("Keep it as it is");
     assert!(!Path::new(&to).exists());
 
     let text = recover("--unsafe --id gw-5").expect_exit(0).stdout;
@@ -291,7 +263,7 @@ fn recover_is_refused_unless_it_is_meant() {
         "gw-5",
         "begins at",
     ] {
-        assert!(text.contains(words), "{words}: {text}");
+        text.assert_contains(words);
     }
 }
 
@@ -302,11 +274,10 @@ fn recover_is_refused_unless_it_is_meant() {
 /// opens nothing.
 #[test]
 fn a_key_is_rotated_under_load_without_an_outage() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let key = bench.path("key");
     let shown = key.display();
-    bench.run(&format!("keygen {shown}")).expect_exit(0);
+    bench.run_ok(&format!("keygen {shown}"));
     let old = bench.path("old-key");
     fs::copy(&key, &old).unwrap();
     let ids = ["gw-1", "gw-2", "gw-3"];
@@ -320,11 +291,11 @@ fn a_key_is_rotated_under_load_without_an_outage() {
     });
     let status = || bench.run(&format!("status -o json {flags}")).json();
     let writes = format!("put begun yes {flags}");
-    assert!(wait_for(PATIENCE, || bench.run(&writes).code == Some(0)));
+    eventually!(|| bench.run(&writes).code == Some(0));
     let writer = Writer::with_key(&bench, &key);
     let goes_on = || {
         let before = writer.acknowledged();
-        assert!(wait_for(PATIENCE, || writer.acknowledged() > before + 20));
+        eventually!(|| writer.acknowledged() > before + 20);
     };
     goes_on();
     let before = status()["nodes"][0]["term"].as_u64().unwrap();
@@ -332,7 +303,7 @@ fn a_key_is_rotated_under_load_without_an_outage() {
     let mut seen = vec![keys_of(&bench, &flags)];
     for step in ["--add", "--promote", "--finish"] {
         let rotate = format!("key rotate --key-file {shown} {step}");
-        bench.run(&rotate).expect_exit(0);
+        bench.run_ok(&rotate);
         let again = bench.run(&rotate).expect_exit(1);
         assert!(
             !again.stderr.is_empty(),
@@ -350,7 +321,7 @@ fn a_key_is_rotated_under_load_without_an_outage() {
             let keys = keys_of(&bench, &flags);
             keys.len() == 3 && keys.iter().all(|k| *k == keys[0] && k.len() == wanted)
         };
-        assert!(wait_for(PATIENCE, arrived), "{:?}", keys_of(&bench, &flags));
+        eventually!(arrived, "{:?}", keys_of(&bench, &flags));
         seen.push(keys_of(&bench, &flags));
     }
     let one_node: Vec<&Vec<String>> = seen.iter().map(|keys| &keys[0]).collect();
@@ -387,36 +358,29 @@ fn a_key_is_rotated_under_load_without_an_outage() {
     };
     let refused = format!("{} --timeout 1s", get(&old));
     bench.run(&refused).expect_exit(4);
-    assert!(
-        nodes[0].1.await_log("sealed under another key"),
-        "{}",
-        nodes[0].1.log()
-    );
-    bench.run(&get(&key)).expect_exit(0);
+    nodes[0].1.expect_log("sealed under another key");
+    bench.run_ok(&get(&key));
     let last = format!("get key-{} {flags}", written - 1);
-    bench.run(&last).expect_exit(0);
+    bench.run_ok(&last);
 }
 
 /// A key file that cannot be used leaves the keys as they are, and the node says why.
 #[test]
 fn a_node_keeps_its_keys_when_the_file_is_no_good() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let key = bench.path("key");
-    bench
-        .run(&format!("keygen {}", key.display()))
-        .expect_exit(0);
+    bench.run_ok(&format!("keygen {}", key.display()));
     let good = fs::read_to_string(&key).unwrap();
     let flags = format!("--broker {} --key-file {}", bench.url(), key.display());
     let lone = bench.lone_node_without_flags("gw-1");
     let node = bench.process(&format!("{lone} {flags}"));
-    assert!(node.await_log("became leader"), "{}", node.log());
+    node.expect_log("became leader");
     fs::write(&key, "mqraft-key-1:beef").unwrap();
     node.signal(Signal::HUP);
-    assert!(node.await_log("the old one stays in use"), "{}", node.log());
+    node.expect_log("the old one stays in use");
     fs::write(&key, good).unwrap();
     let put = format!("put door open {flags}");
-    assert!(wait_for(PATIENCE, || bench.run(&put).code == Some(0)));
+    eventually!(|| bench.run(&put).code == Some(0));
 }
 
 /// The keys that each node accepts, first the one that it seals with.
@@ -431,7 +395,7 @@ fn keys_of(bench: &Bench, flags: &str) -> Vec<Vec<String>> {
 #[track_caller]
 fn inspect(bench: &Bench, file: &Path) -> Value {
     let inspect = format!("snapshot inspect {} -o json", file.display());
-    bench.run(&inspect).expect_exit(0).json()
+    bench.run_ok(&inspect).json()
 }
 
 /// What a node says of itself, once it answers.
@@ -439,7 +403,7 @@ fn inspect(bench: &Bench, file: &Path) -> Value {
 fn status_of(bench: &Bench, node: &str) -> Value {
     let mut status = Value::Null;
     let answers = || {
-        let answer = bench.run(&format!("status -o json {}", bench.insecure()));
+        let answer = bench.ask("status -o json");
         let nodes = serde_json::from_str::<Value>(&answer.stdout).unwrap_or_default();
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         status = nodes
@@ -448,7 +412,7 @@ fn status_of(bench: &Bench, node: &str) -> Value {
             .unwrap_or_default();
         !status.is_null()
     };
-    assert!(wait_for(PATIENCE, answers), "{node} does not answer");
+    eventually!(answers, "{node} does not answer");
     status
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Bench, PATIENCE, require_mosquitto, wait_for};
+use testkit::{PATIENCE, bench_or_skip, wait_for};
 
 /// Two heartbeats, with their answers.
 const COUNTED: Duration = Duration::from_secs(33);
@@ -12,12 +12,11 @@ const REPLACED: Duration = Duration::from_secs(4);
 
 #[test]
 fn three_quiet_nodes_publish_once_a_second_at_most_and_fail_over_at_once() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let mut nodes = bench.cluster(&format!("--election-timeout 40s {}", bench.insecure()));
     let leader = bench.await_leader();
     let put = format!("put door open {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    bench.run_ok(&put);
 
     // What the cluster says of its own start is over where a whole second has no message.
     let mut published = || bench.broker().log().matches("Received PUBLISH").count();
@@ -36,7 +35,7 @@ fn three_quiet_nodes_publish_once_a_second_at_most_and_fail_over_at_once() {
 
     let killed = Instant::now();
     nodes.retain(|node| !node.is_called(&leader));
-    bench.run(&put).expect_exit(0);
+    bench.run_ok(&put);
     let took = killed.elapsed();
     println!("{rate:.2} publishes a second; a write was done {took:.0?} after kill -9");
     assert!(took < REPLACED, "{took:?}");

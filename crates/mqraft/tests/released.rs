@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, recording, restore};
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, todays_program, wait_for};
+use testkit::{Bench, Process, eventually, require_mosquitto, todays_program};
 
 #[test]
 fn every_recording_is_tested() {
@@ -37,7 +37,7 @@ fn a_cluster_goes_on_with_what_a_release_stored() {
             ))
         };
         let mut nodes: Vec<Process> = ["a", "b", "c"].map(start).into();
-        let ask = |words: &str| bench.run(&format!("{words} {flags}")).expect_exit(0);
+        let ask = |words: &str| bench.run_ok(&format!("{words} {flags}"));
         assert_eq!(ask("list").stdout, expected("expected.txt"));
         assert_eq!(ask("settings").stdout, expected("settings.txt"));
 
@@ -58,7 +58,7 @@ fn a_snapshot_that_a_release_saved_is_restored() {
         let dir = bench.path("anew");
         let (snapshot, dir) = (snapshot.display(), dir.display());
         let restore = format!("snapshot restore {snapshot} --data-dir {dir} --id anew");
-        bench.run(&restore).expect_exit(0);
+        bench.run_ok(&restore);
         let cluster = fs::read_to_string(recorded.join("cluster.txt")).expect("a name");
         let flags = format!("--cluster {cluster} {}", bench.insecure());
         let _node = bench.process(&format!("node --id anew --data-dir {dir} {flags}"));
@@ -68,7 +68,7 @@ fn a_snapshot_that_a_release_saved_is_restored() {
             list = bench.run(&format!("list {flags}")).stdout;
             list == expected
         };
-        assert!(wait_for(PATIENCE, is_whole), "{list}");
+        eventually!(is_whole, "{list}");
     }
 }
 

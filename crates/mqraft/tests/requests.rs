@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::{KeyEvent, KeyRange};
 use rustix::process::Signal;
 use testkit::{
-    Bench, Mosquitto, PATIENCE, Process, Rng, SlowPath, VOTERS, number_from_env, require_mosquitto,
-    wait_for,
+    Bench, Mosquitto, Process, Rng, SlowPath, VOTERS, eventually, number_from_env,
+    require_mosquitto, wait_for,
 };
 use tokio::sync::watch;
 
@@ -45,7 +45,7 @@ struct Stage {
 impl Stage {
     fn set() -> Stage {
         let bench = Bench::of(Mosquitto::builder().nodelay(true).start());
-        let port = bench.broker.as_ref().expect("a broker").port();
+        let port = bench.mosquitto().port();
         let (mut paths, mut nodes) = (BTreeMap::new(), BTreeMap::new());
         for id in VOTERS.split(',') {
             let path = SlowPath::to(port, Duration::ZERO);
@@ -59,7 +59,7 @@ impl Stage {
             nodes,
             bench,
         };
-        assert!(wait_for(PATIENCE, || stage.leader().is_some()), "no leader");
+        eventually!(|| stage.leader().is_some(), "no leader");
         stage
     }
 
@@ -146,13 +146,15 @@ fn requests_are_done_once_or_not_at_all() {
         let calls = calls.lock().expect("is not poisoned");
         calls.iter().filter(|call| call.answer.is_some()).count()
     };
-    assert!(wait_for(PATIENCE, || answered() > 0), "no node answers");
+    eventually!(|| answered() > 0, "no node answers");
     for fault in 1..=faults {
         let before = answered();
         let what = stage.break_something(&mut rng);
         // Requests go on before the next fault: each finds a leader at work.
-        let goes_on = wait_for(PATIENCE, || answered() > before + ASKERS);
-        assert!(goes_on, "no node answers after {what}");
+        eventually!(
+            || answered() > before + ASKERS,
+            "no node answers after {what}"
+        );
         hold(Duration::from_millis(rng.u64(..1_000)));
         println!("{fault:3}  {:7.3} s  {what}", begin.elapsed().as_secs_f64());
     }
@@ -166,7 +168,7 @@ fn requests_are_done_once_or_not_at_all() {
         let changes = changes.lock().expect("is not poisoned");
         changes.last().is_some_and(|last| last.revision >= newest)
     };
-    assert!(wait_for(PATIENCE, seen), "the last changes are not seen");
+    eventually!(seen, "the last changes are not seen");
     let changes = changes.lock().expect("is not poisoned");
     let verdict = judge::judge(&calls, &changes);
     println!(

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, PATIENCE, Process, eventually, require_mosquitto, wait_for};
 
 /// No write may wait longer while a node is restarted: what a cluster waits for a silent leader. A
 /// hand-over takes a small part of it; this is a busy machine's bound.
@@ -40,7 +40,7 @@ impl Site {
         let leader = bench.await_leader();
         assert!(claims.await_one(PATIENCE), "{leader} leads for certain");
         let writer = Writer::start(&bench);
-        assert!(wait_for(PATIENCE, || writer.acknowledged() > 200));
+        eventually!(|| writer.acknowledged() > 200);
         Site {
             nodes: nodes.into(),
             bench,
@@ -57,16 +57,15 @@ impl Site {
         self.writer().longest.store(0, Ordering::Relaxed);
         self.claims.forget();
         let old = &mut self.nodes[number];
-        old.signal(Signal::TERM);
-        assert_eq!(old.exit_code(), Some(0), "{}", old.log());
+        old.expect_exit_on(Signal::TERM, 0);
         let log = old.log();
         let handed_over = log.contains("transferring leadership");
         self.nodes[number] = start(&self.bench, &self.claims, id, flags);
         let follows = || self.nodes[number].log().contains("following gw-");
-        assert!(wait_for(PATIENCE, follows), "{}", self.nodes[number].log());
+        self.nodes[number].expect_soon(follows);
         let before = self.writer().acknowledged();
         let goes_on = || self.writer().acknowledged() > before + 100;
-        assert!(wait_for(PATIENCE, goes_on), "no more writes after {id}");
+        eventually!(goes_on, "no more writes after {id}");
         assert!(self.claims.await_one(PATIENCE));
         let longest = self.writer().longest.load(Ordering::Relaxed);
         Step {
@@ -227,17 +226,17 @@ fn a_rolling_upgrade_costs_a_change_of_the_leader() {
             let refused = format!("member demote gw-3 --timeout 300ms {flags}");
             let refused = site.bench.run(&refused);
             assert_ne!(refused.code, Some(0), "{refused:?}");
-            assert!(refused.stderr.contains("older"), "{refused:?}");
+            refused.assert_stderr_has("older");
             let step = site.restart(number, "");
             step.print("upgrade");
             assert!(!step.handed_over, "not beside an older node");
             assert!(step.pause < 2 * PAUSE, "a write took {:?}", step.pause);
         }
         for node in &site.nodes {
-            assert!(!node.log().contains("frame version"), "{}", node.log());
+            node.assert_not_logged("frame version");
         }
         let change = format!("member demote gw-3 --timeout 30s {flags}");
-        site.bench.run(&change).expect_exit(0);
+        site.bench.run_ok(&change);
         let step = site.restart(0, "");
         step.print("restart");
         assert_eq!(step.led, step.handed_over, "a leader hands over");

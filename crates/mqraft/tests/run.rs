@@ -14,8 +14,8 @@ use std::time::Duration;
 use raft_over_mqtt::{KeyRange, Kv};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
 use testkit::{
-    Answer, Bench, PATIENCE, Process, TempDir, children_of, is_dead, require_mosquitto, runtime,
-    temp_dir, wait_for,
+    Answer, Bench, PATIENCE, Process, TempDir, bench_or_skip, children_of, eventually, is_dead,
+    runtime, temp_dir, wait_for,
 };
 
 /// Longer than any test.
@@ -217,7 +217,7 @@ fn when_mqraft_dies_everything_is_killed_at_once() {
     let family = watchdog.family();
     watchdog.control = None;
     let died = now();
-    assert!(wait_for(PATIENCE, || family.into_iter().all(is_dead)));
+    eventually!(|| family.into_iter().all(is_dead));
     let late = now() - died;
     assert!(late < SLACK.as_micros() as u64, "{late} µs");
     watchdog.child.wait().expect("it ends by itself");
@@ -231,7 +231,7 @@ fn when_the_watchdog_dies_the_program_does() {
     // By then it is the program, not the stage before.
     watchdog.pid_in("own");
     watchdog.child.kill().expect("it runs");
-    assert!(wait_for(PATIENCE, || is_dead(program)));
+    eventually!(|| is_dead(program));
 }
 
 /// As in a shutdown, or under a service manager that signals every process of the service.
@@ -322,12 +322,10 @@ fn signals_reach_the_whole_group() {
                   while true; do sleep 0.05; done";
     let mut watchdog = Watchdog::start(script, LONG, LONG);
     watchdog.expect_started();
-    assert!(wait_for(PATIENCE, || watchdog.path("ready").exists()));
+    eventually!(|| watchdog.path("ready").exists());
     watchdog.order(2, Signal::USR1.as_raw() as u64, 0);
     let heard = watchdog.path("heard");
-    assert!(wait_for(PATIENCE, || {
-        fs::read_to_string(&heard).is_ok_and(|text| text.lines().count() == 2)
-    }));
+    eventually!(|| { fs::read_to_string(&heard).is_ok_and(|text| text.lines().count() == 2) });
 }
 
 /// A program that is stopped sees a SIGTERM only when it goes on.
@@ -384,20 +382,14 @@ fn a_ttl_without_time_to_stop_is_refused() {
     let bench = Bench::without_broker();
     let run = "run --broker mqtt://127.0.0.1:1 --insecure --grace 2s --ttl 6s -- true";
     let refused = bench.run(run).expect_exit(2);
-    assert!(
-        refused
-            .stderr
-            .contains("--grace 2s needs --ttl 6019ms or more"),
-        "{refused:?}"
-    );
+    refused.assert_stderr_has("--grace 2s needs --ttl 6019ms or more");
 }
 
 #[test]
 fn a_program_that_is_not_there_is_refused() {
     let bench = Bench::without_broker();
     let run = "run --broker mqtt://127.0.0.1:1 --insecure -- no-such-program";
-    let refused = bench.run(run).expect_exit(2);
-    assert!(refused.stderr.contains("no-such-program"), "{refused:?}");
+    bench.run(run).expect_failure(2, "no-such-program");
 }
 
 /// A service that starts before its broker waits for it, and can be stopped meanwhile.
@@ -405,23 +397,19 @@ fn a_program_that_is_not_there_is_refused() {
 fn without_a_broker_it_waits() {
     let bench = Bench::without_broker();
     let mut waiting = bench.process("run --broker mqtt://127.0.0.1:1 --insecure -- true");
-    assert!(waiting.await_log("waiting for the cluster"));
-    waiting.signal(Signal::TERM);
-    assert_eq!(waiting.exit_code(), Some(0));
+    waiting.expect_log("waiting for the cluster");
+    waiting.expect_exit_on(Signal::TERM, 0);
 }
 
 /// The environment, the exit code with `--once`, the demotion, and the release that lets the next one
 /// start without waiting for the end of the claim.
 #[test]
 fn a_program_runs_once_and_hands_over() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    let script = bench.path("program");
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let text = "echo $MQRAFT_NAME $MQRAFT_NODE $MQRAFT_FENCING_TOKEN $MQRAFT_TERM; exit 6";
-    fs::write(&script, text).unwrap();
-    let demotion = bench.path("demotion");
-    fs::write(&demotion, "echo demoted $MQRAFT_FENCING_TOKEN").unwrap();
+    let script = bench.write("program", text);
+    let demotion = bench.write("demotion", "echo demoted $MQRAFT_FENCING_TOKEN");
     let run = |site: &str| {
         let mut command = bench.command(&format!(
             "run --name pump --id {site} --once --ttl 60s {} --on-demote",
@@ -454,141 +442,108 @@ fn a_program_runs_once_and_hands_over() {
 /// A site that waited and was stopped has left: the next one does not wait for the end of its lease.
 #[test]
 fn who_no_longer_waits_is_not_waited_for() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    let site = |id: &str| {
-        let words = format!("run --id {id} --ttl 120s {} -- sleep 600", bench.insecure());
-        bench.process(&words)
-    };
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
+    let site = |id: &str| bench.launch(&format!("run --id {id} --ttl 120s -- sleep 600"));
     let elected = || election_of(&bench.url());
     let mut first = site("site-a");
-    assert!(first.await_log("started"), "{}", first.log());
+    first.expect_log("started");
     let mut second = site("site-b");
-    assert!(
-        wait_for(PATIENCE, || elected().len() == 2),
-        "{}",
-        second.log()
-    );
+    second.expect_soon(|| elected().len() == 2);
     let mut third = site("site-c");
-    assert!(
-        wait_for(PATIENCE, || elected().len() == 3),
-        "{}",
-        third.log()
-    );
-    second.signal(Signal::TERM);
-    assert_eq!(second.exit_code(), Some(0));
+    third.expect_soon(|| elected().len() == 3);
+    second.expect_exit_on(Signal::TERM, 0);
     assert_eq!(elected(), ["site-a", "site-c"]);
-    first.signal(Signal::TERM);
-    assert_eq!(first.exit_code(), Some(128 + 15));
-    assert!(third.await_log("started"), "{}", third.log());
-    third.signal(Signal::TERM);
-    assert_eq!(third.exit_code(), Some(128 + 15));
+    first.expect_exit_on(Signal::TERM, 128 + 15);
+    third.expect_log("started");
+    third.expect_exit_on(Signal::TERM, 128 + 15);
     assert_eq!(elected(), [""; 0]);
 }
 
 #[test]
 fn a_site_that_waits_names_each_holder() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    let site =
-        |id: &str| bench.process(&format!("run --id {id} {} -- sleep 600", bench.insecure()));
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
+    let site = |id: &str| bench.launch(&format!("run --id {id} -- sleep 600"));
     let first = site("cellar");
-    assert!(first.await_log("program started"), "{}", first.log());
+    first.expect_log("program started");
     let second = site("attic");
-    assert!(second.await_log("held by \"cellar\""), "{}", second.log());
-    assert!(wait_for(PATIENCE, || election_of(&bench.url()).len() == 2));
+    second.expect_log("held by \"cellar\"");
+    eventually!(|| election_of(&bench.url()).len() == 2);
     let third = site("attic");
-    assert!(third.await_log("held by \"cellar\""), "{}", third.log());
+    third.expect_log("held by \"cellar\"");
     first.signal(Signal::TERM);
-    assert!(third.await_log("held by \"attic\""), "{}", third.log());
-    assert!(
-        third
-            .log()
-            .contains("another process with this machine's name")
-    );
-    assert!(second.await_log("program started"), "{}", second.log());
+    third.expect_log("held by \"attic\"");
+    third.assert_logged("another process with this machine's name");
+    second.expect_log("program started");
     assert_eq!(second.log().matches("held by").count(), 1, "never itself");
 }
 
 #[test]
 fn a_lock_that_is_waited_for_names_the_lease_of_its_holder() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let lock = format!("lock press --log info {} -- sleep 600", bench.insecure());
     let holder = bench.process(&lock);
-    assert!(holder.await_log("program started"), "{}", holder.log());
+    holder.expect_log("program started");
     let leases = asked(&bench.url(), async |kv| kv.leases().await.expect("a list"));
     let waiting = bench.process(&lock);
     let named = format!("\" under lease {},", leases[0]);
-    assert!(waiting.await_log(&named), "{}", waiting.log());
+    waiting.expect_log(&named);
 }
 
 /// Two places, and a third that waits or does not; exit codes are the program's, or say that it did not run.
 #[test]
 fn a_lock_runs_as_many_as_it_has_places() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let lock = |flags: &str, program: &str| {
         format!("lock press {flags} {} -- {program}", bench.insecure())
     };
     let sleeping = || bench.process(&lock("-n 2 --log info", "sleep 600"));
     let mut first = sleeping();
-    assert!(first.await_log("started"), "{}", first.log());
+    first.expect_log("started");
     let second = sleeping();
-    assert!(second.await_log("started"), "{}", second.log());
+    second.expect_log("started");
     let refused = bench.run(&lock("-n 2 --no-wait", "true")).expect_exit(1);
-    assert!(
-        refused.stderr.contains("held by another client"),
-        "{refused:?}"
-    );
+    refused.assert_stderr_has("held by another client");
     // All must mean the same lock.
     let contradicts = bench.run(&lock("-n 3", "true")).expect_exit(1);
-    assert!(
-        contradicts.stderr.contains("for 2 holders"),
-        "{contradicts:?}"
-    );
+    contradicts.assert_stderr_has("for 2 holders");
     let mut waiting = bench.process(&lock("-n 2 --log info", "true"));
-    assert!(waiting.await_log("waiting for lock \"press\""));
+    waiting.expect_log("waiting for lock \"press\"");
     waiting.signal(Signal::INT);
     assert_eq!(waiting.exit_code(), Some(128 + 2), "it has not run");
 
     let mut third = bench.process(&lock("-n 2", "sh -c true"));
-    first.signal(Signal::TERM);
-    assert_eq!(first.exit_code(), Some(128 + 15));
-    assert_eq!(third.exit_code(), Some(0), "{}", third.log());
+    first.expect_exit_on(Signal::TERM, 128 + 15);
+    third.expect_exit(0);
     bench.run(&lock("-n 2 --no-wait", "false")).expect_exit(1);
-    bench.run(&lock("-n 2 --no-wait", "true")).expect_exit(0);
+    bench.run_ok(&lock("-n 2 --no-wait", "true"));
 }
 
 /// As during an upgrade. The lock must not stay with a command that can never run.
 #[test]
 fn a_lock_is_released_where_its_program_has_gone_meanwhile() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let lock = |rest: &str| format!("lock press --log info {} {rest}", bench.insecure());
     let first = bench.process(&lock("-- sleep 600"));
-    assert!(first.await_log("started"), "{}", first.log());
+    first.expect_log("started");
     std::os::unix::fs::symlink("/bin/true", bench.path("job")).expect("a link");
     let mut second = bench.process(&lock("-- ./job"));
-    assert!(second.await_log("waiting for lock"), "{}", second.log());
+    second.expect_log("waiting for lock");
     fs::remove_file(bench.path("job")).expect("it is there");
     first.signal(Signal::TERM);
-    assert_eq!(second.exit_code(), Some(127), "{}", second.log());
-    bench.run(&lock("--no-wait -- true")).expect_exit(0);
+    second.expect_exit(127);
+    bench.run_ok(&lock("--no-wait -- true"));
 }
 
 /// The cluster key is replaced, and the program notices nothing.
 #[test]
 fn a_rotation_of_the_key_loses_no_claim() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let key = bench.path("key").display().to_string();
-    bench.run(&format!("keygen {key}")).expect_exit(0);
+    let bench = bench_or_skip!();
+    let key = bench.keygen("key");
     let flags = format!("--key-file {key} --broker {}", bench.url());
     let node = bench.process(&format!(
         "{} {flags}",
@@ -596,50 +551,44 @@ fn a_rotation_of_the_key_loses_no_claim() {
     ));
     // The program is told of the SIGHUP too; this one minds none, once it has said so.
     let text = "trap '' HUP; echo ignores SIGHUP >&2; exec sleep 600";
-    fs::write(bench.path("program"), text).expect("a script");
+    bench.write("program", text);
     let run = bench.process(&format!(
         "run --grace 200ms --ttl 3500ms {flags} -- sh program"
     ));
-    assert!(run.await_log("ignores SIGHUP"), "{}", run.log());
+    run.expect_log("ignores SIGHUP");
     for step in ["--add", "--promote", "--finish"] {
-        bench
-            .run(&format!("key rotate --key-file {key} {step}"))
-            .expect_exit(0);
+        bench.run_ok(&format!("key rotate --key-file {key} {step}"));
         run.signal(Signal::HUP);
         node.signal(Signal::HUP);
         let status = format!("key status {flags}");
-        assert!(wait_for(PATIENCE, || bench.run(&status).code == Some(0)));
+        eventually!(|| bench.run(&status).code == Some(0));
     }
     // Longer than a claim lasts that is not renewed.
     let stopped = || run.log().contains("ended with") || run.log().contains("cannot wait");
     assert!(!wait_for(Duration::from_secs(5), stopped), "{}", run.log());
-    bench.run(&format!("put door open {flags}")).expect_exit(0);
+    bench.run_ok(&format!("put door open {flags}"));
 }
 
 /// Replacing the key file is enough: `mqraft run` gets no signal.
 #[test]
 fn a_key_file_is_followed_without_a_signal() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let key = bench.path("key").display().to_string();
-    bench.run(&format!("keygen {key}")).expect_exit(0);
+    let bench = bench_or_skip!();
+    let key = bench.keygen("key");
     let flags = format!("--cluster-key-file {key} --broker {}", bench.url());
     let _node = bench.process(&format!(
         "{} {flags}",
         bench.lone_node_without_flags("gw-1")
     ));
     let run = bench.process(&format!("run --grace 200ms {flags} -- sleep 600"));
-    assert!(run.await_log("program started"), "{}", run.log());
+    run.expect_log("program started");
     for step in ["--add", "--promote", "--finish"] {
         let before = bench.run(&format!("key status {flags}")).stdout;
-        bench
-            .run(&format!("key rotate --cluster-key-file {key} {step}"))
-            .expect_exit(0);
+        bench.run_ok(&format!("key rotate --cluster-key-file {key} {step}"));
         let followed = || {
             let status = bench.run(&format!("key status {flags}"));
             status.code == Some(0) && status.stdout != before
         };
-        assert!(wait_for(PATIENCE, followed), "{step}");
+        eventually!(followed, "{step}");
     }
     // Longer than a claim lasts that is not renewed.
     let stopped = || run.log().contains("ended with") || run.log().contains("cannot wait");
@@ -649,8 +598,7 @@ fn a_key_file_is_followed_without_a_signal() {
 /// As after `mqraft recover`: the site waits for its old cluster no longer than it has to.
 #[test]
 fn a_site_finds_the_cluster_that_took_the_place_of_its_own() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let start = |dir: &str| {
         let dir = bench.path(dir).display().to_string();
         bench.process(&format!(
@@ -661,7 +609,7 @@ fn a_site_finds_the_cluster_that_took_the_place_of_its_own() {
     let mut node = start("old");
     let flags = format!("--insecure --broker {}", bench.url());
     let run = bench.process(&format!("run --grace 200ms {flags} -- sleep 600"));
-    assert!(run.await_log("program started"), "{}", run.log());
+    run.expect_log("program started");
     node.kill();
     let _node = start("new");
     let started = || run.log().matches("program started").count() == 2;
@@ -671,10 +619,8 @@ fn a_site_finds_the_cluster_that_took_the_place_of_its_own() {
 /// Under `nohup` SIGHUP ends nothing, neither us nor the program; keys are read again all the same.
 #[test]
 fn under_nohup_a_hang_up_only_reads_the_keys_again() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let key = bench.path("key").display().to_string();
-    bench.run(&format!("keygen {key}")).expect_exit(0);
+    let bench = bench_or_skip!();
+    let key = bench.keygen("key");
     let flags = format!("--key-file {key} --broker {}", bench.url());
     let lone = bench.lone_node_without_flags("gw-1");
     let _node = bench.process(&format!("{lone} {flags}"));
@@ -684,37 +630,31 @@ fn under_nohup_a_hang_up_only_reads_the_keys_again() {
         .arg(env!("CARGO_BIN_EXE_mqraft"))
         .args(format!("run --once {flags} -- sleep 600").split(' '));
     let mut run = Process::start(command, &bench);
-    assert!(run.await_log("started"), "{}", run.log());
+    run.expect_log("started");
     fs::write(&key, "no key").unwrap();
     run.signal(Signal::HUP);
-    assert!(run.await_log("the old one stays in use"), "{}", run.log());
+    run.expect_log("the old one stays in use");
     run.signal(Signal::USR1);
     let code = 128 + Signal::USR1.as_raw();
-    assert_eq!(run.exit_code(), Some(code), "{}", run.log());
+    run.expect_exit(code);
 }
 
 /// What a terminal sends to the whole group of mqraft (Ctrl-C) ends the program by way of mqraft; the
 /// watchdog is in another.
 #[test]
 fn an_interrupt_from_the_terminal_is_passed_on_once() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    let script = bench.path("program");
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let text = "trap 'echo heard >> heard; sleep 0.3; exit 7' INT
                 echo ready > ready; while true; do sleep 0.05; done";
-    fs::write(&script, text).unwrap();
+    let script = bench.write("program", text);
     let mut command = bench.command(&format!("run {}", bench.insecure()));
     command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
     command.process_group(0);
     let mut run = Process::start(command, &bench);
-    assert!(
-        wait_for(PATIENCE, || bench.path("ready").exists()),
-        "{}",
-        run.log()
-    );
+    run.expect_soon(|| bench.path("ready").exists());
     kill_process_group(Pid::from_child(&run.child), Signal::INT).expect("it runs");
-    assert_eq!(run.exit_code(), Some(7), "{}", run.log());
+    run.expect_exit(7);
     let heard = fs::read_to_string(bench.path("heard")).expect("a line");
     assert_eq!(heard, "heard\n");
 }
@@ -723,14 +663,12 @@ fn an_interrupt_from_the_terminal_is_passed_on_once() {
 /// mqraft hears of it, and starts again with the token of its next claim.
 #[test]
 fn a_claim_that_is_taken_away_ends_the_program() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    let script = bench.path("program");
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let text = "trap 'echo asked >> starts' TERM
                 echo $$ $MQRAFT_FENCING_TOKEN >> starts
                 while true; do sleep 0.1; done";
-    fs::write(&script, text).unwrap();
+    let script = bench.write("program", text);
     // So long that the session by itself notices nothing for 40 s.
     let mut command = bench.command(&format!("run --ttl 120s {}", bench.insecure()));
     command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
@@ -744,9 +682,9 @@ fn a_claim_that_is_taken_away_ends_the_program() {
         };
         text.lines().map(start).collect()
     };
-    assert!(wait_for(PATIENCE, || starts().len() == 1), "{}", run.log());
+    run.expect_soon(|| starts().len() == 1);
     revoke_all(&bench.url());
-    assert!(wait_for(PATIENCE, || starts().len() == 2), "{}", run.log());
+    run.expect_soon(|| starts().len() == 2);
     let (first, second) = (starts()[0], starts()[1]);
     assert!(is_dead(first.0), "it is killed before the next starts");
     assert!(first.1 < second.1, "tokens grow");
@@ -780,13 +718,11 @@ fn asked<T>(url: &str, ask: impl AsyncFnOnce(Kv) -> T) -> T {
 /// starts the program again.
 #[test]
 fn mqraft_takes_over_from_a_dead_watchdog() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
-    let script = bench.path("program");
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     let text = "setsid sh -c 'echo $$ >> strays; exec sleep 600' &
                 while true; do sleep 0.1; done";
-    fs::write(&script, text).unwrap();
+    let script = bench.write("program", text);
     let mut command = bench.command(&format!("run {}", bench.insecure()));
     command.args(["--".as_ref(), "sh".as_ref(), script.as_os_str()]);
     let run = Process::start(command, &bench);
@@ -795,23 +731,22 @@ fn mqraft_takes_over_from_a_dead_watchdog() {
         let pids = text.lines().filter_map(|line| line.parse().ok());
         pids.filter_map(Pid::from_raw).collect()
     };
-    assert!(wait_for(PATIENCE, || strays().len() == 1), "{}", run.log());
+    run.expect_soon(|| strays().len() == 1);
     let first = strays()[0];
     kill_process(watchdog_of(run.child.id()), Signal::KILL).expect("it runs");
-    assert!(wait_for(PATIENCE, || strays().len() == 2), "{}", run.log());
+    run.expect_soon(|| strays().len() == 2);
     assert!(is_dead(first));
     // And from one that is stopped, when the end comes.
     kill_process(watchdog_of(run.child.id()), Signal::STOP).expect("it runs");
     run.signal(Signal::TERM);
     run.signal(Signal::INT);
     let mut run = run;
-    assert_eq!(run.exit_code(), Some(128 + 9), "{}", run.log());
+    run.expect_exit(128 + 9);
     assert!(strays().into_iter().all(is_dead));
 }
 
 /// The child of a process.
 pub(crate) fn watchdog_of(parent: u32) -> Pid {
-    let has_child = wait_for(PATIENCE, || !children_of(parent).is_empty());
-    assert!(has_child, "no watchdog");
+    eventually!(|| !children_of(parent).is_empty(), "no watchdog");
     children_of(parent)[0]
 }

@@ -6,7 +6,7 @@
 use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, PATIENCE, Process, is_dead, require_mosquitto, wait_for};
+use testkit::{Bench, Process, eventually, is_dead, require_mosquitto};
 
 use crate::run::{election_of, revoke_all, watchdog_of};
 
@@ -30,7 +30,7 @@ struct Plant {
 impl Plant {
     fn start() -> Plant {
         let bench = Bench::start();
-        let node = bench.process(&bench.lone_node("gw-1"));
+        let node = bench.lone_voter();
         Plant { node, bench }
     }
 
@@ -55,8 +55,12 @@ impl Plant {
 
     #[track_caller]
     fn expect_notes(&self, site: &Process, expected: &[&str]) {
-        let came = wait_for(PATIENCE, || self.notes().len() >= expected.len());
-        assert!(came, "{:?}: {}", self.notes(), site.log());
+        eventually!(
+            || self.notes().len() >= expected.len(),
+            "{:?}: {}",
+            self.notes(),
+            site.log()
+        );
         let mut notes = self.notes();
         notes.truncate(expected.len());
         assert_eq!(notes, expected, "{}", site.log());
@@ -68,7 +72,7 @@ impl Plant {
     }
 
     fn finish_demotion(&self) {
-        fs::write(self.bench.path("finish"), "").expect("a file");
+        self.bench.write("finish", "");
     }
 }
 
@@ -83,7 +87,7 @@ fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
     let next = "kill -0 $(cat demotion) || echo b started alone >> notes; exec sleep 600";
     let _second = plant.site(&format!("--id b {flags}"), next, "true");
     let both_stand = || election_of(&plant.bench.url()).len() == 2;
-    assert!(wait_for(PATIENCE, both_stand));
+    eventually!(both_stand);
     first.signal(Signal::STOP);
     plant.expect_notes(&first, &["a started", "a demoting", "b started alone"]);
 }
@@ -98,7 +102,7 @@ fn a_site_without_its_cluster_is_demoted_at_once_and_starts_again_under_the_same
     plant.expect_notes(&site, &["a started", "a demoted"]);
     plant.node.signal(Signal::CONT);
     plant.expect_notes(&site, &["a started", "a demoted", "a started"]);
-    assert!(!site.log().contains("lost election"), "{}", site.log());
+    site.assert_not_logged("lost election");
 }
 
 #[test]
@@ -108,7 +112,7 @@ fn a_site_whose_mqraft_is_killed_is_demoted() {
     let mut site = plant.active_site(PATIENT, PROGRAM, DEMOTION);
     let watchdog = watchdog_of(site.child.id());
     site.kill();
-    assert!(wait_for(PATIENCE, || is_dead(watchdog)));
+    eventually!(|| is_dead(watchdog));
     assert_eq!(plant.notes(), ["a started", "a demoted"]);
 }
 
@@ -118,11 +122,11 @@ fn a_site_that_is_killed_between_two_runs_is_demoted_once() {
     let plant = Plant::start();
     let mut site = plant.site(&format!("--id a {PATIENT}"), "exit 1", DEMOTION);
     let has_failed_often = || site.log().matches("ended by itself").count() >= 4;
-    assert!(wait_for(PATIENCE, has_failed_often), "{}", site.log());
+    site.expect_soon(has_failed_often);
     assert_eq!(plant.notes(), [""; 0], "a restart is no demotion");
     let watchdog = watchdog_of(site.child.id());
     site.kill();
-    assert!(wait_for(PATIENCE, || is_dead(watchdog)));
+    eventually!(|| is_dead(watchdog));
     assert_eq!(plant.notes(), ["a demoted"]);
 }
 
@@ -170,7 +174,7 @@ fn a_demotion_whose_watchdog_is_killed_is_repeated_before_the_release() {
     plant.expect_notes(&site, &["a started", "a demoting", "a demoting"]);
     assert_eq!(election_of(&plant.bench.url()), ["a"]);
     plant.finish_demotion();
-    assert_eq!(site.exit_code(), Some(128 + 15), "{}", site.log());
+    site.expect_exit(128 + 15);
     assert_eq!(plant.notes()[3..], ["a demoted"]);
 }
 
@@ -184,7 +188,7 @@ fn a_demotion_gets_no_second_grace_from_a_second_watchdog() {
     site.signal(Signal::TERM);
     plant.expect_notes(&site, &["a started", "a demoting"]);
     kill_process(watchdog, Signal::STOP).expect("it runs");
-    assert_eq!(site.exit_code(), Some(128 + 15), "{}", site.log());
+    site.expect_exit(128 + 15);
     assert_eq!(plant.notes(), ["a started", "a demoting"]);
     assert!(is_dead(plant.demotion_pid()));
 }
@@ -199,13 +203,9 @@ fn a_claim_that_is_taken_away_is_demoted_with_its_own_token() {
         program,
         "echo demoted $MQRAFT_FENCING_TOKEN >> notes",
     );
-    assert!(wait_for(PATIENCE, || plant.notes().len() == 1));
+    eventually!(|| plant.notes().len() == 1);
     revoke_all(&plant.bench.url());
-    assert!(
-        wait_for(PATIENCE, || plant.notes().len() == 3),
-        "{}",
-        site.log()
-    );
+    site.expect_soon(|| plant.notes().len() == 3);
     let notes = plant.notes();
     assert_eq!(notes[1], notes[0].replace("started", "demoted"));
     assert!(
@@ -220,8 +220,8 @@ fn what_the_demotion_lacks_is_said_at_the_start_and_refuses_nothing() {
     let site = bench.process(
         "run --broker mqtt://127.0.0.1:1 --insecure --ttl 11s --on-demote no-such-tool -- true",
     );
-    assert!(site.await_log("waiting for the cluster"), "{}", site.log());
+    site.expect_log("waiting for the cluster");
     for warning in ["no-such-tool: no such program", "set --ttl 22055ms or more"] {
-        assert!(site.log().contains(warning), "{}", site.log());
+        site.assert_logged(warning);
     }
 }

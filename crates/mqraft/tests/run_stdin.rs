@@ -13,8 +13,8 @@ use testkit::{Answer, Bench, PATIENCE, Process, require_mosquitto, wait_for};
 /// A broker, a node, and a shell script in the file `program`.
 fn bench_with(program: &str) -> (Bench, Process) {
     let bench = Bench::start();
-    let node = bench.process(&bench.lone_node("gw-1"));
-    fs::write(bench.path("program"), program).expect("a script");
+    let node = bench.lone_voter();
+    bench.write("program", program);
     (bench, node)
 }
 
@@ -55,12 +55,11 @@ fn a_program_that_is_started_again_reads_on_and_the_demotion_reads_nothing() {
     require_mosquitto!();
     let (bench, _node) =
         bench_with("read line; echo read $line >&2; [ $line = one ] || exec sleep 600");
-    fs::write(bench.path("lines"), "one\ntwo\nthree\n").expect("a file");
+    bench.write("lines", "one\ntwo\nthree\n");
     let shell = shell_around(&bench, "exec \"$@\" < lines", "run --on-demote cat");
     let mut run = Process::start(shell, &bench);
     expect_log(&run, "read two");
-    run.signal(Signal::TERM);
-    assert_eq!(run.exit_code(), Some(128 + 15), "{}", run.log());
+    run.expect_exit_on(Signal::TERM, 128 + 15);
     assert_eq!(run.stdout(), "");
 }
 
@@ -73,7 +72,7 @@ fn a_program_reads_the_terminal_beside_a_pipe_and_leaves_it_to_the_next_command(
     let (mut shell, terminal) =
         command_in_terminal(&bench, &shell_around(&bench, script, "lock backup"));
     type_in(&terminal, "secret\nlater\n");
-    assert_eq!(shell.exit_code(), Some(0), "{}", shell.log());
+    shell.expect_exit(0);
     assert_eq!(shell.stdout(), "secret data\nlater\n");
 }
 
@@ -95,8 +94,7 @@ fn ctrl_c_reaches_the_program_once_and_ends_mqraft() {
     type_in(&terminal, "\x03");
     expect_log(&run, "interrupted");
     run.signal(Signal::CONT);
-    run.signal(Signal::USR1);
-    assert_eq!(run.exit_code(), Some(7), "{}", run.log());
+    run.expect_exit_on(Signal::USR1, 7);
     assert_eq!(run.log().matches("interrupted").count(), 1, "{}", run.log());
 }
 
@@ -114,7 +112,7 @@ fn a_signal_to_mqraft_reaches_all_of_the_program_and_no_other_process_of_the_ter
     let (mut shell, terminal) = command_in_terminal(&bench, &shell);
     expect_log(&shell, "ready");
     type_in(&terminal, "\n");
-    assert_eq!(shell.exit_code(), Some(0), "{}", shell.log());
+    shell.expect_exit(0);
     assert_eq!(shell.stdout(), "child told\nended with 3\n");
 }
 
@@ -129,7 +127,7 @@ fn ctrl_z_and_fg_stop_and_continue_the_program() {
     type_in(&terminal, "\x1a");
     expect_log(&shell, "stopped");
     type_in(&terminal, "on\n");
-    assert_eq!(shell.exit_code(), Some(0), "{}", shell.log());
+    shell.expect_exit(0);
     assert_eq!(shell.stdout(), "read on\n");
 }
 
@@ -156,6 +154,6 @@ fn a_service_in_the_background_is_not_stopped_by_reading() {
     let (mut shell, terminal) = command_in_terminal(&bench, &shell_around(&bench, script, "run"));
     let has_read = wait_for(PATIENCE, || shell.stdout().contains("input has ended"));
     type_in(&terminal, "\n");
-    assert_eq!(shell.exit_code(), Some(128 + 15), "{}", shell.log());
+    shell.expect_exit(128 + 15);
     assert!(has_read, "{}", shell.log());
 }

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Answer, Bench, PATIENCE, Process, free_port, require_mosquitto, wait_for};
+use testkit::{
+    Answer, Bench, PATIENCE, Process, Text, bench_or_skip, eventually, free_port, wait_for,
+};
 
 /// Listens as systemd does, and keeps what it was told.
 struct Manager {
@@ -68,8 +70,7 @@ impl Manager {
 
 #[test]
 fn systemd_sees_a_node_start_lead_live_and_end() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut manager = Manager::start(&bench);
     let words = format!("{} --cluster plant-a", bench.lone_node("gw-1"));
     let mut node = manager.start_service(&bench, &words);
@@ -81,7 +82,7 @@ fn systemd_sees_a_node_start_lead_live_and_end() {
     node.signal(Signal::STOP);
     let stat = format!("/proc/{}/stat", node.child.id());
     let is_stopped = || fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T "));
-    assert!(wait_for(PATIENCE, is_stopped));
+    eventually!(is_stopped);
     manager.listen();
     manager.told.clear();
     let spoke = wait_for(Duration::from_secs(2), || {
@@ -94,7 +95,7 @@ fn systemd_sees_a_node_start_lead_live_and_end() {
 
     node.signal(Signal::TERM);
     manager.await_line(|line| line == "STOPPING=1");
-    assert_eq!(node.exit_code(), Some(0), "{}", node.log());
+    node.expect_exit(0);
 }
 
 /// A boot without a broker is no failure of the service.
@@ -125,30 +126,26 @@ fn each_kind_of_service_is_up_before_its_broker() {
 /// The program must neither answer in the place of `mqraft run` nor be taken for a service of its own.
 #[test]
 fn systemd_sees_whether_the_program_runs_and_the_program_does_not_see_systemd() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut manager = Manager::start(&bench);
-    fs::write(
-        bench.path("program"),
+    bench.write(
+        "program",
         "env > seen.new; mv seen.new seen; exec sleep 600",
-    )
-    .unwrap();
+    );
     let words = bench.lone_node("gw-1").replacen("node ", "run ", 1);
     let mut site = manager.start_service(&bench, &format!("{words} -- sh program"));
     manager.await_line(|line| line == "READY=1");
     manager.await_line(|line| {
         line.starts_with("STATUS=program runs under election \"default\", fencing token ")
     });
-    assert!(wait_for(PATIENCE, || bench.path("seen").exists()));
+    eventually!(|| bench.path("seen").exists());
     let seen = fs::read_to_string(bench.path("seen")).unwrap();
-    assert!(seen.contains("MQRAFT_FENCING_TOKEN="), "{seen}");
-    assert!(
-        !seen.contains("NOTIFY_SOCKET") && !seen.contains("WATCHDOG_"),
-        "{seen}"
-    );
+    seen.assert_contains("MQRAFT_FENCING_TOKEN=");
+    seen.assert_lacks("NOTIFY_SOCKET");
+    seen.assert_lacks("WATCHDOG_");
     site.signal(Signal::TERM);
     manager.await_line(|line| line == "STOPPING=1");
-    assert_eq!(site.exit_code(), Some(128 + 15), "{}", site.log());
+    site.expect_exit(128 + 15);
 }
 
 /// Runs a command with stderr as the stream that systemd says leads to the journal.
@@ -197,7 +194,7 @@ fn the_journal_gets_levels_and_no_times() {
 #[test]
 fn logs_are_json_where_a_flag_the_environment_or_the_file_says_so() {
     let bench = Bench::without_broker();
-    fs::write(bench.path("json.toml"), "log-format = \"json\"\n").unwrap();
+    bench.write("json.toml", "log-format = \"json\"\n");
     let by_flag = bench.command(&format!("{DOOMED} --log-format json"));
     let by_file = bench.command(&format!("{DOOMED} --config json.toml"));
     let mut by_variable = bench.command(DOOMED);
@@ -223,5 +220,5 @@ fn logs_are_json_where_a_flag_the_environment_or_the_file_says_so() {
     let mut overridden = bench.command(&format!("{DOOMED} --log-format text"));
     overridden.env("MQRAFT_LOG_FORMAT", "json");
     let log = Answer::of(overridden, &bench).expect_exit(6).stderr;
-    assert!(log.contains("INFO gw-1: starting mqraft"), "{log}");
+    log.assert_contains("INFO gw-1: starting mqraft");
 }

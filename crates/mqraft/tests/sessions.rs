@@ -5,8 +5,8 @@ use std::process::{Child, Command, Stdio};
 #[cfg(feature = "http")]
 use testkit::http::port_of;
 use testkit::{
-    Answer, Bench, Builder, Mosquitto, PATIENCE, Process, SlowPath, VOTERS, require_mosquitto,
-    wait_for,
+    Answer, Bench, Builder, Mosquitto, Process, SlowPath, Text, VOTERS, broker_or_skip, eventually,
+    require_mosquitto,
 };
 
 const PASSWORD: &str = "secret";
@@ -61,7 +61,7 @@ fn ask(bench: &mut Bench, question: &str) -> String {
         said = String::from_utf8_lossy(&output.stdout).into_owned();
         !said.is_empty()
     };
-    assert!(wait_for(PATIENCE, answered), "no answer to {question}");
+    eventually!(answered, "no answer to {question}");
     said
 }
 
@@ -98,14 +98,14 @@ fn sessions_of_nodes_that_keep_their_leader() -> Vec<usize> {
     let mut nodes = cluster(&bench, "--requests --mirror door");
     put(&bench, "door");
     for node in &nodes {
-        assert!(node.await_log(FOUND_OUT), "{}", node.log());
+        node.expect_log(FOUND_OUT);
     }
     let answer = ask(&mut bench, r#"{"op":"get","key":"door"}"#);
-    assert!(answer.contains(r#""value":"open""#), "{answer}");
+    answer.assert_contains(r#""value":"open""#);
     assert_eq!(mirrored(&mut bench, "door"), "open\n");
 
     let leads = |node: &Process| node.log().contains("became leader");
-    assert!(wait_for(PATIENCE, || nodes.iter().any(leads)));
+    eventually!(|| nodes.iter().any(leads));
     let leader = nodes.iter_mut().find(|node| leads(node)).expect("a leader");
     leader.kill();
     put(&bench, "door/2");
@@ -130,20 +130,15 @@ const TOO_OFTEN: &[u8] = &[0xE0, 2, 0x96, 0];
 /// A service accepts each session and ends it as soon as the node speaks, because of a quota.
 #[test]
 fn sessions_that_the_broker_ends_at_once_fill_no_log() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let is_publish = |packet: &[u8]| packet[0] >> 4 == 3;
     let path = SlowPath::hanging_up_at(broker.port(), is_publish, TOO_OFTEN);
     let bench = Bench::at(path.url());
-    let node = bench.process(&bench.lone_node("gw-1"));
-    assert!(
-        wait_for(PATIENCE, || path.hang_ups() >= 6),
-        "{}",
-        node.log()
-    );
+    let node = bench.lone_voter();
+    node.expect_soon(|| path.hang_ups() >= 6);
     let of_sessions = |line: &&str| line.contains("connected to") || line.contains("(0x96)");
     let lines = || node.log().lines().filter(of_sessions).count();
-    assert!(wait_for(PATIENCE, || lines() >= 2), "{}", node.log());
+    node.expect_soon(|| lines() >= 2);
     assert!(lines() <= 3, "{}", node.log());
 }
 
@@ -156,7 +151,7 @@ fn a_dashboard_ends_no_session_of_its_node() {
     let nodes = cluster(&bench, "--http 127.0.0.1:0");
     put(&bench, "door");
     for node in &nodes {
-        assert!(node.await_log(FOUND_OUT), "{}", node.log());
+        node.expect_log(FOUND_OUT);
     }
     let evicted = |bench: &mut Bench| bench.broker().log().matches("already connected").count();
     let before = evicted(&mut bench);
@@ -187,7 +182,7 @@ fn with_one_session_from_the_start_nothing_is_interrupted() {
     let evicted = bench.broker().log().matches("already connected").count();
     assert_eq!(evicted, 0, "{}", bench.broker().log());
     for node in &nodes {
-        assert!(!node.log().contains(FOUND_OUT), "{}", node.log());
+        node.assert_not_logged(FOUND_OUT);
     }
 }
 
@@ -205,7 +200,7 @@ fn a_broker_that_allows_several_sessions_is_not_taken_for_one_that_does_not() {
     ask(&mut bench, r#"{"op":"get","key":"door"}"#);
     assert!(bench.broker().log().contains("-out-"), "a second session");
     for node in &nodes {
-        assert!(!node.log().contains(FOUND_OUT), "{}", node.log());
+        node.assert_not_logged(FOUND_OUT);
     }
 }
 
@@ -222,19 +217,10 @@ fn a_user_that_two_processes_share_is_named_once() {
     // It "connected", or "connects" again and again.
     let told = "another client connect";
     for node in &nodes {
-        assert!(node.await_log(told), "{}", node.log());
+        node.expect_log(told);
     }
-    let enough = || {
-        bench
-            .broker
-            .as_ref()
-            .expect("a broker")
-            .log()
-            .matches("already connected")
-            .count()
-            > 12
-    };
-    assert!(wait_for(PATIENCE, enough));
+    let enough = || bench.mosquitto().log().matches("already connected").count() > 12;
+    eventually!(enough);
     for node in &nodes {
         let log = node.log();
         assert_eq!(log.matches(told).count(), 1, "{log}");
@@ -244,6 +230,5 @@ fn a_user_that_two_processes_share_is_named_once() {
         as_user(&bench, "gw-1", "put door open --timeout 15s"),
         &bench,
     );
-    let put = put.expect_exit(4);
-    assert!(put.stderr.contains(told), "{put:?}");
+    put.expect_failure(4, told);
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::time::{ClockId, clock_gettime};
-use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, Mosquitto, PATIENCE, Process, eventually, require_mosquitto, wait_for};
 
 /// Where a writer finds the gate; without it the writer is no test at all.
 const GATE: &str = "SINGLETON_GATE";
@@ -249,10 +249,9 @@ impl Fault {
 impl Stage {
     fn set() -> Stage {
         let bench = Bench::of(Mosquitto::builder().persistence(true).start());
-        let nodes = bench.cluster(&bench.insecure());
-        bench.await_leader();
+        let nodes = bench.cluster_with_leader();
         let gate = Gate::open(bench.dir.path());
-        let broker = bench.broker.as_ref().expect("a broker");
+        let broker = bench.mosquitto();
         let site = |name| Site {
             name,
             bridge: bridge(broker, name),
@@ -280,11 +279,7 @@ impl Stage {
         command.env(GATE, &self.gate.socket).arg("--").arg(writer);
         command.args(["--exact", "writer", "--ignored", "--nocapture"]);
         let process = Process::start(command, &self.bench);
-        assert!(
-            process.await_log("waiting for election \"default\""),
-            "{}",
-            process.log()
-        );
+        process.expect_log("waiting for election \"default\"");
         *run = Some(process);
     }
 
@@ -311,8 +306,8 @@ impl Stage {
     /// another.
     fn await_connections(&self) {
         let connected = |site: &Site| has_clients(site.bridge.port());
-        assert!(
-            wait_for(PATIENCE, || self.sites.iter().all(connected)),
+        eventually!(
+            || self.sites.iter().all(connected),
             "a site does not connect"
         );
     }
@@ -407,11 +402,11 @@ impl Stage {
             .await_writer(begin, |write| write.node != before.node);
         signal(pid(before.pid), Signal::CONT);
         let refused = |write: &Attempt| write.pid == before.pid && !write.taken;
-        assert!(
-            wait_for(PATIENCE, || {
+        eventually!(
+            || {
                 let writes = self.gate.writes.lock().expect("is not poisoned");
                 writes.iter().rev().any(refused)
-            }),
+            },
             "what wakes late is refused"
         );
         all[..2].iter().for_each(|pid| signal(*pid, Signal::CONT));

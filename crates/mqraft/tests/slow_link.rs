@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use testkit::{Bench, PATIENCE, Process, SlowPath, require_mosquitto, wait_for};
+use testkit::{
+    Bench, PATIENCE, Process, SlowPath, Text, bench_or_skip, require_mosquitto, wait_for,
+};
 
 /// A node beside the broker, and a slow path to that broker.
 struct Far {
@@ -16,8 +18,7 @@ struct Far {
 impl Far {
     fn with_round_trip(millis: u64) -> Far {
         let mut bench = Bench::start();
-        let node = bench.process(&bench.lone_node("gw-1"));
-        bench.await_leader();
+        let node = bench.lone_leader();
         let path = SlowPath::to(bench.broker().port(), Duration::from_millis(millis / 2));
         Far {
             _node: node,
@@ -40,7 +41,7 @@ fn run_starts_its_program_and_names_a_ttl_that_is_too_short() {
     let run = far.bench.process(&words);
     let has_started = || far.bench.path("started").exists();
     assert!(wait_for(2 * PATIENCE, has_started), "{}", run.log());
-    assert!(run.await_log("--ttl 8s is too short"), "{}", run.log());
+    run.expect_log("--ttl 8s is too short");
 }
 
 #[test]
@@ -53,8 +54,7 @@ fn status_waits_for_a_handshake_that_takes_more_than_three_seconds() {
 
 #[test]
 fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let path = SlowPath::to(bench.broker().port(), Duration::from_millis(300));
     let near = bench.insecure();
     let far = format!("--insecure --broker {}", path.url());
@@ -63,7 +63,7 @@ fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
         bench.process(&bench.node("gw-2", &format!("{near} --metric 2"))),
         bench.process(&bench.node("gw-3", &far)),
     ];
-    let status = || bench.run(&format!("status {near}")).stdout;
+    let status = || bench.ask("status").stdout;
     let shows_all = || status().contains("gw-1 is leader, 3 of 3 voters online");
     assert!(wait_for(2 * PATIENCE, shows_all), "{}", status());
 }
@@ -74,6 +74,6 @@ fn a_timeout_that_is_set_too_short_is_named_with_one_that_would_do() {
     let far = Far::with_round_trip(1_000);
     let words = format!("put door open --timeout 4s {}", far.flags());
     let said = far.bench.run(&words).stderr;
-    assert!(said.contains("--timeout 4s is too short"), "{said}");
-    assert!(said.contains("s would do"), "{said}");
+    said.assert_contains("--timeout 4s is too short");
+    said.assert_contains("s would do");
 }

@@ -3,16 +3,15 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use testkit::{Answer, Bench, PATIENCE, require_mosquitto, wait_for};
+use testkit::{Answer, bench_or_skip, eventually};
 
 /// What one writes, the other reads: ranges, counters, transactions, and their exit codes.
 #[test]
 fn ranges_counters_and_transactions() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
-    let run = |line: &str| bench.run(&format!("{line} {flags}"));
+    let run = |line: &str| bench.ask(line);
     run("list door/").expect_exit(1);
     for (key, value) in [("door/1", "open"), ("door/2", "shut"), ("other", "x")] {
         run(&format!("put {key} {value}")).expect_exit(0);
@@ -27,7 +26,7 @@ fn ranges_counters_and_transactions() {
 
     assert_eq!(run("add parts").expect_exit(0).stdout, "1\n");
     assert_eq!(run("add parts -5").expect_exit(0).stdout, "-4\n");
-    assert!(run("add door/1").expect_exit(1).stderr.contains("number"));
+    run("add door/1").expect_failure(1, "number");
 
     let document = bench.path("txn.json");
     let text = r#"{ "if": [ {"key": "door/1", "value": "open"}, {"key": "lock", "absent": true} ],
@@ -55,11 +54,10 @@ fn ranges_counters_and_transactions() {
 /// A key goes with its lease: when no client keeps it alive, or when it is revoked.
 #[test]
 fn leases_from_the_command_line() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
-    let run = |line: &str| bench.run(&format!("{line} {flags}"));
+    let run = |line: &str| bench.ask(line);
     let grant = |ttl: &str| {
         run(&format!("lease grant {ttl}"))
             .expect_exit(0)
@@ -71,13 +69,10 @@ fn leases_from_the_command_line() {
     let short = grant("5500ms");
     run(&format!("put here yes --lease {short}")).expect_exit(0);
     let show = run(&format!("lease show {short}")).expect_exit(0);
-    assert!(show.stdout.contains("of 5.5s, with 1 keys"), "{show:?}");
+    show.assert_stdout_has("of 5.5s, with 1 keys");
     assert_eq!(run("lease list").stdout, format!("{short}\n"));
     run(&format!("lease keep-alive {short} --once")).expect_exit(0);
-    assert!(
-        wait_for(PATIENCE, || run("get here").code == Some(1)),
-        "it ends"
-    );
+    eventually!(|| run("get here").code == Some(1), "it ends");
     run(&format!("lease show {short}")).expect_exit(1);
     run(&format!("put here yes --lease {short}")).expect_exit(1);
     let long = grant("1m");
@@ -90,11 +85,10 @@ fn leases_from_the_command_line() {
 /// for each.
 #[test]
 fn a_watch_tells_each_change_once() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
-    let run = |line: &str| bench.run(&format!("{line} {flags}"));
+    let run = |line: &str| bench.ask(line);
     // Nodes that come and go make revisions as well.
     let revision = |line: &str| {
         let said = run(line).expect_exit(0).stdout;
@@ -135,8 +129,7 @@ fn a_watch_tells_each_change_once() {
 /// One leads, the others do not, and of a node that is not there nothing can be told.
 #[test]
 fn is_leader_answers_by_exit_code() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
     let ask = |node: &str| {
@@ -146,7 +139,7 @@ fn is_leader_answers_by_exit_code() {
     let leads = |codes: &[i32]| codes.iter().filter(|code| **code == 0).count() == 1;
     let started = Instant::now();
     let one = || leads(&["gw-1", "gw-2", "gw-3"].map(ask));
-    assert!(wait_for(PATIENCE, one), "one exclusive leader");
+    eventually!(one, "one exclusive leader");
     println!("exclusive after {:?}", started.elapsed());
     let codes = ["gw-1", "gw-2", "gw-3"].map(ask);
     assert!(codes.iter().all(|code| *code < 2), "{codes:?}");
@@ -156,21 +149,16 @@ fn is_leader_answers_by_exit_code() {
 /// Work is shared among the members that are there, and a barrier opens when all have come.
 #[test]
 fn recipes_from_the_command_line() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
-    let mut first = bench.process(&format!("barrier start 2 {flags}"));
-    let second = bench
-        .run(&format!("barrier start 2 {flags}"))
-        .expect_exit(0);
+    let mut first = bench.launch("barrier start 2");
+    let second = bench.ask_ok("barrier start 2");
     assert!(
         second.stdout.starts_with("open since revision"),
         "{second:?}"
     );
-    assert_eq!(first.exit_code(), Some(0));
-    bench
-        .run(&format!("barrier start --reset {flags}"))
-        .expect_exit(0);
-    bench.run(&format!("election boss {flags}")).expect_exit(1);
+    first.expect_exit(0);
+    bench.ask_ok("barrier start --reset");
+    bench.ask("election boss").expect_exit(1);
 }

@@ -1,7 +1,7 @@
 //! What `mqraft status` says of a cluster, to people and to scripts.
 
 use serde_json::Value;
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, Process, Text, bench_or_skip, eventually};
 
 fn node(bench: &Bench, id: &str, flags: &str) -> Process {
     let (dir, insecure) = (bench.path(id), bench.insecure());
@@ -13,15 +13,14 @@ fn node(bench: &Bench, id: &str, flags: &str) -> Process {
 
 /// The page as a script reads it: without a line break in the verdict.
 fn page(bench: &Bench) -> String {
-    let page = bench.run(&format!("status {}", bench.insecure()));
+    let page = bench.ask("status");
     page.expect_exit(0).stdout
 }
 
 /// One voter and two observers: a cluster that is well, and that one failure stops.
 #[test]
 fn the_verdict_is_told_to_people_and_scripts() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let insecure = bench.insecure();
     let mut voter = node(&bench, "a", "--voters a --metric 0");
     bench.await_leader();
@@ -33,22 +32,22 @@ fn the_verdict_is_told_to_people_and_scripts() {
         shown = page(&bench);
         shown.contains(stops) && shown.lines().count() == 5
     };
-    assert!(wait_for(PATIENCE, told), "{shown}");
+    eventually!(told, "{shown}");
 
     // No metric is not the best metric.
     let metrics = shown.lines().skip(1).take(3);
     let metrics: Vec<_> = metrics.map(|row| row.split_whitespace().nth(3)).collect();
     assert_eq!(metrics, [Some("0"), Some("-"), Some("7")], "{shown}");
-    let listed = bench.run(&format!("nodes {insecure}")).stdout;
-    assert!(listed.contains("b     observer  -"), "{listed}");
+    let listed = bench.ask("nodes").stdout;
+    listed.assert_contains("b     observer  -");
 
     let check = format!("status --check -o json {insecure}");
     let mut well = Value::Null;
     let has_all = || {
-        well = bench.run(&check).expect_exit(0).json();
+        well = bench.run_ok(&check).json();
         well["nodes"][2].is_object()
     };
-    assert!(wait_for(PATIENCE, has_all), "{well}");
+    eventually!(has_all, "{well}");
     assert_eq!(well["verdict"], "ok");
     assert_eq!(well["nodes"][0]["has_metric"], true);
     assert_eq!(well["nodes"][1]["has_metric"], false);
@@ -56,29 +55,23 @@ fn the_verdict_is_told_to_people_and_scripts() {
 
     voter.kill();
     let down = || page(&bench).contains("down: no quorum, 0 of 1 voters online");
-    assert!(wait_for(PATIENCE, down), "{}", page(&bench));
+    eventually!(down, "{}", page(&bench));
     let lost = bench.run(&check).expect_exit(1);
     assert_eq!(lost.json()["verdict"], "down");
     assert!(lost.stderr.is_empty(), "{lost:?}");
     let advice = "Start or reconnect a, with its own data directory.";
-    assert!(
-        wait_for(PATIENCE, || page(&bench).contains(advice)),
-        "{}",
-        page(&bench)
-    );
+    eventually!(|| page(&bench).contains(advice), "{}", page(&bench));
 }
 
 #[test]
 fn a_first_start_names_the_missing_voters() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let _node = node(&bench, "gw-1", "--voters gw-1,gw-2,gw-3");
     let waits = "down: the cluster is not formed yet: gw-1 waits for gw-2, gw-3; its first start";
-    let status = || bench.run(&format!("status {}", bench.insecure())).stdout;
+    let status = || bench.ask("status").stdout;
     let told = || status().contains(waits);
-    assert!(wait_for(PATIENCE, told), "{}", status());
-    let check = format!("status --check -o json {}", bench.insecure());
-    let json = bench.run(&check).expect_exit(1).json();
+    eventually!(told, "{}", status());
+    let json = bench.ask("status --check -o json").expect_exit(1).json();
     assert!(
         json["reason"]
             .as_str()

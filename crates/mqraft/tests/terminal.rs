@@ -5,19 +5,16 @@
 use std::fs;
 
 use rustix::process::Signal;
+use testkit::bench_or_skip;
 use testkit::terminal::in_terminal;
-use testkit::{Bench, require_mosquitto};
 
 /// SIGHUP from a user has the key read again. SIGHUP from a terminal that closes ends the node, and the program
 /// of `mqraft run`.
 #[test]
 fn what_runs_in_the_foreground_ends_with_its_terminal() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let key = bench.path("key");
-    bench
-        .run(&format!("keygen {}", key.display()))
-        .expect_exit(0);
+    bench.run_ok(&format!("keygen {}", key.display()));
     let flags = format!(
         "--cluster-key-file {} --broker {}",
         key.display(),
@@ -26,20 +23,19 @@ fn what_runs_in_the_foreground_ends_with_its_terminal() {
     let lone = bench.lone_node_without_flags("gw-1");
     let (mut node, terminal) = in_terminal(&bench, &format!("{lone} {flags}"));
     let program = "trap '' HUP; echo SIGHUP is ignored >&2; exec sleep 600";
-    fs::write(bench.path("program"), program).expect("a script");
+    bench.write("program", program);
     let run = format!("run --once {flags} -- sh program");
     let (mut run, other) = in_terminal(&bench, &run);
-    assert!(run.await_log("SIGHUP is ignored"), "{}", run.log());
+    run.expect_log("SIGHUP is ignored");
 
     fs::write(&key, "no key").expect("written");
     for process in [&node, &run] {
         process.signal(Signal::HUP);
-        let stays = process.await_log("the old one stays in use");
-        assert!(stays, "{}", process.log());
+        process.expect_log("the old one stays in use");
     }
     drop(other);
-    assert_eq!(run.exit_code(), Some(128 + 15), "{}", run.log());
+    run.expect_exit(128 + 15);
     drop(terminal);
-    assert_eq!(node.exit_code(), Some(0), "{}", node.log());
-    assert!(node.log().contains("the terminal has gone"));
+    node.expect_exit(0);
+    node.assert_logged("the terminal has gone");
 }

@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use testkit::{
-    Answer, Bench, Mosquitto, PATIENCE, Process, free_port, require_mosquitto, wait_for,
+    Answer, Bench, Mosquitto, Process, Text, bench_or_skip, eventually, free_port,
+    require_mosquitto,
 };
 
 /// What a process needs beside on a busy machine.
@@ -65,7 +66,7 @@ fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
         let code = command.exit_code();
         let said = command.log();
         assert_eq!(code, Some(3), "{}: {said}", command.words);
-        assert!(said.contains("did not answer within 2s"), "{said}");
+        said.assert_contains("did not answer within 2s");
     }
     // Each by itself takes 2 s; so many at once have to share the processor.
     let took = begun.elapsed();
@@ -90,7 +91,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
     let mut all: Vec<Process> = commands.iter().map(start).collect();
     // Late, but in time for one more attempt: commands pause for up to 1 s between theirs.
     let late = || begun.elapsed() > Duration::from_millis(3_500);
-    assert!(wait_for(PATIENCE, late));
+    eventually!(late);
     let configuration = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");
     let _broker = Mosquitto::with_configuration(port, &configuration);
     for command in &mut all {
@@ -107,31 +108,25 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
 
 #[test]
 fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
+    let mut bench = bench_or_skip!();
     let port = bench.broker().port();
     let begun = Instant::now();
     let mut put = bench.process(&to(port, "put door open", "3s"));
-    assert!(wait_for(PATIENCE, || commands_that_asked(&mut bench) > 0));
+    eventually!(|| commands_that_asked(&mut bench) > 0);
     bench.broker().kill();
     let code = put.exit_code();
     let took = begun.elapsed();
     assert!(took < Duration::from_secs(3) + SLACK, "{took:?}");
     assert_eq!(code, Some(4), "{}", put.log());
-    assert!(
-        put.log().contains("the session with the broker had ended"),
-        "{}",
-        put.log()
-    );
+    put.assert_logged("the session with the broker had ended");
 }
 
 #[test]
 fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let begun = Instant::now();
     let words = "lock press --no-wait --timeout 2s";
-    let answer = bench.run(&format!("{words} {} -- true", bench.insecure()));
+    let answer = bench.ask(&format!("{words} -- true"));
     let took = begun.elapsed();
     assert!(took < Duration::from_secs(2) + 2 * SLACK, "{took:?}");
     answer.expect_exit(4);
@@ -140,9 +135,8 @@ fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
 /// A broker that no longer answers keeps no command from ending with the answer that it has.
 #[test]
 fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
-    require_mosquitto!();
-    let mut bench = Bench::start();
-    let _node = bench.process(&bench.lone_node("gw-1"));
+    let mut bench = bench_or_skip!();
+    let _node = bench.lone_voter();
     Answer::of(
         bench.command(&format!("put door open {}", bench.insecure())),
         &bench,
@@ -153,7 +147,7 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
     let begun = Instant::now();
     let mut status = bench.process(&to(port, "get door --stale --from gone", "2s"));
     let asks = || commands_that_asked(&mut bench) > before;
-    assert!(wait_for(PATIENCE, asks));
+    eventually!(asks);
     bench.broker().stop_signal();
     let code = status.exit_code();
     let took = begun.elapsed();
@@ -165,19 +159,18 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
 /// When its time is over, a command asks the nodes why it had no answer.
 #[test]
 fn a_missing_majority_is_named_within_a_second_more() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = bench.cluster(&bench.insecure());
     let put = format!("put door open {}", bench.insecure());
-    bench.run(&format!("{put} --timeout 30s")).expect_exit(0);
+    bench.run_ok(&format!("{put} --timeout 30s"));
     let get = format!("get door --stale --from gw-1 {}", bench.insecure());
-    assert!(wait_for(PATIENCE, || bench.run(&get).code == Some(0)));
+    eventually!(|| bench.run(&get).code == Some(0));
     nodes.truncate(1);
     let told = "no quorum: 1 of 3 voters reachable";
-    assert!(nodes[0].await_log(told), "{}", nodes[0].log());
+    nodes[0].expect_log(told);
     let begun = Instant::now();
     let answer = bench.run(&format!("{put} --timeout 2s")).expect_exit(4);
     let took = begun.elapsed();
-    assert!(answer.stderr.contains(told), "{answer:?}");
+    answer.assert_stderr_has(told);
     assert!(took < Duration::from_secs(2 + 1) + SLACK, "{took:?}");
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use rustix::process::Pid;
 use serde_json::Value;
 use testkit::{
-    Answer, Bench, Mosquitto, Namespace, PATIENCE, Process, free_port, is_dead, require_mosquitto,
-    skip, wait_for,
+    Answer, Bench, Mosquitto, Namespace, Process, eventually, free_port, is_dead,
+    require_mosquitto, skip, wait_for,
 };
 
 /// How long others wait at most after a site has vanished: the default of `--ttl`, with what an election and a
@@ -33,10 +33,9 @@ impl Machines {
             broker.line(&format!("listener {port} {}", to.outside()))
         });
         let bench = Bench::of(broker.start());
-        let key = bench.path("cluster.key").display().to_string();
-        bench.run(&format!("keygen {key}")).expect_exit(0);
+        let key = bench.keygen("cluster.key");
         let text = "echo $MQRAFT_NODE $$ >> notes; while true; do sleep 0.05; done";
-        fs::write(bench.path("program"), text).expect("a script");
+        bench.write("program", text);
         Ok(Machines {
             bench,
             namespaces,
@@ -129,29 +128,29 @@ fn one_line_each_and_either_can_vanish() {
         let of_witness = |site: &Process| site.log().contains("mqraft witness --auto --broker");
         sites.iter().any(of_witness)
     };
-    assert!(wait_for(PATIENCE, warned), "{}", logs(&sites));
+    eventually!(warned, "{}", logs(&sites));
     let is_told = || machines.ask("status").stdout.contains("writes stop");
-    let told = wait_for(PATIENCE, is_told);
-    assert!(told, "{:?}", machines.ask("status"));
+    eventually!(is_told, "{:?}", machines.ask("status"));
 
     let witness = machines.witness();
-    let are_three = wait_for(PATIENCE, || machines.voters() == 3);
-    assert!(are_three, "{}\n{}", witness.log(), logs(&sites));
+    eventually!(
+        || machines.voters() == 3,
+        "{}\n{}",
+        witness.log(),
+        logs(&sites)
+    );
     let number = |site: &str| usize::from(site == "site-1");
 
     let killed = number(&first);
     let since = Instant::now();
     sites[killed].kill();
-    assert!(
-        wait_for(PATIENCE, || is_dead(program)),
-        "its watchdog ends it"
-    );
+    eventually!(|| is_dead(program), "its watchdog ends it");
     let (second, program) = machines.run_of(1, &sites);
     assert_ne!(second, first);
     println!("moved {:.1} s after kill -9", since.elapsed().as_secs_f64());
 
     sites[killed] = machines.site(killed);
-    assert!(sites[killed].await_log("waiting for election"));
+    sites[killed].expect_log("waiting for election");
     let since = Instant::now();
     machines.namespaces[number(&second)].cut();
     let (third, _) = machines.run_of(2, &sites);

@@ -28,7 +28,8 @@ use serde_json::Value;
 use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, released_program};
 use testkit::writer::{Writer, key, value};
 use testkit::{
-    Answer, Bench, PATIENCE, Process, require_mosquitto, runtime, todays_program, wait_for,
+    Answer, Bench, PATIENCE, Process, eventually, require_mosquitto, runtime, todays_program,
+    wait_for,
 };
 
 use panel::Panel;
@@ -152,16 +153,15 @@ impl Site {
         load.writer.longest.store(0, Ordering::Relaxed);
         load.panel.take_longest();
         let old = &mut self.nodes[number];
-        old.signal(Signal::TERM);
-        assert_eq!(old.exit_code(), Some(0), "{}", old.log());
+        old.expect_exit_on(Signal::TERM, 0);
         self.nodes[number] = self.start_node(build, id);
         let (written, counted) = (load.writer.acknowledged(), load.panel.counted());
         let goes_on =
             || load.writer.acknowledged() > written + 50 && load.panel.counted() > counted + 1;
-        assert!(wait_for(PATIENCE, goes_on), "no more writes after {id}");
+        eventually!(goes_on, "no more writes after {id}");
         let reached = self.applied().into_values().max();
         let is_back = || self.applied().get(id).copied() >= reached;
-        assert!(wait_for(PATIENCE, is_back), "{}", self.nodes[number].log());
+        self.nodes[number].expect_soon(is_back);
         let longest = Duration::from_micros(load.writer.longest.load(Ordering::Relaxed));
         let of_panel = load.panel.take_longest();
         let build = format!("{build:?}");
@@ -197,7 +197,7 @@ impl Site {
 
             let mut holder = self.process(one, "lock crane -- tail -f /dev/null");
             let is_held = || self.run(other, "lock crane --no-wait -- true").code == Some(1);
-            assert!(wait_for(PATIENCE, is_held), "{}", holder.log());
+            holder.expect_soon(is_held);
             holder.signal(Signal::TERM);
             holder.exit_code();
             ask(other, "lock crane -- true");
@@ -217,7 +217,7 @@ impl Site {
             let applied: BTreeSet<_> = self.applied().into_values().collect();
             applied.len() == 1
         };
-        assert!(wait_for(PATIENCE, agree), "{:?}", self.applied());
+        eventually!(agree, "{:?}", self.applied());
         assert_eq!(self.applied().len(), NODES.len());
 
         let list = async |client: Client| {
@@ -248,8 +248,12 @@ impl Site {
                 let values = lines.lines().filter_map(|line| line.rsplit('\t').next());
                 values.map(str::to_owned).collect::<Vec<_>>()
             };
-            let is_whole = wait_for(PATIENCE, || seen().len() >= expected.len());
-            assert!(is_whole, "{} of {counted}: {}", seen().len(), watch.log());
+            eventually!(
+                || seen().len() >= expected.len(),
+                "{} of {counted}: {}",
+                seen().len(),
+                watch.log()
+            );
             assert_eq!(seen(), expected, "no change is missed or told twice");
         }
     }
@@ -340,16 +344,15 @@ fn a_lead_does_not_go_to_and_fro_between_builds() {
     let leads = |site: &Site, id: &str| site.bench.await_leader() == id;
     // Any of them may win the first election; it is from gw-1 that gw-2 has to get the lead.
     let transferred = || site.run(Todays, "transfer gw-1").code == Some(0);
-    assert!(wait_for(PATIENCE, transferred), "{}", best.log());
-    assert!(wait_for(PATIENCE, || leads(&site, "gw-2")));
+    best.expect_soon(transferred);
+    eventually!(|| leads(&site, "gw-2"));
     let moved = || !leads(&site, "gw-2");
     assert!(
         !wait_for(Duration::from_secs(8), moved),
         "{}",
         without.log()
     );
-    best.signal(Signal::TERM);
-    assert_eq!(best.exit_code(), Some(0));
+    best.expect_exit_on(Signal::TERM, 0);
     let _best = start(&site, Todays, "gw-1", "--metric 10");
-    assert!(wait_for(PATIENCE, || leads(&site, "gw-1")));
+    eventually!(|| leads(&site, "gw-1"));
 }

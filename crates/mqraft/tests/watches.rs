@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, Process, eventually, require_mosquitto};
 
 /// The nodes that were asked are gone, and the same one may lead again: nothing is missed, and nothing waits
 /// for the next question.
@@ -13,29 +13,29 @@ fn a_watch_goes_on_when_its_nodes_have_restarted() {
         let bench = Bench::start();
         let flags = bench.insecure();
         let start = || match voters {
-            1 => vec![bench.process(&bench.lone_node("gw-1"))],
+            1 => vec![bench.lone_voter()],
             _ => bench.cluster(&flags),
         };
         let put = |value: &str| {
             let put = format!("put door {value} {flags}");
             let written = || bench.run(&put).code == Some(0);
-            assert!(wait_for(PATIENCE, written), "{value} is not written");
+            eventually!(written, "{value} is not written");
         };
         let mut nodes = start();
         bench.await_leader();
-        let watch = bench.process(&format!("watch door {flags}"));
+        let watch = bench.launch("watch door");
         // It tells of what changes once it stands.
         let stands = || {
             put("before");
             watch.stdout().contains("before")
         };
-        assert!(wait_for(PATIENCE, stands), "{}", watch.log());
+        watch.expect_soon(stands);
         nodes.iter_mut().for_each(Process::kill);
         nodes = start();
         put("after");
         let written = Instant::now();
         let hears = || watch.stdout().contains("after");
-        assert!(wait_for(PATIENCE, hears), "{}", watch.log());
+        watch.expect_soon(hears);
         let late = written.elapsed();
         assert!(late < Duration::from_secs(4), "{voters} voters: {late:?}");
         let told = watch.stdout();

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use serde_json::Value;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, PATIENCE, Process, require_mosquitto, runtime, wait_for};
+use testkit::{
+    Bench, Process, Text, bench_or_skip, eventually, require_mosquitto, runtime, wait_for,
+};
 
 const SITE: &str = "a,b,w";
 
 fn start(bench: &Bench, id: &str) -> Process {
     let program = if id == "w" { "witness" } else { "node" };
     let dir = bench.path(id).display().to_string();
-    bench.process(&format!(
-        "{program} -o json --id {id} --voters {SITE} --data-dir {dir} {}",
-        bench.insecure()
+    bench.launch(&format!(
+        "{program} -o json --id {id} --voters {SITE} --data-dir {dir}"
     ))
 }
 
@@ -39,16 +40,15 @@ fn is_leader(process: &Process) -> bool {
 /// What a witness never said.
 fn assert_never_led(witness: &Process) {
     let said = witness.stdout();
-    assert!(said.contains("\"role\":\"witness\""), "{said}");
-    assert!(!said.contains("\"is_leader\":true"), "{said}");
+    said.assert_contains("\"role\":\"witness\"");
+    said.assert_lacks("\"is_leader\":true");
 }
 
 /// b is down while a and the witness commit. b returns, and at once a is killed and its data destroyed:
 /// nothing that was acknowledged is lost, and b leads.
 #[test]
 fn nothing_acknowledged_is_lost() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = site(&bench);
     let (stays, goes) = match bench.await_leader().as_str() {
         "a" => (1, 0),
@@ -57,23 +57,19 @@ fn nothing_acknowledged_is_lost() {
     let name = ["a", "b"];
     nodes[stays].kill();
     let writer = Writer::start(&bench);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > 300));
+    eventually!(|| writer.acknowledged() > 300);
     let written = writer.stop();
     nodes[stays] = start(&bench, name[stays]);
     nodes[goes].kill();
     fs::remove_dir_all(bench.path(name[goes])).expect("its data");
-    assert!(
-        wait_for(PATIENCE, || is_leader(&nodes[stays])),
-        "{}",
-        nodes[stays].log()
-    );
+    nodes[stays].expect_soon(|| is_leader(&nodes[stays]));
     assert_holds(&bench, 0..written);
     let writer = Writer::from(&bench, written);
-    assert!(wait_for(PATIENCE, || writer.acknowledged() > written + 50));
+    eventually!(|| writer.acknowledged() > written + 50);
     let written = writer.stop();
     assert_holds(&bench, 0..written);
     // It led for as long as it took to hand over, and claimed nothing.
-    assert!(nodes[2].await_log("became leader"), "{}", nodes[2].log());
+    nodes[2].expect_log("became leader");
     assert_never_led(&nodes[2]);
 }
 
@@ -85,13 +81,13 @@ fn any_one_may_go() {
         let bench = Bench::start();
         let mut nodes = site(&bench);
         let writer = Writer::start(&bench);
-        assert!(wait_for(PATIENCE, || writer.acknowledged() > 100));
+        eventually!(|| writer.acknowledged() > 100);
         nodes[gone].kill();
         let then = writer.acknowledged();
-        assert!(wait_for(PATIENCE, || writer.acknowledged() > then + 100));
+        eventually!(|| writer.acknowledged() > then + 100);
         let written = writer.stop();
         let leads = || (0..2).any(|n| n != gone && is_leader(&nodes[n]));
-        assert!(wait_for(PATIENCE, leads), "no node leads without {gone}");
+        eventually!(leads, "no node leads without {gone}");
         assert_holds(&bench, 0..written);
         if gone != 2 {
             assert_never_led(&nodes[2]);
@@ -102,20 +98,18 @@ fn any_one_may_go() {
 /// The witness alone tells nothing of what it holds, neither linearizably nor as it stands there.
 #[test]
 fn the_witness_alone_answers_no_read() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = site(&bench);
-    let flags = bench.insecure();
-    bench.run(&format!("put k v {flags}")).expect_exit(0);
+    bench.ask_ok("put k v");
     nodes[0].kill();
     nodes[1].kill();
     for read in ["get k", "get k --stale"] {
-        let answer = bench.run(&format!("{read} --timeout 5s {flags}"));
+        let answer = bench.ask(&format!("{read} --timeout 5s"));
         assert_ne!(answer.code, Some(0), "{answer:?}");
         assert!(!answer.stdout.contains('v'), "{answer:?}");
     }
-    let status = bench.run(&format!("status -o json {flags}")).expect_exit(0);
-    assert!(status.stdout.contains("\"witness\""), "{status:?}");
+    let status = bench.ask_ok("status -o json");
+    status.assert_stdout_has("\"witness\"");
     assert!(!wait_for(Duration::from_secs(3), || is_leader(&nodes[2])));
     assert_never_led(&nodes[2]);
 }
@@ -123,18 +117,13 @@ fn the_witness_alone_answers_no_read() {
 /// Started as something else than what its cluster knows it as, a node ends and says what to do.
 #[test]
 fn a_witness_stays_a_witness() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let mut nodes = site(&bench);
     nodes[2].kill();
     let dir = bench.path("w").display().to_string();
-    let words = format!(
-        "node --id w --voters {SITE} --data-dir {dir} {}",
-        bench.insecure()
-    );
-    let answer = bench.run(&words);
+    let answer = bench.ask(&format!("node --id w --voters {SITE} --data-dir {dir}"));
     assert!(answer.code.is_some_and(|code| code != 0), "{answer:?}");
-    assert!(answer.stderr.contains("mqraft witness"), "{answer:?}");
+    answer.assert_stderr_has("mqraft witness");
 }
 
 /// What a process takes of memory now, and took at most, in MiB.
@@ -172,8 +161,7 @@ fn fill(bench: &Bench, count: usize, keys: usize, bytes: usize) {
 #[test]
 #[ignore = "it measures, and takes a minute"]
 fn memory_of_a_witness() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     let nodes = site(&bench);
     let tell = |when: &str| {
         for (node, name) in nodes.iter().zip(["a", "b", "witness"]) {

@@ -7,7 +7,9 @@ use mqtt::{
     Bytes, Credentials, DisconnectReason, Event, Options, Properties, PublishError, Qos,
     SessionEpoch, TlsFault, TlsFiles, Version, Will,
 };
-use testkit::{Certificates, KeyPair, Mosquitto, require_mosquitto, temp_dir};
+use testkit::{
+    Certificates, KeyPair, Mosquitto, Text, broker_or_skip, require_mosquitto, temp_dir,
+};
 
 /// Sends a small and a large message of each QoS to itself and reads them back.
 ///
@@ -31,8 +33,7 @@ async fn echo(mut client: Client, large: usize) {
 /// A request says where its answer goes and to what it is one; MQTT 3.1.1 cannot.
 #[tokio::test]
 async fn a_request_carries_where_its_answer_goes() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let asked = Properties {
         response_topic: Some("panel/answers".to_owned()),
         correlation_data: Some(Bytes::from_static(&[0, 1, 0xFF])),
@@ -75,8 +76,7 @@ async fn a_request_carries_where_its_answer_goes() {
 /// others say does. MQTT 3.1.1 does not have the option: there all comes.
 #[tokio::test]
 async fn own_messages_stay_away_where_they_are_not_wanted() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     for (version, expected) in [(Version::V5, "back"), (Version::V311, "all/client")] {
         let mut options = options(&broker.url());
         options.version = version;
@@ -140,8 +140,7 @@ async fn every_transport_carries_both_versions() {
 
 #[tokio::test]
 async fn a_dropped_session_leaves_its_will_and_a_disconnected_one_does_not() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     for version in [Version::V5, Version::V311] {
         let mut watcher = start(options(&broker.url()), "watcher", &["wills/#"]);
         watcher.connected().await;
@@ -163,8 +162,7 @@ async fn a_dropped_session_leaves_its_will_and_a_disconnected_one_does_not() {
 
 #[tokio::test]
 async fn disconnect_first_sends_what_is_queued() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let mut watcher = start(options(&broker.url()), "watcher", &["last/#"]);
     watcher.connected().await;
     let mut client = start(options(&broker.url()), "client", &[]);
@@ -187,8 +185,7 @@ async fn disconnect_first_sends_what_is_queued() {
 
 #[tokio::test]
 async fn a_restarted_broker_is_found_again_in_a_new_session_with_its_subscriptions() {
-    require_mosquitto!();
-    let mut broker = Mosquitto::start();
+    let mut broker = broker_or_skip!();
     let mut client = start(options(&broker.url()), "client", &["echo/#"]);
     let first = client.connected().await;
     assert_eq!(first, SessionEpoch(1));
@@ -260,8 +257,7 @@ async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
 
 #[tokio::test]
 async fn an_idle_session_outlives_its_timeouts() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let mut idle = options(&broker.url());
     idle.keep_alive = Duration::from_secs(1);
     idle.progress_timeout = Some(Duration::from_millis(200));
@@ -274,8 +270,7 @@ async fn an_idle_session_outlives_its_timeouts() {
 
 #[tokio::test]
 async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().line("max_queued_messages 0").start();
+    let broker = broker_or_skip!(Mosquitto::builder().line("max_queued_messages 0"));
     let mut narrow = options(&broker.url());
     narrow.inbound_queue = 4;
     narrow.progress_timeout = Some(Duration::from_millis(200));
@@ -298,8 +293,7 @@ async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order()
 
 #[tokio::test]
 async fn the_outbound_queue_is_bounded_by_items_bytes_and_packet_size() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let mut narrow = options(&broker.url());
     narrow.outbound_queue = 10;
     narrow.outbound_bytes = 50_000;
@@ -337,8 +331,7 @@ async fn the_outbound_queue_is_bounded_by_items_bytes_and_packet_size() {
 
 #[tokio::test]
 async fn wrong_credentials_are_named_and_right_ones_admitted() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().user("ann", "secret").start();
+    let broker = broker_or_skip!(Mosquitto::builder().user("ann", "secret"));
     for version in [Version::V5, Version::V311] {
         for credentials in [None, Some(Credentials::new("ann", "hunter2"))] {
             let mut options = options(&broker.url());
@@ -354,10 +347,8 @@ async fn wrong_credentials_are_named_and_right_ones_admitted() {
             );
             assert!(reason.is_permanent());
             let shown = format!("{reason} {reason:?}");
-            assert!(
-                shown.contains("password") && !shown.contains("hunter2"),
-                "{shown}"
-            );
+            shown.assert_contains("password");
+            shown.assert_lacks("hunter2");
         }
     }
     let url = broker.url().replace("mqtt://", "mqtt://ann:secret@");
@@ -367,8 +358,7 @@ async fn wrong_credentials_are_named_and_right_ones_admitted() {
 /// Such a broker refuses a retained will, and hangs up on a retained publish.
 #[tokio::test]
 async fn a_broker_that_retains_nothing_is_asked_to_retain_nothing() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().line("retain_available false").start();
+    let broker = broker_or_skip!(Mosquitto::builder().line("retain_available false"));
     for version in [Version::Auto, Version::V5, Version::V311] {
         let mut witness = start(options(&broker.url()), "witness", &["#"]);
         witness.connected().await;
@@ -397,8 +387,7 @@ async fn a_broker_that_retains_nothing_is_asked_to_retain_nothing() {
 /// Such a broker refuses a will of QoS 1.
 #[tokio::test]
 async fn a_broker_without_qos_1_takes_a_will_without_it() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().line("max_qos 0").start();
+    let broker = broker_or_skip!(Mosquitto::builder().line("max_qos 0"));
     let mut client = start_with(
         options(&broker.url()),
         "client",
@@ -484,8 +473,7 @@ async fn each_tls_fault_is_told_from_the_others() {
 
 #[tokio::test]
 async fn a_websocket_url_on_a_plain_port_is_an_error_and_no_hang() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = broker_or_skip!();
     let url = broker.url().replace("mqtt://", "ws://");
     let reason = start(options(&url), "client", &[]).disconnected().await;
     assert!(reason.to_string().contains("websocket port"), "{reason:?}");
@@ -495,8 +483,7 @@ async fn a_websocket_url_on_a_plain_port_is_an_error_and_no_hang() {
 /// and an unprepared client acknowledges after 40 ms. Two publishes in two writes provoke it.
 #[tokio::test]
 async fn a_round_trip_through_a_nagling_broker_takes_no_40_ms() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(false).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(false));
     let mut asker = start(options(&broker.url()), "asker", &["answers"]);
     let mut answerer = start(options(&broker.url()), "answerer", &["questions"]);
     asker.connected().await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqtt::{Event, Qos};
-use testkit::Mosquitto;
+use testkit::{Mosquitto, require_mosquitto};
 
 use crate::common::{SOON, mqtt, start_all, subscribe, until_status, voter, within};
 
@@ -37,9 +37,7 @@ fn seven_voters() {
 }
 
 fn one_publish_per_append(voters: usize) {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

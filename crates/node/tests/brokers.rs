@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Client, KeyRing, Kv, Mqtt, RaftNode, Status};
-use testkit::{Mosquitto, TempDir, mosquitto_or_skip};
+use testkit::{Mosquitto, TempDir, require_mosquitto};
 use tokio::task::JoinHandle;
 
 use crate::common::{NAMES, mqtt, start_all, until_status, voter};
@@ -116,9 +116,7 @@ impl Writer {
 /// twice, and no node campaigns.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_of_three_brokers_may_go() {
-    if !mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     let mut plant = Plant::start(3).await;
     let before = plant.led().await;
     plant.each_reaches(3).await;
@@ -176,9 +174,7 @@ async fn any_of_three_brokers_may_go() {
 /// of its own: no two of them have all brokers in common.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_pair_of_nodes_shares_one_broker() {
-    if !mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     let brokers: Vec<Mosquitto> = (0..3).map(|_| Mosquitto::start()).collect();
     let dir = testkit::temp_dir();
     let nodes = start_all(NAMES, |name| {

@@ -3,7 +3,7 @@
 
 use mqtt::{Event, Qos};
 use raft_over_mqtt::Remote;
-use testkit::{Mosquitto, Nats, RabbitMq, nats_or_skip, rabbitmq_or_skip, require_mosquitto};
+use testkit::{Nats, RabbitMq, Text, broker_or_skip, nats_or_skip, rabbitmq_or_skip, require};
 use tokio::time::timeout;
 
 use crate::common::{SOON, mqtt, start_all, subscribe, voter};
@@ -41,16 +41,12 @@ async fn works(url: &str, status: &'static str, key: &'static str) {
     assert_eq!(names, NAMES);
     assert_eq!(hear(url, key).await, "1");
     let status = hear(url, status).await;
-    assert!(
-        status.contains(r#""node":"gw-1.plant.example""#),
-        "{status}"
-    );
+    status.assert_contains(r#""node":"gw-1.plant.example""#);
 }
 
 #[tokio::test]
 async fn names_stand_in_topics_as_they_are() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().start();
+    let broker = broker_or_skip!();
     let status = "raft/plant.a/nodes/gw-1.plant.example/status";
     works(&broker.url(), status, "raft/plant.a/kv/a.b c").await;
 }
@@ -58,9 +54,7 @@ async fn names_stand_in_topics_as_they_are() {
 /// RabbitMQ delivers `a.b` as `a/b`.
 #[tokio::test]
 async fn dots_are_encoded_on_rabbitmq() {
-    if !rabbitmq_or_skip() {
-        return;
-    }
+    require!(rabbitmq_or_skip());
     let broker = RabbitMq::start();
     let status = "raft/plant%2Ea/nodes/gw-1%2Eplant%2Eexample/status";
     works(&broker.url(), status, "raft/plant%2Ea/kv/a%2Eb c").await;
@@ -69,9 +63,7 @@ async fn dots_are_encoded_on_rabbitmq() {
 /// NATS takes no topic with a dot or a space.
 #[tokio::test]
 async fn dots_and_spaces_are_encoded_on_nats() {
-    if !nats_or_skip() {
-        return;
-    }
+    require!(nats_or_skip());
     let broker = Nats::start();
     let status = "raft/plant%2Ea/nodes/gw-1%2Eplant%2Eexample/status";
     works(&broker.url(), status, "raft/plant%2Ea/kv/a%2Eb%20c").await;

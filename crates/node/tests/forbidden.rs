@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mqtt::{Event, Properties, Qos};
 use raft_over_mqtt::{Probe, RaftNode, WriteAccess};
-use testkit::{Mosquitto, SlowPath, require_mosquitto, wait_for_async};
+use testkit::{Mosquitto, SlowPath, Text, broker_or_skip, require_mosquitto, wait_for_async};
 
 use crate::common::{NAMES, mqtt, start_all, subscribe, until, voter, within};
 
@@ -98,8 +98,7 @@ async fn await_mirrored(broker: &Mosquitto, key: &str) {
 /// The broker keeps nothing, so each session begins with all keys: thousands are taken before the forbidden one.
 #[tokio::test]
 async fn a_forbidden_key_is_found_behind_many_others() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().line("retain_available false").start();
+    let broker = broker_or_skip!(Mosquitto::builder().line("retain_available false"));
     let path = SlowPath::hanging_up_at(broker.port(), is_publish_of_a_secret, &[]);
     let dir = testkit::temp_dir();
     let start = || voter(mqtt(&path.url()), "gw-1", &dir).voters(["gw-1"]);
@@ -177,8 +176,7 @@ async fn ask(broker: &Mosquitto, name: &str, json: &str, topic: fn(usize) -> Str
 /// The limit is learned from two answers on one topic, at which two sessions end.
 #[tokio::test]
 async fn an_answer_that_is_too_large_forbids_no_topic() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let (path, dir) = (
         SlowPath::hanging_up_above(broker.port(), 10_000),
         testkit::temp_dir(),
@@ -190,15 +188,14 @@ async fn an_answer_that_is_too_large_forbids_no_topic() {
     }
     let list = r#"{"op":"list","prefix":"door/"}"#;
     let answer = within(SOON, ask(&broker, "panel", list, |_| "answer".into())).await;
-    assert!(answer.contains(r#""more":true"#), "{answer}");
+    answer.assert_contains(r#""more":true"#);
     assert!(path.hang_ups() >= 2, "{}", path.hang_ups());
 }
 
 /// A client that may get no answers has a new response topic for each request.
 #[tokio::test]
 async fn a_forbidden_branch_ends_few_sessions() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let is_forbidden = |packet: &[u8]| is_publish_of(packet, "raft/default/req/stranger/");
     let path = SlowPath::hanging_up_at(broker.port(), is_forbidden, &[]);
     let dir = testkit::temp_dir();

@@ -8,7 +8,7 @@ use raft_over_mqtt::{
     OtherPrefixError, PrefixError, RaftNode, RandomError, RequestError, SavedError, TlsError,
     TopicLengthError, UrlError, WriteError,
 };
-use testkit::TempDir;
+use testkit::{TempDir, Text};
 
 use crate::common::{SOON, mqtt, until_status};
 
@@ -55,11 +55,9 @@ fn what_is_printed_holds_no_secret() {
     let mqtt = mqtt.credentials("plant-a", "a secret");
     let builder = RaftNode::initialize(mqtt, "gw-1").cluster_key(key);
     let shown = format!("{builder:?}");
-    assert!(shown.contains("gw-1"), "{shown}");
-    assert!(
-        !shown.contains("a secret") && !shown.contains(digits),
-        "{shown}"
-    );
+    shown.assert_contains("gw-1");
+    shown.assert_lacks("a secret");
+    shown.assert_lacks(digits);
 }
 
 /// At its first start a cluster says which voters it waits for, to a node's owner and to a client.

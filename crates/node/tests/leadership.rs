@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Leadership, LeadershipToken, RaftNode};
 use rustix::time::{ClockId, clock_gettime};
-use testkit::{Mosquitto, TempDir};
+use testkit::{Mosquitto, TempDir, require_mosquitto};
 
 use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
 
@@ -66,9 +66,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 fn run_in(mut runtime: tokio::runtime::Builder, test: impl Future<Output = ()>) {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     let runtime = runtime.worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(test);
 }

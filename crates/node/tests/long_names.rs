@@ -1,14 +1,13 @@
 //! Names that are too long together for the topics of some brokers.
 
 use raft_over_mqtt::{Error, Mqtt, RaftNode};
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::{Text, broker_or_skip};
 
 /// AWS IoT Core ends the session of a client that publishes under a topic of more than 256 bytes. A new
 /// cluster is refused before it has stored or sent anything; a node that joins one takes it as it is.
 #[tokio::test]
 async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().start();
+    let broker = broker_or_skip!();
     let dir = testkit::temp_dir();
     let (prefix, name) = ("p".repeat(60) + "/" + &"q".repeat(60), "n".repeat(64));
     let start = |id: &str, voters: Vec<String>| {
@@ -26,10 +25,7 @@ async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
     };
     assert!(matches!(error, Error::TopicLength(_)), "{error}");
     let said = error.to_string();
-    assert!(
-        said.contains(&format!("shorten the prefix {prefix:?}")),
-        "{said}"
-    );
+    said.assert_contains(&format!("shorten the prefix {prefix:?}"));
     assert!(!dir.path().join("data").exists());
     start("gw-1", vec!["gw-1".to_owned()])
         .await
@@ -38,8 +34,7 @@ async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
 
 #[tokio::test]
 async fn a_node_joins_whatever_the_names_are() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().start();
+    let broker = broker_or_skip!();
     let dir = testkit::temp_dir();
     let mqtt = Mqtt::new(&broker.url()).expect("a URL");
     let node = RaftNode::initialize(mqtt, "n".repeat(64))

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mqtt::{Event, Qos};
 use raft_over_mqtt::{Action, Client, Error, KeyEvent, KeyRange, Kv, RaftNode, Session, Watch};
-use testkit::{Mosquitto, TempDir};
+use testkit::{Mosquitto, TempDir, require_mosquitto};
 use tokio::sync::mpsc;
 
 use crate::common::{SOON, mqtt, subscribe, voter, within};
@@ -59,9 +59,7 @@ fn follow(mut watch: Watch, told: &mpsc::UnboundedSender<Result<u64, Error>>) {
 /// One change of one key that thousands watch, at the node itself and from a hundred clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_that_watch_one_key_are_told_soon() {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     const WATCHES: usize = 5_000;
     let cluster = Cluster::start().await;
     let mut kvs = vec![cluster.node.kv()];
@@ -96,9 +94,7 @@ async fn next(hears: &mut mpsc::UnboundedReceiver<Result<u64, Error>>) -> Result
 /// What a client watches comes to it once, however many of its watches hear it.
 #[tokio::test]
 async fn a_change_is_sent_once_to_each_client() {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     const CHANGES: usize = 10;
     const VALUE: usize = 20_000;
     let cluster = Cluster::start().await;
@@ -135,9 +131,7 @@ async fn a_change_is_sent_once_to_each_client() {
 /// The watch that is one too many is told so, with the limit; the others hear what they watch.
 #[tokio::test]
 async fn one_watch_too_many_is_refused() {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let (told, mut hears) = mpsc::unbounded_channel();
@@ -161,9 +155,7 @@ async fn one_watch_too_many_is_refused() {
 /// A lock beyond the limit of watches is read instead, ever more rarely, but once in its TTL.
 #[tokio::test]
 async fn a_lock_that_cannot_be_watched_is_lost_within_its_ttl() {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
+    require_mosquitto!();
     const TTL: Duration = Duration::from_secs(3);
     let cluster = Cluster::start().await;
     let client = cluster.client().await;

@@ -28,6 +28,7 @@ mod rabbitmq;
 mod server;
 mod skip;
 mod slow_disk;
+mod text;
 mod wait;
 
 pub use certificates::{Certificates, KeyPair};
@@ -45,7 +46,8 @@ pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};
 pub use skip::skip;
 pub use slow_disk::slow_disk;
 pub use tempfile::TempDir;
-pub use wait::{wait_for, wait_for_answer, wait_for_async};
+pub use text::Text;
+pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};
 
 /// A fresh directory, removed on drop.
 ///
@@ -72,17 +74,4 @@ pub fn number_from_env(name: &str, default: u64) -> u64 {
             .unwrap_or_else(|_| panic!("{name}={text} is no number"))
     };
     std::env::var(name).map_or(default, parse)
-}
-
-/// Returns from the test, printing `skipped: why`, when there is no Mosquitto on this machine.
-///
-/// With `MQRAFT_REQUIRE_ALL=1` (set in CI) it panics instead, so that no run passes by testing
-/// nothing.
-#[macro_export]
-macro_rules! require_mosquitto {
-    () => {
-        if !$crate::mosquitto_or_skip() {
-            return;
-        }
-    };
 }

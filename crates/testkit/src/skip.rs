@@ -26,3 +26,45 @@ pub fn skip(why: &str) {
     let written = list.and_then(|mut list| list.write_all(line.as_bytes()));
     written.expect("MQRAFT_SKIPPED names a file that can be written");
 }
+
+/// Returns from the test unless a check such as [`nats_or_skip`](crate::nats_or_skip) holds.
+#[macro_export]
+macro_rules! require {
+    ($is_present:expr) => {
+        if !$is_present {
+            return;
+        }
+    };
+}
+
+/// Returns from the test, printing `skipped: why`, when there is no Mosquitto on this machine.
+///
+/// With `MQRAFT_REQUIRE_ALL=1` (set in CI) it panics instead, so that no run passes by testing
+/// nothing.
+#[macro_export]
+macro_rules! require_mosquitto {
+    () => {
+        $crate::require!($crate::mosquitto_or_skip())
+    };
+}
+
+/// [`require_mosquitto!`], then starts a Mosquitto: with default settings, or from the given builder.
+#[macro_export]
+macro_rules! broker_or_skip {
+    () => {
+        $crate::broker_or_skip!($crate::Mosquitto::builder())
+    };
+    ($builder:expr) => {{
+        $crate::require_mosquitto!();
+        $builder.start()
+    }};
+}
+
+/// [`broker_or_skip!`], and a `Bench` with that broker.
+#[cfg(feature = "program")]
+#[macro_export]
+macro_rules! bench_or_skip {
+    ($($builder:expr)?) => {
+        $crate::Bench::of($crate::broker_or_skip!($($builder)?))
+    };
+}

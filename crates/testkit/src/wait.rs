@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+/// How long anything may take on a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
 /// Short beside every deadline in the tests, long enough to cost no measurable CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -20,6 +23,14 @@ pub fn wait_for(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Asserts that a closure returns true within [`PATIENCE`]. Takes a message as `assert!` does.
+#[macro_export]
+macro_rules! eventually {
+    ($condition:expr $(, $($message:tt)+)?) => {
+        assert!($crate::wait_for($crate::PATIENCE, $condition) $(, $($message)+)?)
+    };
 }
 
 /// [`wait_for`] that lets other tasks of the runtime run in between.

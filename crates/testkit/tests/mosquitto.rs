@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use testkit::{Certificates, Mosquitto, require_mosquitto, temp_dir};
+use testkit::{Certificates, Mosquitto, Text, require_mosquitto, temp_dir};
 
 #[test]
 fn every_listener_accepts_and_a_restart_keeps_the_ports() {
@@ -26,7 +26,7 @@ fn every_listener_accepts_and_a_restart_keeps_the_ports() {
         broker.ws_url(),
         broker.wss_url(),
     ] {
-        assert!(url.contains("://"), "{url}");
+        url.assert_contains("://");
     }
     let (port, pid) = (broker.port(), broker.pid());
     broker.kill();

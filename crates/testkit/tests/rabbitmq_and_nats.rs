@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use testkit::{Nats, RabbitMq, nats_or_skip, rabbitmq_or_skip};
+use testkit::{Nats, RabbitMq, nats_or_skip, rabbitmq_or_skip, require};
 
 /// CONNECT of MQTT 3.1.1 with a clean session and the client id "t".
 const CONNECT: &[u8] = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x05\x00\x01t";
@@ -22,9 +22,7 @@ fn admits_a_client(port: u16) -> bool {
 
 #[test]
 fn rabbitmq_runs_several_at_once_and_restarts_on_its_port() {
-    if !rabbitmq_or_skip() {
-        return;
-    }
+    require!(rabbitmq_or_skip());
     let other = std::thread::spawn(RabbitMq::start);
     let mut broker = RabbitMq::start();
     let other = other.join().expect("a second broker");
@@ -39,9 +37,7 @@ fn rabbitmq_runs_several_at_once_and_restarts_on_its_port() {
 
 #[test]
 fn nats_runs_several_at_once_and_restarts_on_its_port() {
-    if !nats_or_skip() {
-        return;
-    }
+    require!(nats_or_skip());
     let (mut broker, other) = (Nats::start(), Nats::start());
     assert!(admits_a_client(broker.port()) && admits_a_client(other.port()));
     let port = broker.port();

@@ -8,7 +8,7 @@ mod ui;
 use std::time::Duration;
 
 use testkit::http::{ask, port_of};
-use testkit::{Bench, PATIENCE, Process, VOTERS, require_mosquitto};
+use testkit::{Bench, PATIENCE, Process, VOTERS, eventually, require_mosquitto};
 
 use browser::Browser;
 
@@ -79,10 +79,10 @@ fn what_users_write_stays_text() {
     let mut command = bench.command(&format!("{} {flags}", bench.lone_node("gw-1")));
     command.arg(format!("hall={nasty}"));
     let token = "a-token-for-the-tests";
-    std::fs::write(bench.path("http.token"), token).expect("a file");
+    bench.write("http.token", token);
     let node = Process::start(command, &bench);
     let port = port_of(&node);
-    assert!(node.await_log("is_leader is true"), "{}", node.log());
+    node.expect_log("is_leader is true");
     let header = format!("Authorization: Bearer {token}\r\n");
     let name = nasty.replace('/', "|");
     for request in [
@@ -124,10 +124,10 @@ fn keys_are_shown_while_others_write() {
     let flags = "--cluster plant-a --http 127.0.0.1:0 --http-token-file http.token";
     let command = bench.command(&format!("{} {flags}", bench.lone_node("gw-1")));
     let token = "a-token-for-the-tests";
-    std::fs::write(bench.path("http.token"), token).expect("a file");
+    bench.write("http.token", token);
     let node = Process::start(command, &bench);
     let port = port_of(&node);
-    assert!(node.await_log("is_leader is true"), "{}", node.log());
+    node.expect_log("is_leader is true");
     let header = format!("Authorization: Bearer {token}\r\n");
     let put = |key: &str, value: &str| {
         let request = serde_json::json!({ "op": "put", "key": key, "value": value });
@@ -166,28 +166,23 @@ fn the_page_of_a_witness_shows_the_keys() {
         return;
     };
     let bench = Bench::start();
-    let insecure = bench.insecure();
     let start = |program: &str, id: &str, flags: &str| {
         let dir = bench.path(id).display().to_string();
         let node = format!("{program} --id {id} --voters a,b,w --data-dir {dir}");
-        bench.process(&format!("{node} {flags} {insecure}"))
+        bench.launch(&format!("{node} {flags}"))
     };
     let _nodes = [start("node", "a", "--metric 0"), start("node", "b", "")];
     let witness = start("witness", "w", "--http 127.0.0.1:0");
     bench.await_leader();
     // Shorter as Base64 than with its quotes escaped.
     let json = r#"["a","b","c","d","e","f","g","h"]"#;
-    bench
-        .run(&format!("put config {json} {insecure}"))
-        .expect_exit(0);
+    bench.ask_ok(&format!("put config {json}"));
 
     browser.open(&format!("http://localhost:{}/", port_of(&witness)));
     browser.await_text("#keys .value", json, PATIENCE);
     browser.await_text("#figures", "Revision", PATIENCE);
     assert!(!browser.text("#figures").contains("State"));
-    bench
-        .run(&format!("put door open {insecure}"))
-        .expect_exit(0);
+    bench.ask_ok("put door open");
     browser.await_text("#keys", "door", PATIENCE);
     // The nodes are in the order of their roles and names; only one has a metric.
     let metrics = "return [...document.querySelectorAll('#nodes [data-label=metric]')]
@@ -200,14 +195,13 @@ fn await_no_keys(browser: &Browser) {
     let script =
         "const e = document.querySelector('#keys-empty'); return e.hidden ? '' : e.textContent";
     let is_shown = || browser.run(script) == "There is no key yet.";
-    let shown = testkit::wait_for(PATIENCE, is_shown);
-    assert!(shown, "{}", browser.text("#keys"));
+    eventually!(is_shown, "{}", browser.text("#keys"));
 }
 
 /// A lone node, and its page in the browser.
 fn lone_page(bench: &Bench, browser: &Browser) -> Process {
     let node = bench.process(&format!("{} --http 127.0.0.1:0", bench.lone_node("gw-1")));
-    assert!(node.await_log("is_leader is true"), "{}", node.log());
+    node.expect_log("is_leader is true");
     browser.open(&format!("http://localhost:{}/", port_of(&node)));
     browser.await_text("#live", "live", PATIENCE);
     await_no_keys(browser);
@@ -230,8 +224,7 @@ fn keys_that_could_not_be_read_are_read_again() {
            return ask(...request);
          };",
     );
-    let put = format!("put door open {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    bench.ask_ok("put door open");
     browser.await_text("#keys-empty", "out of order", PATIENCE);
     browser.run("window.isBroken = false");
     browser.await_text("#keys .key", "door", PATIENCE);
@@ -259,8 +252,7 @@ fn a_tab_in_the_background_gives_its_connection_back() {
          show(false);",
     );
     browser.await_text("#live", "connecting", PATIENCE);
-    let put = format!("put door open {}", bench.insecure());
-    bench.run(&put).expect_exit(0);
+    bench.ask_ok("put door open");
     assert_eq!(browser.text("#keys .key"), "");
     browser.run("show(true)");
     browser.await_text("#live", "live", PATIENCE);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft_over_mqtt::KeyRing;
 use raft_over_mqtt::doctor::{Doctor, Finding, Severity};
 use testkit::{
-    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for,
+    Answer, Bench, Certificates, Mosquitto, Process, Text, eventually, require_mosquitto, take_node,
 };
 
 use super::{at, doctor, examine, login, mqtt_options, password_of};
@@ -35,11 +35,9 @@ fn broker_as_printed(words: &str) -> Bench {
         "doctor --print-acl mosquitto --dir {} --broker mqtt://127.0.0.1:{port} {words}",
         dir.display()
     );
-    let written = bench.run(&print).expect_exit(0).stdout;
-    assert!(
-        written.contains("mqraft.acl") && written.contains("mosquitto.conf"),
-        "{written}"
-    );
+    let written = bench.run_ok(&print).stdout;
+    written.assert_contains("mqraft.acl");
+    written.assert_contains("mosquitto.conf");
     let passwords = dir.join("mqraft.passwords");
     fs::write(&passwords, "").unwrap();
     for user in USERS {
@@ -49,7 +47,7 @@ fn broker_as_printed(words: &str) -> Bench {
             .args([user, &password_of(user)])
             .status();
         assert!(status.expect("mosquitto_passwd").success());
-        fs::write(bench.path(&format!("{user}.password")), password_of(user)).unwrap();
+        bench.write(&format!("{user}.password"), password_of(user));
     }
     bench.broker = Some(start_as_printed(&dir, port));
     bench
@@ -95,10 +93,8 @@ fn a_cluster_works_under_the_printed_access_list() {
         let wait = "--election-timeout 60s --voters gw-1,gw-2,gw-3 --requests --mirror door/";
         let report = bench.run(&format!("doctor --id {id} {wait} {}", login(&bench, id)));
         let report = report.expect_exit(0).stdout;
-        assert!(
-            report.contains("fit for a node") && !report.contains("note"),
-            "{report}"
-        );
+        report.assert_contains("fit for a node");
+        report.assert_lacks("note");
     }
     let start = |id: &str, voters: &str| {
         let dir = bench.path(id).display().to_string();
@@ -117,28 +113,27 @@ fn a_cluster_works_under_the_printed_access_list() {
         let answer = bench.run(&format!("leader {ops}"));
         (answer.code == Some(0)).then(|| answer.stdout.trim_end().to_owned())
     };
-    assert!(wait_for(PATIENCE, || leader().is_some()));
-    let run = |words: &str| bench.run(&format!("{words} {ops}")).expect_exit(0).stdout;
+    eventually!(|| leader().is_some());
+    let run = |words: &str| bench.run_ok(&format!("{words} {ops}")).stdout;
     run("put door/1 open");
     assert_eq!(run("get door/1"), "open");
 
     // An observer joins and is given a vote; the lead is handed over; a leader dies.
     nodes.push(start("gw-4.example", ""));
     let joined = || bench.run(&format!("member add gw-4.example {ops}")).code == Some(0);
-    assert!(wait_for(PATIENCE, joined));
+    eventually!(joined);
     let members = run("members");
-    assert!(members.contains("gw-4.example  voter"), "{members}");
+    members.assert_contains("gw-4.example  voter");
     let to = if leader().as_deref() == Some("gw-2") {
         "gw-3"
     } else {
         "gw-2"
     };
     run(&format!("transfer {to}"));
-    assert!(wait_for(PATIENCE, || leader().as_deref() == Some(to)));
-    let at = nodes.iter().position(|node| node.is_called(to));
-    nodes.remove(at.expect("it runs")).kill();
+    eventually!(|| leader().as_deref() == Some(to));
+    take_node(&mut nodes, to).kill();
     let succeeded = || leader().is_some_and(|leader| leader != to);
-    assert!(wait_for(PATIENCE, succeeded));
+    eventually!(succeeded);
     run("put door/2 shut");
 
     // Programs, once and under a lock.
@@ -259,10 +254,10 @@ fn the_printed_configuration_binds_names_to_certificates() {
         "doctor --print-acl mosquitto --dir {} --broker {url}",
         dir.display()
     );
-    bench.run(&print).expect_exit(0);
+    bench.run_ok(&print);
     let certificates = Certificates::generate(&dir);
     let acl = fs::read_to_string(dir.join("mqraft.acl")).unwrap();
-    assert!(acl.contains("pattern write raft/default/rpc/+/%u"), "{acl}");
+    acl.assert_contains("pattern write raft/default/rpc/+/%u");
     bench.broker = Some(start_as_printed(&dir, port));
     let ca = certificates.ca.clone();
     for (id, fit) in [("gw-1", true), ("gw-2", false)] {
@@ -289,11 +284,11 @@ fn the_printed_configuration_for_websockets_starts() {
     );
     let print = "doctor --print-acl mosquitto --broker";
     let print = format!("{print} ws://127.0.0.1:{port} --dir {}", dir.display());
-    bench.run(&print).expect_exit(0);
+    bench.run_ok(&print);
     fs::write(dir.join("mqraft.passwords"), "").unwrap();
     let file = dir.join("mosquitto.conf");
     let text = fs::read_to_string(&file).unwrap();
-    assert!(text.contains("listener 1883 127.0.0.1\n"), "{text}");
+    text.assert_contains("listener 1883 127.0.0.1\n");
     fs::write(
         &file,
         text.replace("listener 1883 ", &format!("listener {beside} ")),
@@ -310,7 +305,7 @@ fn the_printed_configuration_for_websockets_starts() {
         .iter()
         .find_map(reason)
         .expect("no client may connect yet");
-    assert!(reason.contains("not authorised"), "{reason}");
+    reason.assert_contains("not authorised");
 }
 
 /// A broker that others use too has a configuration, which the command would name as its own.
@@ -324,11 +319,8 @@ fn the_configuration_of_a_running_broker_stays() {
     let print = "doctor --print-acl mosquitto --broker mqtt://127.0.0.1 --voters gw-1";
     let print = format!("{print} --dir {}", dir.display());
     for _ in 0..2 {
-        let said = bench.run(&print).expect_exit(0).stdout;
-        assert!(
-            said.contains("exists already, and was not changed"),
-            "{said}"
-        );
+        let said = bench.run_ok(&print).stdout;
+        said.assert_contains("exists already, and was not changed");
     }
     let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap();
     assert_eq!(read("mosquitto.conf"), theirs);
@@ -341,7 +333,7 @@ fn the_configuration_of_a_running_broker_stays() {
 fn an_access_list_is_printed_or_refused() {
     let bench = Bench::without_broker();
     let print = "doctor --print-acl mosquitto --cluster plant-a";
-    let text = bench.run(&format!("{print} {PRINT}")).expect_exit(0).stdout;
+    let text = bench.run_ok(&format!("{print} {PRINT}")).stdout;
     for line in [
         "# mqraft.acl\n",
         "\nuser gw-4.example\n",
@@ -351,9 +343,9 @@ fn an_access_list_is_printed_or_refused() {
         "\nset_tcp_nodelay true\n",
         "\nuse_identity_as_username true\n",
     ] {
-        assert!(text.contains(line), "{line:?}: {text}");
+        text.assert_contains(line);
     }
-    assert!(!text.contains("pattern"), "{text}");
+    text.assert_lacks("pattern");
     for wrong in [
         "--voters a/b",
         "--observer +",

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::DisconnectReason;
 use raft_over_mqtt::doctor::Finding;
 use serde_json::Value;
-use testkit::{Bench, Mosquitto, PATIENCE, SlowPath, require_mosquitto, wait_for};
+use testkit::{Bench, Mosquitto, SlowPath, Text, bench_or_skip, broker_or_skip, eventually};
 
 use super::{at, doctor, examine, retained};
 
@@ -14,23 +14,22 @@ use super::{at, doctor, examine, retained};
 /// waited for beyond the time that was given.
 #[test]
 fn who_is_not_let_in_is_told_why() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().user("gw-1", "right").start();
+    let broker = broker_or_skip!(Mosquitto::builder().user("gw-1", "right"));
     let url = broker.url();
     let bench = Bench::of(broker);
-    fs::write(bench.path("password"), "wrong").unwrap();
+    bench.write("password", "wrong");
     let password = bench.path("password").display().to_string();
     let login = format!("--username gw-1 --password-file {password}");
     let words = format!("doctor --id gw-1 --insecure --broker {url}");
     let refused = bench.run(&format!("{words} {login}")).expect_exit(3);
-    assert!(refused.stdout.contains("FAULT"), "{refused:?}");
+    refused.assert_stdout_has("FAULT");
     let said = |word| refused.stdout.contains(word);
     assert!(said("password") || said("authorised"), "{refused:?}");
     let port = testkit::free_port();
     let absent = format!("doctor --id gw-1 --insecure --broker mqtt://127.0.0.1:{port}");
     let absent = bench.run(&absent).expect_exit(3);
-    assert!(absent.stdout.contains("cannot reach"), "{absent:?}");
-    bench.broker.as_ref().unwrap().stop_signal();
+    absent.assert_stdout_has("cannot reach");
+    bench.mosquitto().stop_signal();
     let since = Instant::now();
     let hung = bench.run(&format!("{words} --timeout 1s")).expect_exit(3);
     assert!(
@@ -38,8 +37,8 @@ fn who_is_not_let_in_is_told_why() {
         "{:?}",
         since.elapsed()
     );
-    assert!(hung.stdout.contains("did not answer"), "{hung:?}");
-    bench.broker.as_ref().unwrap().cont();
+    hung.assert_stdout_has("did not answer");
+    bench.mosquitto().cont();
     // As a node without a name it takes the host's, where that can be one.
     let host = rustix::system::uname()
         .nodename()
@@ -47,25 +46,24 @@ fn who_is_not_let_in_is_told_why() {
         .into_owned();
     let nameless = bench.run(&format!("doctor --insecure --broker {url} -o json"));
     match nameless.code {
-        Some(2) => assert!(nameless.stderr.contains("--id"), "{nameless:?}"),
+        Some(2) => nameless.assert_stderr_has("--id"),
         _ => assert_eq!(nameless.json()["id"], host),
     }
     let brokerless = bench.run("doctor --insecure --id gw-1").expect_exit(2);
-    assert!(brokerless.stderr.contains("--broker"), "{brokerless:?}");
+    brokerless.assert_stderr_has("--broker");
 }
 
 /// Each broker is checked for itself; one that is not there makes the whole unfit, and is named.
 #[test]
 fn several_brokers_are_checked_one_after_the_other() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
-    let bench = Bench::of(broker);
+    let bench = bench_or_skip!(Mosquitto::builder().nodelay(true));
     let port = testkit::free_port();
-    let words = format!(
-        "doctor --id gw-1 --broker mqtt://127.0.0.1:{port} --election-timeout 60s -o json {}",
-        bench.insecure()
-    );
-    let json = bench.run(&words).expect_exit(1).json();
+    let json = bench
+        .ask(&format!(
+            "doctor --id gw-1 --broker mqtt://127.0.0.1:{port} --election-timeout 60s -o json"
+        ))
+        .expect_exit(1)
+        .json();
     let severities: Vec<&Value> = json["brokers"]
         .as_array()
         .expect("a list")
@@ -78,8 +76,7 @@ fn several_brokers_are_checked_one_after_the_other() {
 /// An interrupt leaves no false status on the broker, at whatever moment it comes.
 #[test]
 fn an_interrupted_examination_leaves_nothing_behind() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let path = SlowPath::to(broker.port(), Duration::from_millis(40));
     let mut bench = Bench::of(broker);
     let status = "raft/default/nodes/gw-1/status";
@@ -90,25 +87,12 @@ fn an_interrupted_examination_leaves_nothing_behind() {
         // The first status, then the will, then the one to retain.
         let published = format!("'{status}'");
         let received = |line: &&str| line.contains("Received PUBLISH") && line.contains(&published);
-        let log = || bench.broker.as_ref().unwrap().log();
-        assert!(wait_for(PATIENCE, || log()
-            .lines()
-            .filter(received)
-            .count()
-            >= nth));
-        process.signal(rustix::process::Signal::INT);
-        assert_eq!(process.exit_code(), Some(4), "{}", process.log());
-        assert!(
-            process.stdout().contains("interrupted"),
-            "{}",
-            process.stdout()
-        );
+        let log = || bench.mosquitto().log();
+        eventually!(|| log().lines().filter(received).count() >= nth);
+        process.expect_exit_on(rustix::process::Signal::INT, 4);
+        process.stdout().assert_contains("interrupted");
         let clean = || retained(&bench.url(), None).is_empty();
-        assert!(
-            wait_for(PATIENCE, clean),
-            "{:?}",
-            retained(&bench.url(), None)
-        );
+        eventually!(clean, "{:?}", retained(&bench.url(), None));
         bench.broker().restart();
     }
 }
@@ -116,14 +100,11 @@ fn an_interrupted_examination_leaves_nothing_behind() {
 /// A broker that goes away meanwhile is a finding, not a hang.
 #[test]
 fn a_broker_that_ends_is_a_finding() {
-    require_mosquitto!();
-    let mut broker = Mosquitto::builder().nodelay(true).start();
+    let mut broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let path = SlowPath::to(broker.port(), Duration::from_millis(50));
     let url = path.url();
     let examined = std::thread::spawn(move || examine(doctor(at(&url))));
-    assert!(wait_for(PATIENCE, || broker
-        .log()
-        .contains("rpc/gw-1/gw-1")));
+    eventually!(|| broker.log().contains("rpc/gw-1/gw-1"));
     broker.kill();
     let report = examined.join().expect("a report");
     let lost = |finding: &Finding| matches!(finding, Finding::NotConnected(reason) if !matches!(reason.kind(), DisconnectReason::NotAuthorised));

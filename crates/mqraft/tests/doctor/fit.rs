@@ -5,7 +5,8 @@ use std::time::Duration;
 use raft_over_mqtt::Version;
 use raft_over_mqtt::doctor::{Finding, Outcome, Severity};
 use testkit::{
-    Bench, Certificates, Mosquitto, Nats, PATIENCE, RabbitMq, require_mosquitto, wait_for,
+    Certificates, Mosquitto, Nats, RabbitMq, Text, bench_or_skip, eventually, require,
+    require_mosquitto,
 };
 
 use super::{at, doctor, examine, findings, mqtt_options, retained, retained_on, troubles};
@@ -13,16 +14,14 @@ use super::{at, doctor, examine, findings, mqtt_options, retained, retained_on, 
 /// Nothing to find, nothing left behind, and each check was made.
 #[test]
 fn a_good_broker_is_fit() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
-    let bench = Bench::of(broker);
+    let bench = bench_or_skip!(Mosquitto::builder().nodelay(true));
     let words = format!(
         "doctor --id gw-1 --voters gw-1,gw-2,gw-3 --requests --mirror door/ --election-timeout 60s {}",
         bench.insecure()
     );
-    let text = bench.run(&words).expect_exit(0).stdout;
-    assert!(text.contains("\nfit for a node"), "{text}");
-    let json = bench.run(&format!("{words} -o json")).expect_exit(0).json();
+    let text = bench.run_ok(&words).stdout;
+    text.assert_contains("\nfit for a node");
+    let json = bench.run_ok(&format!("{words} -o json")).json();
     let report = &json["brokers"][0];
     let checks: Vec<&str> = findings(report)
         .map(|f| f["check"].as_str().unwrap())
@@ -67,16 +66,14 @@ fn a_good_broker_is_fit() {
 /// What stood there before stands there afterwards.
 #[test]
 fn a_status_of_before_is_put_back() {
-    require_mosquitto!();
-    let bench = Bench::start();
-    let mut node = bench.process(&bench.lone_node("gw-1"));
-    bench.await_leader();
+    let bench = bench_or_skip!();
+    let mut node = bench.lone_leader();
     node.kill();
     let offline = || {
         let kept = retained(&bench.url(), None);
         kept.iter().any(|(_, status)| status.contains("offline"))
     };
-    assert!(wait_for(PATIENCE, offline));
+    eventually!(offline);
     let before = retained(&bench.url(), None);
     assert_eq!(before.len(), 2, "a will, and the leader");
     let report = examine(doctor(at(&bench.url())));
@@ -97,9 +94,7 @@ fn a_status_of_before_is_put_back() {
 /// there before stands there afterwards, though no wildcard shows it.
 #[test]
 fn rabbitmq_is_fit() {
-    if !testkit::rabbitmq_or_skip() {
-        return;
-    }
+    require!(testkit::rabbitmq_or_skip());
     let broker = RabbitMq::start();
     let topic = "raft/default/nodes/gw-1/status";
     let status = r#"{"v":1,"state":"offline","node":"gw-1"}"#;
@@ -119,9 +114,7 @@ fn rabbitmq_is_fit() {
 /// NATS keeps and delivers as Mosquitto does.
 #[test]
 fn nats_is_fit() {
-    if !testkit::nats_or_skip() {
-        return;
-    }
+    require!(testkit::nats_or_skip());
     let broker = Nats::start();
     let wait = Duration::from_secs(60);
     let doctor = doctor(at(&broker.url())).voters(["gw-1", "gw-2"]);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::Value;
-use testkit::{Bench, Mosquitto, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Bench, Mosquitto, Process, Text, bench_or_skip, eventually, require_mosquitto};
 
 use super::{login, password_of, retained};
 
@@ -11,12 +11,10 @@ use super::{login, password_of, retained};
 /// with a cluster key and without.
 #[test]
 fn a_running_cluster_does_not_notice() {
-    require_mosquitto!();
-    let bench = Bench::start();
+    let bench = bench_or_skip!();
     does_not_notice(&bench, &bench.insecure());
     let bench = Bench::start();
-    let key = bench.path("key").display().to_string();
-    bench.run(&format!("keygen {key}")).expect_exit(0);
+    let key = bench.keygen("key");
     does_not_notice(
         &bench,
         &format!("--key-file {key} --broker {}", bench.url()),
@@ -27,12 +25,10 @@ fn does_not_notice(bench: &Bench, connection: &str) {
     let flags = format!("{connection} --requests --mirror door/");
     let nodes = bench.cluster(&flags);
     let leads = |node: &&Process| node.log().contains("is_leader is true");
-    assert!(wait_for(PATIENCE, || nodes.iter().any(|node| leads(&node))));
-    bench
-        .run(&format!("put door/1 open {connection}"))
-        .expect_exit(0);
+    eventually!(|| nodes.iter().any(|node| leads(&node)));
+    bench.run_ok(&format!("put door/1 open {connection}"));
     let settled = || retained(&bench.url(), None).len() == 5;
-    assert!(wait_for(PATIENCE, settled), "three births, a leader, a key");
+    eventually!(settled, "three births, a leader, a key");
     let (before, logs) = (lasting(bench), logs(&nodes));
     let leader = nodes.iter().find(leads).expect("a leader");
     let leader = ["gw-1", "gw-2", "gw-3"]
@@ -41,7 +37,7 @@ fn does_not_notice(bench: &Bench, connection: &str) {
     for id in ["gw-9", leader.expect("its name"), "gw-2"] {
         let words = format!("doctor --id {id} {flags} --voters gw-1,gw-2,gw-3");
         let text = bench.run(&words).stdout;
-        assert!(!text.contains("FAULT"), "{text}");
+        text.assert_lacks("FAULT");
         let taken = text.contains(&format!("a process called {id} is already running"));
         assert_eq!(taken, id != "gw-9", "{text}");
         for other in ["gw-1", "gw-2", "gw-3"] {
@@ -84,7 +80,7 @@ fn a_leaders_only_session_is_left_alone() {
         .fold(broker, |broker, user| broker.user(user, &password_of(user)));
     let bench = Bench::of(broker.line("use_username_as_clientid true").start());
     for user in users {
-        fs::write(bench.path(&format!("{user}.password")), password_of(user)).unwrap();
+        bench.write(&format!("{user}.password"), password_of(user));
     }
     let free = bench.path("free").display().to_string();
     let wait = "--election-timeout 60s --timeout 60s";
@@ -92,10 +88,10 @@ fn a_leaders_only_session_is_left_alone() {
         "doctor --id spare --data-dir {free} {wait} {}",
         login(&bench, "spare")
     );
-    let alone = bench.run(&alone).expect_exit(0).stdout;
-    assert!(alone.contains("allows each user one session"), "{alone}");
+    let alone = bench.run_ok(&alone).stdout;
+    alone.assert_contains("allows each user one session");
     for works in ["a will came", "retained messages are kept, and removed"] {
-        assert!(alone.contains(works), "{works}: {alone}");
+        alone.assert_contains(works);
     }
     let nodes: Vec<Process> = ["gw-1", "gw-2", "gw-3"]
         .iter()
@@ -109,11 +105,11 @@ fn a_leaders_only_session_is_left_alone() {
         .collect();
     // The last thing that a node logs of an election.
     let leads = |node: &&Process| node.log().contains("is_leader is true");
-    assert!(wait_for(PATIENCE, || nodes.iter().any(|node| leads(&node))));
+    eventually!(|| nodes.iter().any(|node| leads(&node)));
     let ops = login(&bench, "ops");
-    bench.run(&format!("put door open {ops}")).expect_exit(0);
+    bench.run_ok(&format!("put door open {ops}"));
     let kept = || retained(&bench.url(), Some(("spare", &password_of("spare"))));
-    assert!(wait_for(PATIENCE, || kept().len() == 4));
+    eventually!(|| kept().len() == 4);
     let (before, logs) = (kept(), logs(&nodes));
     let leader = ["gw-1", "gw-2", "gw-3"]
         .into_iter()
@@ -123,14 +119,14 @@ fn a_leaders_only_session_is_left_alone() {
     for data_dir in [format!("--data-dir {dir}"), String::new()] {
         let words = format!("doctor --id {leader} {data_dir} {}", login(&bench, leader));
         let refused = bench.run(&words).expect_exit(4).stdout;
-        assert!(refused.contains("--force-login"), "{refused}");
+        refused.assert_contains("--force-login");
     }
     let words = format!(
         "doctor --id {leader} --force-login {wait} {}",
         login(&bench, "spare")
     );
-    let examined = bench.run(&words).expect_exit(0).stdout;
-    assert!(examined.contains("is already running"), "{examined}");
+    let examined = bench.run_ok(&words).stdout;
+    examined.assert_contains("is already running");
     assert_eq!(self::logs(&nodes), logs, "no node has noticed");
     let whose = |kept: Vec<(String, String)>| -> Vec<String> {
         kept.into_iter().map(|(topic, _)| topic).collect()

@@ -1,7 +1,7 @@
 //! The published limits of MQTT services.
 
 use serde_json::Value;
-use testkit::Bench;
+use testkit::{Bench, Text};
 
 use super::findings;
 
@@ -11,9 +11,9 @@ fn a_services_limits_are_known_without_a_connection() {
     let bench = Bench::without_broker();
     let ask = "doctor --service aws-iot --voters gw-1,gw-2,gw-3 --cluster plant-a";
     let url = "--broker mqtts://nowhere.invalid";
-    let fits = bench.run(&format!("{ask} {url}")).expect_exit(0).stdout;
-    assert!(fits.contains("\nthese settings fit\n"), "{fits}");
-    assert!(fits.contains("    https://"), "{fits}");
+    let fits = bench.run_ok(&format!("{ask} {url}")).stdout;
+    fits.assert_contains("\nthese settings fit\n");
+    fits.assert_contains("    https://");
     let plain = "--broker mqtt://nowhere.invalid -o json";
     let json = bench.run(&format!("{ask} {plain}")).expect_exit(1).json();
     let faults: Vec<&Value> = findings(&json)

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::{Finding, Severity};
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::{Mosquitto, broker_or_skip, require_mosquitto};
 
 use super::{at, doctor, examine, troubles};
 
@@ -98,8 +98,7 @@ fn pass(mut client: TcpStream, broker: u16, gate: fn(u8, usize) -> Gate, inside:
 /// RabbitMQ's `max-connections` refuses the second session of a user, where Mosquitto ends the first.
 #[test]
 fn a_broker_that_refuses_a_second_session_is_fit() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let url = gated(broker.port(), |_, inside| match inside {
         0 => Gate::Open,
         _ => Gate::Refuse(&[0x20, 3, 0, 0x97, 0]),
@@ -112,8 +111,7 @@ fn a_broker_that_refuses_a_second_session_is_fit() {
 
 #[test]
 fn a_broker_that_is_silent_to_mqtt_5_is_told() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let url = gated(broker.port(), |level, _| match level {
         5 => Gate::Silent,
         _ => Gate::Open,

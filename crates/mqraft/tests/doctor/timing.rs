@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::doctor::Finding;
-use testkit::{Answer, Bench, Mosquitto, PATIENCE, SlowPath, require_mosquitto, wait_for};
+use testkit::{Answer, Bench, Mosquitto, SlowPath, broker_or_skip, eventually};
 
 use super::{at, doctor, examine, findings, retained};
 
@@ -11,8 +11,7 @@ use super::{at, doctor, examine, findings, retained};
 /// is fit.
 #[test]
 fn a_slow_broker_asks_for_longer_timeouts() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let path = SlowPath::to(broker.port(), Duration::from_millis(60));
     let bench = Bench::of(broker);
     let ask = |timeout: &str| {
@@ -47,8 +46,7 @@ fn a_slow_broker_asks_for_longer_timeouts() {
 /// The clock of the keep alive: how late the broker tells of a client that says nothing more.
 #[test]
 fn a_silent_clients_will_is_waited_for_if_asked() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let mqtt = at(&broker.url()).keep_alive(Duration::from_secs(1));
     let wait = Duration::from_secs(60);
     let report = examine(doctor(mqtt).thorough(true).timeout(wait));
@@ -66,8 +64,7 @@ fn a_silent_clients_will_is_waited_for_if_asked() {
 /// The examination ends when its time is over, says what it left out, and leaves nothing behind.
 #[test]
 fn it_ends_in_time() {
-    require_mosquitto!();
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let path = SlowPath::to(broker.port(), Duration::from_millis(100));
     let given = Duration::from_millis(2_500);
     let since = Instant::now();
@@ -79,5 +76,5 @@ fn it_ends_in_time() {
     assert!(report.findings.iter().any(left_out), "{report:?}");
     assert!(!report.is_complete());
     let clean = || retained(&broker.url(), None).is_empty();
-    assert!(wait_for(PATIENCE, clean));
+    eventually!(clean);
 }

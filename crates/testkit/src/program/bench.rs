@@ -7,8 +7,8 @@ use std::process::Command;
 use raft_over_mqtt::{Client, Mqtt, Remote};
 use serde_json::Value;
 
-use super::process::{PATIENCE, Process, clean_command, todays_program};
-use crate::{Mosquitto, TempDir, temp_dir, wait_for};
+use super::process::{Process, clean_command, todays_program};
+use crate::{Mosquitto, PATIENCE, TempDir, eventually, temp_dir};
 
 /// The voters of [`Bench::cluster`].
 pub const VOTERS: &str = "gw-1,gw-2,gw-3";
@@ -59,15 +59,34 @@ impl Bench {
         self.broker.as_mut().expect("a broker")
     }
 
+    /// The broker, to read its port or its log.
+    pub fn mosquitto(&self) -> &Mosquitto {
+        self.broker.as_ref().expect("a broker")
+    }
+
     /// The broker's URL.
     pub fn url(&self) -> String {
-        let broker = || self.broker.as_ref().expect("a broker").url();
+        let broker = || self.mosquitto().url();
         self.address.clone().unwrap_or_else(broker)
     }
 
     /// A path in the working directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
+    }
+
+    /// Writes a file in the working directory, and returns its path.
+    pub fn write(&self, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.path(name);
+        fs::write(&path, contents).expect("room for a file");
+        path
+    }
+
+    /// Writes a new cluster key to a file, and returns the file's path.
+    pub fn keygen(&self, name: &str) -> String {
+        let path = self.path(name).display().to_string();
+        self.run_ok(&format!("keygen {path}"));
+        path
     }
 
     /// The flags that name the broker, without a cluster key.
@@ -98,15 +117,40 @@ impl Bench {
         VOTERS.split(',').map(start).collect()
     }
 
+    /// Starts all three [`VOTERS`] without a cluster key, and waits for a leader.
+    pub fn cluster_with_leader(&self) -> Vec<Process> {
+        let nodes = self.cluster(&self.insecure());
+        self.await_leader();
+        nodes
+    }
+
+    /// Starts `gw-1` as the only voter.
+    pub fn lone_voter(&self) -> Process {
+        self.process(&self.lone_node("gw-1"))
+    }
+
+    /// [`Bench::lone_voter`], once it leads.
+    pub fn lone_leader(&self) -> Process {
+        let node = self.lone_voter();
+        self.await_leader();
+        node
+    }
+
+    /// Starts a node without a cluster key. Its data directory is named after it.
+    pub fn launch_node(&self, id: &str, flags: &str) -> Process {
+        let dir = self.path(id).display().to_string();
+        self.launch(&format!("node --id {id} --data-dir {dir} {flags}"))
+    }
+
     /// Waits for a leader, and returns its name.
     pub fn await_leader(&self) -> String {
         let mut leader = String::new();
         let leads = || {
-            let answer = self.run(&format!("leader {}", self.insecure()));
+            let answer = self.ask("leader");
             leader = answer.stdout.trim_end().to_owned();
             answer.code == Some(0)
         };
-        assert!(wait_for(PATIENCE, leads), "no node leads");
+        eventually!(leads, "no node leads");
         leader
     }
 
@@ -130,6 +174,34 @@ impl Bench {
     /// Runs the program with these words to its end.
     pub fn run(&self, words: &str) -> Answer {
         Answer::of(self.command(words), self)
+    }
+
+    /// [`Bench::run`], and asserts exit code 0.
+    #[track_caller]
+    pub fn run_ok(&self, words: &str) -> Answer {
+        self.run(words).expect_exit(0)
+    }
+
+    /// [`Bench::process`] with the flags of [`Bench::insecure`].
+    pub fn launch(&self, words: &str) -> Process {
+        self.process(&self.with_insecure(words))
+    }
+
+    /// [`Bench::run`] with the flags of [`Bench::insecure`].
+    pub fn ask(&self, words: &str) -> Answer {
+        self.run(&self.with_insecure(words))
+    }
+
+    /// [`Bench::ask`], and asserts exit code 0.
+    #[track_caller]
+    pub fn ask_ok(&self, words: &str) -> Answer {
+        self.ask(words).expect_exit(0)
+    }
+
+    /// Adds the flags at the end, but before the `--` that a program follows.
+    fn with_insecure(&self, words: &str) -> String {
+        let (own, program) = words.split_at(words.find(" -- ").unwrap_or(words.len()));
+        format!("{own} {}{program}", self.insecure())
     }
 }
 
@@ -192,6 +264,30 @@ impl Answer {
     pub fn expect_exit(self, code: i32) -> Answer {
         assert_eq!(self.code, Some(code), "{}: {self:?}", self.words);
         self
+    }
+
+    /// Asserts the exit code, and that standard error has these words.
+    #[track_caller]
+    pub fn expect_failure(self, code: i32, words: &str) {
+        self.expect_exit(code).assert_stderr_has(words);
+    }
+
+    /// Asserts that standard output has these words.
+    #[track_caller]
+    pub fn assert_stdout_has(&self, words: &str) {
+        assert!(self.stdout.contains(words), "no {words:?}: {self:?}");
+    }
+
+    /// Asserts that standard error has these words.
+    #[track_caller]
+    pub fn assert_stderr_has(&self, words: &str) {
+        assert!(self.stderr.contains(words), "no {words:?}: {self:?}");
+    }
+
+    /// The array in this field of the JSON output; empty if the command failed to print one.
+    pub fn json_list(&self, field: &str) -> Vec<Value> {
+        let json: Value = serde_json::from_str(&self.stdout).unwrap_or_default();
+        json[field].as_array().cloned().unwrap_or_default()
     }
 
     /// Standard output as JSON.

@@ -96,7 +96,7 @@ pub fn ask(port: u16, headers: &str, json: &str) -> Reply {
 /// The port of a node with `--http 127.0.0.1:0`.
 #[track_caller]
 pub fn port_of(node: &Process) -> u16 {
-    assert!(node.await_log("HTTP on http://"), "{}", node.log());
+    node.expect_log("HTTP on http://");
     let log = node.log();
     let (_, rest) = log.split_once("HTTP on http://").expect("the line");
     let address = rest.split_whitespace().next().expect("an address");

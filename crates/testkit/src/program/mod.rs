@@ -17,5 +17,7 @@ pub mod writer;
 
 pub use bench::{Answer, Bench, VOTERS, client, remote};
 pub use nodes::{Node, Nodes, Report, Status};
-pub use process::{PATIENCE, Process, children_of, is_dead, todays_program, written_so_far};
+pub use process::{
+    Process, children_of, is_dead, logs_of, take_node, todays_program, written_so_far,
+};
 pub use usage::Usage;

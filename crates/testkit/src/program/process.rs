@@ -4,14 +4,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-use crate::{TempDir, temp_dir, wait_for};
-
-/// How long anything may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+use crate::{PATIENCE, TempDir, Text, eventually, temp_dir, wait_for};
 
 /// The `mqraft` that Cargo built with the running test or benchmark.
 pub fn todays_program() -> &'static Path {
@@ -91,6 +87,44 @@ impl Process {
         wait_for(PATIENCE, || self.log().contains(words))
     }
 
+    /// Asserts that the log has these words, now or soon.
+    #[track_caller]
+    pub fn expect_log(&self, words: &str) {
+        assert!(self.await_log(words), "no {words:?} in:\n{}", self.log());
+    }
+
+    /// Asserts that the log has these words already.
+    #[track_caller]
+    pub fn assert_logged(&self, words: &str) {
+        self.log().assert_contains(words);
+    }
+
+    /// Asserts that the log does not have these words so far.
+    #[track_caller]
+    pub fn assert_not_logged(&self, words: &str) {
+        self.log().assert_lacks(words);
+    }
+
+    /// Asserts that the condition soon holds, and shows this process's log if it does not.
+    #[track_caller]
+    pub fn expect_soon(&self, condition: impl FnMut() -> bool) {
+        eventually!(condition, "{}: {}", self.words, self.log());
+    }
+
+    /// Waits for the end, and asserts the exit code.
+    #[track_caller]
+    pub fn expect_exit(&mut self, code: i32) {
+        let found = self.exit_code();
+        assert_eq!(found, Some(code), "{}: {}", self.words, self.log());
+    }
+
+    /// Sends a signal, waits for the end, and asserts the exit code.
+    #[track_caller]
+    pub fn expect_exit_on(&mut self, signal: Signal, code: i32) {
+        self.signal(signal);
+        self.expect_exit(code);
+    }
+
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("it runs");
@@ -119,6 +153,18 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// The logs of these processes, one after the other.
+pub fn logs_of(processes: &[Process]) -> String {
+    processes.iter().map(Process::log).collect()
+}
+
+/// Removes the node with this name from the list.
+#[track_caller]
+pub fn take_node(nodes: &mut Vec<Process>, id: &str) -> Process {
+    let at = nodes.iter().position(|node| node.is_called(id));
+    nodes.remove(at.expect("a node of this name"))
 }
 
 /// The output of a program that may still run. It can end within a character, or hold binary frames.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::{Answer, Bench, PATIENCE, Process};
-use crate::wait_for;
+use super::{Answer, Bench, Process};
+use crate::{PATIENCE, wait_for};
 
 /// The size of a segment. A recording leaves out the zeros at its end.
 const SEGMENT: u64 = 4 << 20;

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use raft_over_mqtt::{KeyFile, KeyRing, Mqtt, Remote};
 
-use super::{Bench, PATIENCE};
-use crate::runtime;
+use super::Bench;
+use crate::{PATIENCE, runtime};
 
 /// Writes `key-0`, `key-1` and so on, one after the other, until it is stopped. A failed write fails the test.
 pub struct Writer {
