@@ -340,7 +340,7 @@ fn an_unknown_key_in_the_file_is_named_with_its_line() {
 #[test]
 fn a_node_starts_with_doubtful_settings_and_names_them() {
     let bench = bench_or_skip!();
-    let config = bench.write("node.toml", "[tags]\ncluster = \"plant-a\"\n");
+    bench.write("node.toml", "[tags]\ncluster = \"plant-a\"\n");
     let words = bench.lone_node("gw-1");
     let doubtful = "--voters gw-1,gw-1 --config node.toml --log warm";
     let node = bench.process(&words.replace("--voters gw-1", doubtful));

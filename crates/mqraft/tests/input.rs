@@ -55,7 +55,7 @@ impl Site {
             fs::copy(from, bench.path(name)).expect("a copy");
         }
         bench.write("password", PASSWORD);
-        let key = bench.keygen("cluster.key");
+        bench.keygen("cluster.key");
         let url = bench.mosquitto().tls_url();
         let settings = format!(
             "# What to ask.\nbroker = \"{url}\"\nusername = \"ann\"\npassword-file = \"password\"\nca = \"ca.pem\"\n\

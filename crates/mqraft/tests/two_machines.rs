@@ -33,7 +33,7 @@ impl Machines {
             broker.line(&format!("listener {port} {}", to.outside()))
         });
         let bench = Bench::of(broker.start());
-        let key = bench.keygen("cluster.key");
+        bench.keygen("cluster.key");
         let text = "echo $MQRAFT_NODE $$ >> notes; while true; do sleep 0.05; done";
         bench.write("program", text);
         Ok(Machines {

@@ -1,6 +1,5 @@
 //! Brokers that refuse a login, are absent or go away, and an examination that is interrupted.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::DisconnectReason;

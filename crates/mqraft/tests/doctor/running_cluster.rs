@@ -1,7 +1,5 @@
 //! The doctor beside a running cluster.
 
-use std::fs;
-
 use serde_json::Value;
 use testkit::{Bench, Mosquitto, Process, Text, bench_or_skip, eventually, require_mosquitto};
 

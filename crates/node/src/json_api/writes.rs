@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use replica::{
-    Action, ActionResult, Comparison, Condition, KeyRange, KeyValue, LeaseId, Mark, RangeReading,
-    RangeRequest, RecordLease, Target, TaskEnd, Transacted, Transaction,
+    Action, ActionResult, Condition, KeyRange, KeyValue, LeaseId, Mark, RangeReading, RangeRequest,
+    RecordLease, Target, TaskEnd, Transacted, Transaction,
 };
 
 use crate::clock;

@@ -95,9 +95,7 @@ fn a_target_that_does_not_win_leaves_room_for_the_next() {
 fn an_observer_whose_admission_is_undone_goes_on() {
     let mut world = led_by_a(&["a", "b", "c"]);
     observe(&mut world, "o");
-    let key = "k".into();
-    let value = "v".into();
-    let write = Operation::Write(Write::put(key, value));
+    let write = Operation::Write(Write::put("k", "v"));
     world.submit("a", write, SECOND);
     world.run(HOP);
     world.run(HOP);

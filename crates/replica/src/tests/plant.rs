@@ -61,7 +61,11 @@ impl Program {
             oldest: 1,
         };
         let then = (!self.is_queued).then_some(put).into_iter().chain([first]);
-        (!self.runs).then(|| Operation::Write(Write::Transaction(Transaction::of(then.collect()))))
+        (!self.runs).then(|| {
+            Operation::Write(Write::Transaction(Transaction::of(
+                then.collect::<Vec<_>>(),
+            )))
+        })
     }
 
     /// The token, if the program starts now.

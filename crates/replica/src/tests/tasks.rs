@@ -40,7 +40,7 @@ fn put(value: &'static str, mark: Option<Mark>, modified: Option<u64>) -> Work {
         unleased: Vec::new(),
         key: "k".into(),
         transaction: Transaction::when(
-            modified.map(condition).into_iter().collect(),
+            modified.map(condition).into_iter().collect::<Vec<_>>(),
             [Action::put("k", value)],
         ),
         mark,

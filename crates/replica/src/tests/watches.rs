@@ -198,7 +198,7 @@ fn turn_history_over(world: &mut World, who: &str) {
             value: "x".into(),
             lease: None,
         });
-        let transaction = Transaction::of(puts.collect());
+        let transaction = Transaction::of(puts.collect::<Vec<_>>());
         let write = Operation::Write(Write::Transaction(transaction));
         let done = world.ask(who, write, 5 * SECOND);
         assert!(matches!(done, Ok(Answer::Transacted(_))), "{done:?}");
@@ -320,7 +320,7 @@ fn a_watch_sees_all_leases_end() {
             lease: Some(grant.lease),
         };
         Write::Transaction(Transaction::of(
-            (n * KEYS..(n + 1) * KEYS).map(put).collect(),
+            (n * KEYS..(n + 1) * KEYS).map(put).collect::<Vec<_>>(),
         ))
     });
     do_all(&mut world, puts.collect());

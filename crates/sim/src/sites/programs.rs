@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use replica::{
-    Action, ActionResult, Answer, Comparison, Condition, KeyRange, LeaseId, Operation,
-    RequestError, Survivor, Target, Token, Transaction, Write,
+    Action, ActionResult, Answer, Condition, KeyRange, LeaseId, Operation, RequestError, Survivor,
+    Target, Token, Transaction, Write,
 };
 
 use super::SiteEvent;

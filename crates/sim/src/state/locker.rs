@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::Time;
 use replica::{
-    Action, ActionResult, Answer, Comparison, Condition, Cursor, KeyEvent, KeyRange, LeaseGrant,
-    LeaseId, Operation, RangeRequest, RequestError, Target, Transaction, Watched, Write,
+    Action, ActionResult, Answer, Condition, Cursor, KeyEvent, KeyRange, LeaseGrant, LeaseId,
+    Operation, RangeRequest, RequestError, Target, Transaction, Watched, Write,
 };
 
 /// How often a session is kept alive within its time to live.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use replica::{Action, Comparison, Condition, KeyRange, KeyValue, LeaseId, OwnedPlace, Target};
+use replica::{Action, Condition, KeyRange, KeyValue, LeaseId, OwnedPlace, Target};
 
 use super::queue::check_permits;
 use crate::error::{Error, Result};

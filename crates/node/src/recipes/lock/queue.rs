@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replica::{
-    Action, ActionResult, Comparison, Condition, KeyEvent, KeyRange, KeyValue, RangeRequest,
-    Target, Transaction,
+    Action, ActionResult, Condition, KeyEvent, KeyRange, KeyValue, RangeRequest, Target,
+    Transaction,
 };
 use tokio::task::JoinSet;
 

@@ -41,7 +41,7 @@ pub struct Config {
     pub hand_over: Option<HandOver>,
     /// How a leader keeps the number of voters; `None`: only operators change it.
     pub autopilot: Option<Autopilot>,
-    /// How long a leader that hands over waits for [`Input::Relinquished`]. Without it its
+    /// How long a leader that hands over waits for [`Input::Relinquished`](crate::Input::Relinquished). Without it its
     /// successor waits for the lease to run out. Default 10 s.
     pub relinquish_timeout: Duration,
     /// The newest frame version to speak, for an upgrade or a downgrade node by node. Default:

@@ -16,7 +16,7 @@ pub enum Event {
     StatusChanged,
     /// A node came, changed or went.
     Presence(PresenceEvent),
-    /// The agreed list of nodes has changed: read [`Replica::agreed`].
+    /// The agreed list of nodes has changed: read [`Replica::agreed`](crate::Replica::agreed).
     Agreed,
     /// A message was not taken.
     Refused {
@@ -85,7 +85,7 @@ pub enum Event {
         to: String,
     },
     /// The lead is being handed over, and the claim to be the only leader is withdrawn. Stop what
-    /// rests on it, then say [`Input::Relinquished`].
+    /// rests on it, then say [`Input::Relinquished`](crate::Input::Relinquished).
     Relinquish,
     /// This node, the leader, has proposed another lease, because the link has become slower or faster.
     LeaseFitted {

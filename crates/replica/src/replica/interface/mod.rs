@@ -73,12 +73,12 @@ pub enum Input {
     /// The node's metric changed.
     SetMetric(Metric),
     /// The cluster keys changed: the first seals, all are accepted. The sessions to come need a new
-    /// [`SessionPlan`]; the present one's will stays as it was left at the broker.
+    /// [`SessionPlan`](crate::SessionPlan); the present one's will stays as it was left at the broker.
     SetKeys(KeyRing),
     /// The callers that acted on this node's being the only leader have stopped: the answer to
     /// [`Event::Relinquish`].
     Relinquished,
-    /// The node is to stop: if it leads, it hands the lead over first. [`Replica::has_stopped`]
+    /// The node is to stop: if it leads, it hands the lead over first. [`Replica::has_stopped`](crate::Replica::has_stopped)
     /// tells when it is done.
     Leave,
     /// The node is to stop at once: it says farewell.

@@ -525,7 +525,7 @@ impl Replica {
         self.grows() && voters.iter().any(|(key, name)| !self.reaches(*key, name))
     }
 
-    /// Tells a node, before [`Input::Leave`], that its machine shuts down. It then gives its vote to a learner as usual,
+    /// Tells a node, before [`Input::Leave`](crate::Input::Leave), that its machine shuts down. It then gives its vote to a learner as usual,
     /// but does not leave a last voter to decide alone: that one may be next.
     pub fn set_system_stopping(&mut self) {
         self.growth.is_system_stopping = true;

@@ -238,7 +238,7 @@ fn what_a_transaction_reads_fits_a_frame() {
             value: Bytes::new(),
             lease: None,
         };
-        let transaction = Transaction::of(keys.iter().map(put).collect());
+        let transaction = Transaction::of(keys.iter().map(put).collect::<Vec<_>>());
         let number = story.store.applied().0 + 1;
         story.apply(1, number, number, Write::Transaction(transaction));
     }
@@ -248,8 +248,12 @@ fn what_a_transaction_reads_fits_a_frame() {
     };
     let prefixes = ["1", "2", "3", "4", "5", "6", "7", "8", "9", "a"];
     for most in 1..=prefixes.len() {
-        let transaction =
-            Transaction::of(prefixes[..most].iter().map(|prefix| get(prefix)).collect());
+        let transaction = Transaction::of(
+            prefixes[..most]
+                .iter()
+                .map(|prefix| get(prefix))
+                .collect::<Vec<_>>(),
+        );
         let number = story.store.applied().0 + 1;
         let answer = story.apply(1, number, number, Write::Transaction(transaction));
         let fits = to_vec(&answer).len() < crate::channel::frame::MAX_BODY / 2;
