@@ -47,19 +47,10 @@ fn formed(voter: bool) -> Durable {
     let first = if voter { 1 } else { 2 };
     let members = (first..first + 3).map(|n| (NodeKey(n), format!("gw-{n}")));
     let configuration = Configuration::of(members.collect(), Settings::default());
-    Durable {
-        hard_state: HardState {
-            term: Term(1),
-            voted_for: None,
-            ..HardState::default()
-        },
-        snapshot: None,
-        entries: vec![Entry {
-            index: Index(1),
-            term: Term(1),
-            payload: Payload::Configuration(Box::new(configuration)),
-        }],
-    }
+    Durable::of_log(
+        HardState::new(Term(1), None),
+        vec![Entry::first(configuration)],
+    )
 }
 
 impl Node {
@@ -204,11 +195,11 @@ fuzz_target!(|data: &[u8]| {
             }
             11 => {
                 node.requests += 1;
-                let command = Command {
-                    client: ClientId(1),
-                    request: RequestNumber(node.requests),
-                    data: Bytes::copy_from_slice(reader.sized()),
-                };
+                let command = Command::new(
+                    ClientId(1),
+                    RequestNumber(node.requests),
+                    Bytes::copy_from_slice(reader.sized()),
+                );
                 node.step(Input::Propose(vec![command]));
             }
             12 => {

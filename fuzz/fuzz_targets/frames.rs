@@ -45,12 +45,10 @@ fn name(text: &str) -> Name {
 
 fn formation() -> Formation {
     let voters = [(1, "gw-1"), (2, "gw-2"), (3, "gw-3")];
-    Formation {
-        voters: BTreeMap::from(voters.map(|(key, name)| (NodeKey(key), name.to_owned()))),
-        settings: Settings::default(),
-        origin: None,
-        witnesses: std::collections::BTreeSet::new(),
-    }
+    Formation::new(
+        BTreeMap::from(voters.map(|(key, name)| (NodeKey(key), name.to_owned()))),
+        Settings::default(),
+    )
 }
 
 /// One of two brokers.
@@ -72,15 +70,9 @@ impl World {
             _ => (KEY, Holds::Nothing),
         };
         let durable = match &holds {
-            Holds::Formed(formation) => Durable {
-                hard_state: HardState {
-                    term: Term(1),
-                    voted_for: None,
-                    ..HardState::default()
-                },
-                snapshot: None,
-                entries: vec![formation.first_entry()],
-            },
+            Holds::Formed(formation) => {
+                Durable::of_log(HardState::new(Term(1), None), vec![formation.first_entry()])
+            }
             Holds::Nothing | Holds::Accepted(_) => Durable::default(),
         };
         let held = minicbor::to_vec(&holds).expect("memory takes every byte");
@@ -182,12 +174,7 @@ impl World {
                 }
                 _ => None,
             };
-            let received = answer.map(|(topic, payload)| Input::Received {
-                over: Link::FIRST,
-                topic,
-                payload,
-                retained: false,
-            });
+            let received = answer.map(|(topic, payload)| Input::received(topic, payload));
             self.following.extend(received.map(|input| (input, false)));
         }
         let for_me = ["/rpc/all/", "/rpc/gw-1/", "/nodes/"];
@@ -195,12 +182,7 @@ impl World {
             .iter()
             .any(|levels| topic[ROOT.len()..].starts_with(levels))
         {
-            let received = Input::Received {
-                over: Link::FIRST,
-                topic,
-                payload,
-                retained: false,
-            };
+            let received = Input::received(topic, payload);
             self.following.push_back((received, true));
         }
     }
@@ -274,17 +256,13 @@ impl World {
         let key = Bytes::copy_from_slice(reader.sized());
         let operation = match reader.below(2) {
             0 => Operation::Get(key),
-            _ => Operation::Write(Write::Put {
-                key: key.clone(),
-                value: key,
-                lease: None,
-            }),
+            _ => Operation::Write(Write::put(key.clone(), key)),
         };
-        self.step(Input::Request {
-            token: Token(self.tokens),
+        self.step(Input::request(
+            Token(self.tokens),
             operation,
-            timeout: Duration::from_secs(u64::from(reader.byte())),
-        });
+            Duration::from_secs(u64::from(reader.byte())),
+        ));
     }
 }
 

@@ -37,49 +37,37 @@ fn open(disk: &CrashDisk) -> Result<(Store<CrashDisk>, Recovered), OpenError> {
 }
 
 fn entry(index: Index, term: Term, data: Vec<u8>) -> Entry {
-    Entry {
+    Entry::new(
         index,
         term,
-        payload: Payload::Command(Command {
-            client: ClientId(1),
-            request: RequestNumber(index.0),
-            data: data.into(),
-        }),
-    }
+        Payload::Command(Command::new(
+            ClientId(1),
+            RequestNumber(index.0),
+            data.into(),
+        )),
+    )
 }
 
 fn entries(from: u64, count: u64, size: usize) -> Persist {
     let indexes = from..from + count;
-    Persist {
-        entries: indexes
+    Persist::of_entries(
+        indexes
             .map(|index| entry(Index(index), Term(2), vec![index as u8; size]))
             .collect(),
-        ..Persist::default()
-    }
+    )
 }
 
 fn vote(term: u64) -> Persist {
     Persist {
-        hard_state: Some(HardState {
-            term: Term(term),
-            voted_for: Some(KEY),
-            ..HardState::default()
-        }),
+        hard_state: Some(HardState::new(Term(term), Some(KEY))),
         ..Persist::default()
     }
 }
 
 fn snapshot_to(index: u64, size: usize, discard_log: bool) -> Persist {
     let voters = BTreeMap::from([(KEY, "a".to_owned())]);
-    let last = LogPosition {
-        index: Index(index),
-        term: Term(2),
-    };
-    let meta = SnapshotMeta {
-        last,
-        configuration: Configuration::of(voters, Settings::default()),
-        epoch: raft::LeaseEpoch::default(),
-    };
+    let last = LogPosition::new(Index(index), Term(2));
+    let meta = SnapshotMeta::new(last, Configuration::of(voters, Settings::default()));
     let data = vec![7; size].into();
     Persist {
         snapshot: Some(SaveSnapshot {
@@ -209,10 +197,10 @@ fn any_files(reader: &mut Reader<'_>) -> Files {
         let name = match reader.below(8) {
             0 => IDENTITY.to_owned(),
             1 => SEGMENT_TMP.to_owned(),
-            2 | 3 => snapshot_name(LogPosition {
-                index: Index(reader.number()),
-                term: Term(reader.number()),
-            }),
+            2 | 3 => snapshot_name(LogPosition::new(
+                Index(reader.number()),
+                Term(reader.number()),
+            )),
             _ => segment_name(reader.number()),
         };
         files.insert(name, reader.sized().to_vec());

@@ -95,10 +95,7 @@ pub fn answer(message: &Message) -> Option<Message> {
 }
 
 fn position(reader: &mut Reader<'_>) -> LogPosition {
-    LogPosition {
-        index: Index(reader.number()),
-        term: Term(reader.number()),
-    }
+    LogPosition::new(Index(reader.number()), Term(reader.number()))
 }
 
 fn append(reader: &mut Reader<'_>) -> Append {
@@ -114,11 +111,7 @@ fn append(reader: &mut Reader<'_>) -> Append {
             1 => term.next(),
             _ => term,
         };
-        entries.push(Entry {
-            index: Index(index),
-            term,
-            payload: payload(reader),
-        });
+        entries.push(Entry::new(Index(index), term, payload(reader)));
     }
     Append {
         round: Round(reader.number()),
@@ -135,11 +128,11 @@ fn payload(reader: &mut Reader<'_>) -> Payload {
     match reader.below(4) {
         0 => Payload::Noop,
         1 => Payload::Configuration(Box::new(configuration(reader))),
-        _ => Payload::Command(Command {
-            client: ClientId(reader.number()),
-            request: RequestNumber(reader.number()),
-            data: Bytes::copy_from_slice(reader.sized()),
-        }),
+        _ => Payload::Command(Command::new(
+            ClientId(reader.number()),
+            RequestNumber(reader.number()),
+            Bytes::copy_from_slice(reader.sized()),
+        )),
     }
 }
 
@@ -159,11 +152,7 @@ fn chunk(reader: &mut Reader<'_>) -> SnapshotChunk {
         round: Round(reader.number()),
         stream: StreamId(reader.number()),
         sessions: sessions(reader),
-        meta: SnapshotMeta {
-            last: position(reader),
-            configuration: configuration(reader),
-            epoch: raft::LeaseEpoch::default(),
-        },
+        meta: SnapshotMeta::new(position(reader), configuration(reader)),
         length: match reader.below(4) {
             0 => reader.number(),
             _ => data.len() as u64,

@@ -37,10 +37,8 @@ pub(crate) struct Session {
 impl Session {
     /// Connects on the current runtime; the broker need not be there yet.
     pub(crate) fn start(options: mqtt::Options, client_id: String) -> Result<Session, Failure> {
-        let (publisher, events) = mqtt::connect(options, move |epoch| SessionSetup {
-            client_id: format!("{client_id}-{}", epoch.0),
-            will: None,
-            subscriptions: Vec::new(),
+        let (publisher, events) = mqtt::connect(options, move |epoch| {
+            SessionSetup::without_will(format!("{client_id}-{}", epoch.0), Vec::new())
         })
         .map_err(raft_over_mqtt::Error::Mqtt)?;
         let (is_up, up) = watch::channel(false);

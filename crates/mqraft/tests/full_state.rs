@@ -20,10 +20,7 @@ async fn fill(kv: Kv, writer: usize) {
             value: vec![b'x'; 48_000].into(),
             lease: None,
         };
-        let transaction = Transaction {
-            then: (0..values).map(put).collect(),
-            ..Transaction::default()
-        };
+        let transaction = Transaction::of((0..values).map(put).collect::<Vec<_>>());
         match kv.transact(transaction).await {
             Ok(_) => {}
             Err(Error::Full(_)) if values > 1 => values -= 1,

@@ -129,10 +129,11 @@ async fn session(
     name: &'static str,
     filter: &'static str,
 ) -> (Publisher, Events) {
-    let (publisher, mut events) = mqtt::connect(options.clone(), move |epoch| SessionSetup {
-        client_id: format!("{name}-{}", epoch.0),
-        will: None,
-        subscriptions: vec![(filter.to_owned(), Qos::AtLeastOnce)],
+    let (publisher, mut events) = mqtt::connect(options.clone(), move |epoch| {
+        SessionSetup::without_will(
+            format!("{name}-{}", epoch.0),
+            vec![(filter.to_owned(), Qos::AtLeastOnce)],
+        )
     })
     .expect("valid options");
     match events.next().await {

@@ -686,6 +686,7 @@ fn invalid(error: impl std::fmt::Display) -> DisconnectReason {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use assert_matches::assert_matches;
 
     fn codec(protocol: Protocol) -> Codec {
         Codec {
@@ -815,13 +816,13 @@ mod tests {
     fn a_311_broker_refusing_version_5_is_understood() {
         let mut bytes = BytesMut::from(&[0x20, 2, 0, 1][..]);
         let packet = codec(Protocol::V5).decode(&mut bytes).unwrap();
-        assert!(matches!(
+        assert_matches!(
             packet,
             Some(Received::Refused(Refusal {
                 kind: RefusalKind::Version,
                 ..
             }))
-        ));
+        );
     }
 
     /// Mosquitto 2.0 says goodbye like this, and was told not to speak MQTT as it should.
@@ -830,12 +831,9 @@ mod tests {
         let mut bytes = BytesMut::from(&[0xE0, 1, 0x8E, 0xD0, 0][..]);
         let codec = codec(Protocol::V5);
         let goodbye = codec.decode(&mut bytes).unwrap();
-        assert!(
-            matches!(goodbye, Some(Received::Disconnect(Closing::TakenOver))),
-            "{goodbye:?}"
-        );
+        assert_matches!(goodbye, Some(Received::Disconnect(Closing::TakenOver)));
         let next = codec.decode(&mut bytes).unwrap();
-        assert!(matches!(next, Some(Received::PingResp)), "{next:?}");
+        assert_matches!(next, Some(Received::PingResp));
         let mut half = BytesMut::from(&[0xE0, 1][..]);
         assert!(codec.decode(&mut half).unwrap().is_none());
     }
@@ -855,10 +853,7 @@ mod tests {
         for protocol in [Protocol::V5, Protocol::V311] {
             let mut bytes = BytesMut::from(&[0x30, 0xFF, 0xFF, 0x7F][..]);
             let error = codec(protocol).decode(&mut bytes).unwrap_err();
-            assert!(
-                matches!(error, DisconnectReason::PacketTooLarge { max: 4096, .. }),
-                "{error:?}"
-            );
+            assert_matches!(error, DisconnectReason::PacketTooLarge { max: 4096, .. });
         }
     }
 }

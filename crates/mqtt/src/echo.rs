@@ -99,9 +99,5 @@ async fn echo(mut session: Session, topic: &str, patience: Duration) -> Echo {
 
 /// A session that hears one topic and leaves no will.
 fn test_setup(client_id: &str, filter: &str) -> SessionSetup {
-    SessionSetup {
-        client_id: client_id.to_owned(),
-        will: None,
-        subscriptions: vec![(filter.to_owned(), Qos::AtMostOnce)],
-    }
+    SessionSetup::without_will(client_id, vec![(filter.to_owned(), Qos::AtMostOnce)])
 }

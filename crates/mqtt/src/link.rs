@@ -260,6 +260,15 @@ impl Stop {
 }
 
 impl SessionSetup {
+    /// A session that leaves no Last Will.
+    pub fn without_will(client_id: impl Into<String>, subscriptions: Vec<(String, Qos)>) -> Self {
+        SessionSetup {
+            client_id: client_id.into(),
+            will: None,
+            subscriptions,
+        }
+    }
+
     /// What the codec would refuse or mangle is refused here, with a word on what it is.
     pub(crate) fn validate(&self) -> Result<(), DisconnectReason> {
         let invalid = |detail: String| Err(DisconnectReason::InvalidSetup { detail });

@@ -39,10 +39,8 @@ async fn the_protocol_is_named_in_the_tls_handshake() {
         let mut options = options(&format!("mqtts://localhost:{port}"));
         options.tls.ca = Some(certificates.ca.clone());
         options.alpn = alpn.map(str::to_owned);
-        let _session = mqtt::connect(options, |_| SessionSetup {
-            client_id: "client".to_owned(),
-            will: None,
-            subscriptions: Vec::new(),
+        let _session = mqtt::connect(options, |_| {
+            SessionSetup::without_will("client", Vec::new())
         })
         .expect("valid options");
         let (socket, _) = listener.accept().await.expect("a client");

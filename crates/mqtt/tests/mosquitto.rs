@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::common::{Client, DEADLINE, options, start, start_with, will};
+use assert_matches::assert_matches;
 use mqtt::{
     Bytes, Credentials, DisconnectReason, Event, Options, Properties, PublishError, Qos,
     SessionEpoch, TlsFault, TlsFiles, Version, Will,
@@ -56,18 +57,12 @@ async fn a_request_carries_where_its_answer_goes() {
             response_topic: None,
             correlation_data: Some(vec![0; 65_536].into()),
         };
-        assert!(matches!(
-            publish(too_long),
-            Err(PublishError::TooLarge { .. })
-        ));
+        assert_matches!(publish(too_long), Err(PublishError::TooLarge { .. }));
         let no_topic = Properties {
             response_topic: Some("panel/#".to_owned()),
             correlation_data: None,
         };
-        assert!(matches!(
-            publish(no_topic),
-            Err(PublishError::InvalidTopic { .. })
-        ));
+        assert_matches!(publish(no_topic), Err(PublishError::InvalidTopic { .. }));
         assert_eq!(client.message().await.properties, expected, "{version:?}");
     }
 }
@@ -194,19 +189,13 @@ async fn a_restarted_broker_is_found_again_in_a_new_session_with_its_subscriptio
         panic!("the session should have ended");
     };
     assert_eq!(epoch, Some(first));
-    assert!(
-        matches!(reason, DisconnectReason::ClosedByBroker { .. }),
-        "{reason:?}"
-    );
+    assert_matches!(reason, DisconnectReason::ClosedByBroker { .. });
     let refused = client
         .publisher
         .publish("echo/old", Bytes::new(), Qos::AtMostOnce, false);
     assert_eq!(refused, Err(PublishError::Disconnected));
     let reason = client.disconnected().await;
-    assert!(
-        matches!(reason, DisconnectReason::Unreachable { .. }),
-        "{reason:?}"
-    );
+    assert_matches!(reason, DisconnectReason::Unreachable { .. });
     assert!(!reason.is_permanent());
     broker.restart();
     let second = client.connected().await;
@@ -245,10 +234,7 @@ async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
             client.disconnected().await
         };
         let took = stopped.elapsed();
-        assert!(
-            matches!(reason, DisconnectReason::Stalled { .. }),
-            "{reason:?}"
-        );
+        assert_matches!(reason, DisconnectReason::Stalled { .. });
         assert!(took < Duration::from_millis(1500), "{took:?}");
         broker.cont();
         client.connected().await;
@@ -314,10 +300,7 @@ async fn the_outbound_queue_is_bounded_by_items_bytes_and_packet_size() {
     assert!(testkit::wait_for_async(DEADLINE, || publish(30_000).is_ok()).await);
     assert_eq!(publish(30_000), Err(PublishError::Full));
     let too_large = publish(40_000);
-    assert!(
-        matches!(too_large, Err(PublishError::TooLarge { max: 40_000, .. })),
-        "{too_large:?}"
-    );
+    assert_matches!(too_large, Err(PublishError::TooLarge { max: 40_000, .. }));
     for topic in ["", "a/+", "#", "nul\0"] {
         let refused = client
             .publisher
@@ -338,12 +321,9 @@ async fn wrong_credentials_are_named_and_right_ones_admitted() {
             options.version = version;
             options.credentials = credentials;
             let reason = start(options, "client", &[]).disconnected().await;
-            assert!(
-                matches!(
-                    reason,
-                    DisconnectReason::NotAuthorised | DisconnectReason::BadCredentials
-                ),
-                "{reason:?}"
+            assert_matches!(
+                reason,
+                DisconnectReason::NotAuthorised | DisconnectReason::BadCredentials
             );
             assert!(reason.is_permanent());
             let shown = format!("{reason} {reason:?}");
@@ -371,7 +351,7 @@ async fn a_broker_that_retains_nothing_is_asked_to_retain_nothing() {
         let mut client = start_with(options, "client", &[], Some(retained));
         client.connected().await;
         let told = client.event().await;
-        assert!(matches!(told, Event::NothingRetained { .. }), "{told:?}");
+        assert_matches!(told, Event::NothingRetained { .. });
         for payload in ["one", "two"] {
             let publisher = &client.publisher;
             publisher

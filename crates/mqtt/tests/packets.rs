@@ -1,6 +1,7 @@
 //! How large packets may be: what a broker announces, and what one shows that announces nothing.
 
 use crate::common::{Client, options, start};
+use assert_matches::assert_matches;
 use mqtt::{Bytes, DisconnectReason, Event, LimitSource, PublishError, Qos};
 use testkit::{Mosquitto, SlowPath, broker_or_skip};
 
@@ -26,10 +27,7 @@ async fn an_announced_limit_is_told_and_kept() {
     assert_eq!(limit(&mut client).await, (20_480, LimitSource::Announced));
     assert_eq!(client.publisher.max_packet(), 20_480);
     let refused = publish(&client, 20_480);
-    assert!(
-        matches!(refused, Err(PublishError::TooLarge { max: 20_480, .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(PublishError::TooLarge { max: 20_480, .. }));
     let fits = 20_480 - "echo/here".len() - mqtt::PACKET_OVERHEAD;
     publish(&client, fits).expect("it fits");
     assert_eq!(client.message().await.payload.len(), fits);
@@ -41,10 +39,7 @@ async fn a_limit_too_small_to_work_with_is_a_reason() {
     let reason = start(options(&broker.url()), "client", &["echo/#"])
         .disconnected()
         .await;
-    assert!(
-        matches!(reason, DisconnectReason::PacketLimit { max: 2_000, .. }),
-        "{reason:?}"
-    );
+    assert_matches!(reason, DisconnectReason::PacketLimit { max: 2_000, .. });
     assert!(reason.is_permanent());
     assert!(reason.to_string().contains("max_packet_size"), "{reason}");
 }
@@ -58,10 +53,7 @@ async fn a_limit_is_learned_from_a_broker_that_hangs_up() {
     client.connected().await;
     publish(&client, 70_000).expect("nothing was announced");
     let (max, source) = limit(&mut client).await;
-    assert!(
-        matches!(source, LimitSource::Learned { size: 70_000.. }),
-        "{source:?}"
-    );
+    assert_matches!(source, LimitSource::Learned { size: 70_000.. });
     assert!(publish(&client, 70_000).is_err());
     let fits = max - "echo/here".len() - mqtt::PACKET_OVERHEAD;
     publish(&client, fits).expect("it fits");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{DEADLINE, options, start, start_with, will};
+use assert_matches::assert_matches;
 use mqtt::{DisconnectReason, Event, Options, SessionEpoch, SessionSetup, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -62,10 +63,7 @@ async fn a_refused_subscription_ends_the_session_and_names_the_filter() {
     };
     assert_eq!(epoch, None);
     assert!(reason.is_permanent());
-    assert!(
-        matches!(&reason, DisconnectReason::SubscribeRefused { filter, .. } if filter == "theirs/#"),
-        "{reason:?}"
-    );
+    assert_matches!(&reason, DisconnectReason::SubscribeRefused { filter, .. } if filter == "theirs/#");
 }
 
 #[tokio::test]
@@ -134,7 +132,7 @@ async fn a_hang_up_on_a_topic_with_a_dot_is_a_refusal() {
     options.test_topic = Some("a.b".to_owned());
     let mut client = start(options, "client", &["a.b"]);
     let event = client.event().await;
-    assert!(matches!(event, Event::Connected { .. }), "{event:?}");
+    assert_matches!(event, Event::Connected { .. });
     assert!(client.publisher.encodes_in_topics('.'));
 }
 
@@ -169,12 +167,12 @@ async fn a_message_that_overtakes_the_suback_comes_after_connected() {
     const EARLY_MESSAGE_AND_SUBACK: &[u8] = &[0x30, 5, 0, 1, b'a', 0, b'x', 0x90, 4, 0, 1, 0, 0];
     let url = scripted(&[&[CONNACK_V5, EARLY_MESSAGE_AND_SUBACK]], false).await;
     let mut client = start(version_5(&url), "client", &["a"]);
-    assert!(matches!(
+    assert_matches!(
         client.event().await,
         Event::Connected {
             epoch: SessionEpoch(1)
         }
-    ));
+    );
     assert_eq!(client.message().await.payload, "x");
 }
 
@@ -204,14 +202,11 @@ async fn a_broker_of_311_only_is_found_out_however_it_says_so() {
         let url = scripted(script, closes).await;
         let mut client = start(options(&url), "client", &["a"]);
         let event = client.event().await;
-        assert!(
-            matches!(
-                event,
-                Event::Connected {
-                    epoch: SessionEpoch(2)
-                }
-            ),
-            "{event:?}"
+        assert_matches!(
+            event,
+            Event::Connected {
+                epoch: SessionEpoch(2)
+            }
         );
     }
 }
@@ -221,10 +216,7 @@ async fn a_broker_that_hangs_up_on_connect_is_tried_with_both_versions() {
     let url = scripted(&[&[], &[]], true).await;
     let mut client = start(options(&url), "client", &["a"]);
     let reason = client.disconnected().await;
-    assert!(
-        matches!(reason, DisconnectReason::ClosedByBroker { .. }),
-        "{reason:?}"
-    );
+    assert_matches!(reason, DisconnectReason::ClosedByBroker { .. });
 }
 
 /// It hung up on a retained will too, but not for that.
@@ -237,9 +229,9 @@ async fn a_broker_that_was_only_starting_is_asked_to_retain() {
     retained.retain = true;
     let mut client = start_with(options(&url), "client", &["a"], Some(retained));
     let event = client.event().await;
-    assert!(matches!(event, Event::Connected { .. }), "{event:?}");
+    assert_matches!(event, Event::Connected { .. });
     let event = client.event().await;
-    assert!(matches!(event, Event::Disconnected { .. }), "{event:?}");
+    assert_matches!(event, Event::Disconnected { .. });
 }
 
 #[tokio::test]
@@ -319,15 +311,12 @@ async fn a_broker_that_accepts_and_says_nothing_is_given_up_after_the_connect_ti
     let mut hasty = version_5(&url);
     hasty.connect_timeout = Duration::from_millis(200);
     let reason = start(hasty, "client", &["a"]).disconnected().await;
-    assert!(
-        matches!(
-            reason,
-            DisconnectReason::ConnectTimeout {
-                doing: "waiting for SUBACK",
-                ..
-            }
-        ),
-        "{reason:?}"
+    assert_matches!(
+        reason,
+        DisconnectReason::ConnectTimeout {
+            doing: "waiting for SUBACK",
+            ..
+        }
     );
 }
 
@@ -412,16 +401,10 @@ async fn a_broker_that_swallows_version_5_is_asked_by_311() {
     let Event::Disconnected { reason, .. } = client.event().await else {
         panic!("it should not be connected");
     };
-    assert!(
-        matches!(reason, DisconnectReason::ConnectTimeout { .. }),
-        "{reason:?}"
-    );
+    assert_matches!(reason, DisconnectReason::ConnectTimeout { .. });
     let event = client.event().await;
     let epoch = SessionEpoch(4);
-    assert!(
-        matches!(event, Event::Connected { epoch: connected } if connected == epoch),
-        "{event:?}"
-    );
+    assert_matches!(event, Event::Connected { epoch: connected } if connected == epoch);
 }
 
 /// Two brokers of one name, of which the first is stopped: the system still takes connections for it.
@@ -463,10 +446,8 @@ async fn a_setup_that_mqtt_cannot_carry_is_named() {
         ("x", "a/#/b", "a/#/b"),
         ("x", "", "filter"),
     ] {
-        let (_publisher, mut events) = mqtt::connect(version_5(&url), move |_| SessionSetup {
-            client_id: id.to_owned(),
-            will: None,
-            subscriptions: vec![(filter.to_owned(), mqtt::Qos::AtMostOnce)],
+        let (_publisher, mut events) = mqtt::connect(version_5(&url), move |_| {
+            SessionSetup::without_will(id, vec![(filter.to_owned(), mqtt::Qos::AtMostOnce)])
         })
         .unwrap();
         let Some(Event::Disconnected { reason, .. }) = events.next().await else {
@@ -480,5 +461,5 @@ async fn a_setup_that_mqtt_cannot_carry_is_named() {
 fn without_a_runtime_connect_is_an_error() {
     let options = options("mqtt://127.0.0.1");
     let result = mqtt::connect(options, |_| unreachable!());
-    assert!(matches!(result, Err(mqtt::OptionsError::NoRuntime)));
+    assert_matches!(result, Err(mqtt::OptionsError::NoRuntime));
 }

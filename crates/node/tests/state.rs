@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{
-    Action, ActionResult, Client, Comparison, Condition, Error, KeyEvent, KeyRange, Kv, RaftNode,
-    RangeRequest, Session, Target, Transaction, broker::EmbeddedBroker,
+    Action, ActionResult, Client, Condition, Error, KeyEvent, KeyRange, Kv, RaftNode, RangeRequest,
+    Session, Target, Transaction, broker::EmbeddedBroker,
 };
 use testkit::{TempDir, wait_for_answer};
 
@@ -77,16 +77,9 @@ async fn a_transaction_is_one_step() {
             lease: None,
         };
         let transaction = Transaction {
-            conditions: vec![Condition {
-                key: "a".into(),
-                target: Target::Value("1".into()),
-                comparison: Comparison::Equal,
-            }],
+            conditions: vec![Condition::equal("a", Target::Value("1".into()))],
             then: vec![put("a", "2"), put("b", "3")],
-            otherwise: vec![Action::Get {
-                range: prefix(""),
-                oldest: 0,
-            }],
+            otherwise: vec![Action::get(prefix(""))],
         };
         let done = kv.transact(transaction.clone()).await.expect("done");
         assert!(done.succeeded);
@@ -148,10 +141,7 @@ async fn a_list_and_a_watch_have_no_gap() {
                 writer.put("elsewhere", "x").await?;
             }
             writer
-                .transact(Transaction {
-                    then: vec![Action::Delete(prefix("big/0"))],
-                    ..Transaction::default()
-                })
+                .transact(Transaction::of([Action::Delete(prefix("big/0"))]))
                 .await
         });
         let mut revision = pairs.iter().map(|pair| pair.modified).max().expect("some");
@@ -293,10 +283,7 @@ async fn a_lock_that_is_taken_away_is_lost() {
     let session = Session::begin(&kv, SOON).await.expect("a session");
     let held = soon(session.lock("press")).await.expect("free");
     assert!(held.is_held());
-    let transaction = Transaction {
-        then: vec![Action::Delete(prefix("_/lock/press/"))],
-        ..Transaction::default()
-    };
+    let transaction = Transaction::of([Action::Delete(prefix("_/lock/press/"))]);
     cluster.nodes[0]
         .kv()
         .transact(transaction)
@@ -459,11 +446,7 @@ async fn reserved_keys_are_refused() {
     let put = kv.put("_/lock/press/x", "y").await;
     assert!(matches!(put, Err(Error::Refused(_))), "{put:?}");
     let all = Action::Delete(prefix(""));
-    let node = Action::Put {
-        key: "_/node/gw-9".into(),
-        value: "me".into(),
-        lease: None,
-    };
+    let node = Action::put("_/node/gw-9", "me");
     let transaction = |action| Transaction {
         then: vec![action],
         ..Transaction::default()
@@ -535,15 +518,12 @@ async fn a_barrier_opens_where_the_last_to_come_went_on_too_soon() {
     let waits = tokio::spawn(async move { first.barrier("start", 2).await });
     in_line(&kv, "_/barrier/start/", 1).await;
     // What is left of the second one's call.
-    let come = Action::Put {
-        key: format!("_/barrier/start/{:016x}", second.lease().0).into(),
-        value: "2".into(),
-        lease: Some(second.lease()),
-    };
-    let come = Transaction {
-        then: vec![come],
-        ..Transaction::default()
-    };
+    let come = Action::put_with(
+        format!("_/barrier/start/{:016x}", second.lease().0),
+        "2",
+        Some(second.lease()),
+    );
+    let come = Transaction::of([come]);
     kv.transact(come).await.expect("it came");
     soon(waits).await.expect("no panic").expect("open");
 }

@@ -173,6 +173,16 @@ pub struct Persist {
     pub entries: Vec<Entry>,
 }
 
+impl Persist {
+    /// A write of entries alone.
+    pub fn of_entries(entries: Vec<Entry>) -> Persist {
+        Persist {
+            entries,
+            ..Persist::default()
+        }
+    }
+}
+
 /// A snapshot to be made durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaveSnapshot {
@@ -192,6 +202,17 @@ pub struct Durable {
     pub snapshot: Option<Snapshot>,
     /// The entries after it, consecutive.
     pub entries: Vec<Entry>,
+}
+
+impl Durable {
+    /// A log that was never compacted.
+    pub fn of_log(hard_state: HardState, entries: Vec<Entry>) -> Durable {
+        Durable {
+            hard_state,
+            snapshot: None,
+            entries,
+        }
+    }
 }
 
 /// Why a request was not taken.

@@ -744,11 +744,9 @@ mod tests {
             ..Options::default()
         };
         let mut durable = formed(5);
-        durable.entries.push(Entry {
-            index: Index(2),
-            term: Term(1),
-            payload: Payload::Noop,
-        });
+        durable
+            .entries
+            .push(Entry::new(Index(2), Term(1), Payload::Noop));
         let mut raft = Raft::new(ME, options, 7, durable, Time(0));
         let first = raft.next_deadline().expect("a voter campaigns");
         assert!(first < Time(1_100_000), "{first:?}");

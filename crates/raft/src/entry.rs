@@ -19,12 +19,27 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// An entry from its parts.
+    pub fn new(index: Index, term: Term, payload: Payload) -> Entry {
+        Entry {
+            index,
+            term,
+            payload,
+        }
+    }
+
+    /// The entry with which every log begins: the cluster's first configuration.
+    pub fn first(configuration: Configuration) -> Entry {
+        Entry::new(
+            Index(1),
+            Term(1),
+            Payload::Configuration(Box::new(configuration)),
+        )
+    }
+
     /// The entry's index and term.
     pub fn position(&self) -> LogPosition {
-        LogPosition {
-            index: self.index,
-            term: self.term,
-        }
+        LogPosition::new(self.index, self.term)
     }
 
     /// The lease epoch that the entry opens.
@@ -86,6 +101,15 @@ pub struct Command {
 }
 
 impl Command {
+    /// One request of one client.
+    pub fn new(client: ClientId, request: RequestNumber, data: Bytes) -> Command {
+        Command {
+            client,
+            request,
+            data,
+        }
+    }
+
     /// Roughly the bytes that it takes as an entry; used for bounds only.
     pub fn size(&self) -> usize {
         OVERHEAD + self.data.len()
@@ -104,6 +128,17 @@ pub struct HardState {
     /// The entries up to here are committed, and on this disk. Stored with the next entries, so it may lag.
     #[cbor(n(2), with = "crate::codec::unless_default", has_nil)]
     pub committed: Index,
+}
+
+impl HardState {
+    /// A term and a vote, with no commit index stored yet.
+    pub fn new(term: Term, voted_for: Option<NodeKey>) -> HardState {
+        HardState {
+            term,
+            voted_for,
+            committed: Index::default(),
+        }
+    }
 }
 
 /// The state as of one applied entry, in place of all entries up to it.
@@ -129,17 +164,24 @@ pub struct SnapshotMeta {
     pub epoch: LeaseEpoch,
 }
 
+impl SnapshotMeta {
+    /// The description of a snapshot from before any lease epoch.
+    pub fn new(last: LogPosition, configuration: Configuration) -> SnapshotMeta {
+        SnapshotMeta {
+            last,
+            configuration,
+            epoch: LeaseEpoch::default(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::configuration::Settings;
 
     fn entry(payload: Payload) -> Entry {
-        Entry {
-            index: Index(1),
-            term: Term(1),
-            payload,
-        }
+        Entry::new(Index(1), Term(1), payload)
     }
 
     /// What an entry weighs when windows and budgets are filled.
@@ -151,11 +193,11 @@ mod tests {
 
     #[test]
     fn sizes() {
-        let command = Command {
-            client: ClientId(1),
-            request: RequestNumber(1),
-            data: Bytes::from_static(b"1234567"),
-        };
+        let command = Command::new(
+            ClientId(1),
+            RequestNumber(1),
+            Bytes::from_static(b"1234567"),
+        );
         let members = (1..=3).map(|n| (NodeKey(n), String::new())).collect();
         let configuration = Configuration::of(members, Settings::default());
         assert_eq!(entry(Payload::Noop).size(), 32);

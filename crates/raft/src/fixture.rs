@@ -14,17 +14,12 @@ pub(crate) fn configuration(voters: u128) -> Configuration {
 /// The disk of a voter of a cluster just formed: term 1, the formation record, and nothing else.
 pub(crate) fn formed(voters: u128) -> Durable {
     let (index, term) = (Index(1), Term(1));
-    Durable {
-        hard_state: HardState {
-            term,
-            voted_for: None,
-            ..HardState::default()
-        },
-        snapshot: None,
-        entries: vec![Entry {
+    Durable::of_log(
+        HardState::new(term, None),
+        vec![Entry::new(
             index,
             term,
-            payload: Payload::Configuration(Box::new(configuration(voters))),
-        }],
-    }
+            Payload::Configuration(Box::new(configuration(voters))),
+        )],
+    )
 }

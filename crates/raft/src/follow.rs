@@ -506,11 +506,7 @@ mod tests {
 
     /// Entries of the given terms after `prev`, all of them claimed to be committed.
     fn append(prev: LogPosition, terms: &[u64]) -> Body {
-        let entry = |(term, n): (&u64, u64)| Entry {
-            index: prev.index + n,
-            term: Term(*term),
-            payload: Payload::Noop,
-        };
+        let entry = |(term, n): (&u64, u64)| Entry::new(prev.index + n, Term(*term), Payload::Noop);
         Body::Append(Append {
             round: Round(1),
             sessions: Sessions::of(SessionId(1)),
@@ -527,11 +523,7 @@ mod tests {
             round: Round(1),
             stream: StreamId(1),
             sessions: Sessions::of(SessionId(1)),
-            meta: SnapshotMeta {
-                last,
-                configuration,
-                epoch: crate::id::LeaseEpoch::default(),
-            },
+            meta: SnapshotMeta::new(last, configuration),
             length: 1,
             offset: 0,
             data: Bytes::from_static(b"x"),
@@ -858,11 +850,7 @@ mod tests {
             round: Round(1),
             stream: StreamId(stream),
             sessions: Sessions::of(SessionId(1)),
-            meta: SnapshotMeta {
-                last,
-                configuration: configuration(3),
-                epoch: crate::id::LeaseEpoch::default(),
-            },
+            meta: SnapshotMeta::new(last, configuration(3)),
             length,
             offset,
             data: Bytes::from_static(b"01234"),

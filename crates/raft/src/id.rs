@@ -204,6 +204,11 @@ pub struct LogPosition {
 }
 
 impl LogPosition {
+    /// The position of the entry with this index and term.
+    pub fn new(index: Index, term: Term) -> LogPosition {
+        LogPosition { index, term }
+    }
+
     /// Whether a log that ends here is at least as up to date as one that ends at `other`
     /// (Raft §5.4.1).
     pub fn is_up_to_date_with(self, other: LogPosition) -> bool {
@@ -327,10 +332,7 @@ mod tests {
     /// The later term wins, then the longer log (Raft §5.4.1).
     #[test]
     fn up_to_date_logs() {
-        let at = |index, term| LogPosition {
-            index: Index(index),
-            term: Term(term),
-        };
+        let at = |index, term| LogPosition::new(Index(index), Term(term));
         assert!(at(1, 3).is_up_to_date_with(at(9, 2)));
         assert!(!at(9, 2).is_up_to_date_with(at(1, 3)));
         assert!(at(5, 2).is_up_to_date_with(at(5, 2)));

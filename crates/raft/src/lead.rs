@@ -238,11 +238,7 @@ impl Raft {
         let entries = payloads
             .into_iter()
             .zip(first..)
-            .map(|(payload, index)| Entry {
-                index: Index(index),
-                term,
-                payload,
-            })
+            .map(|(payload, index)| Entry::new(Index(index), term, payload))
             .collect();
         self.append_entries(entries);
         self.count_quorum();
@@ -873,11 +869,7 @@ mod tests {
     }
 
     fn propose(raft: &mut Raft) {
-        let command = Command {
-            client: ClientId(1),
-            request: RequestNumber(1),
-            data: Bytes::new(),
-        };
+        let command = Command::new(ClientId(1), RequestNumber(1), Bytes::new());
         raft.step(Input::Propose(vec![command]), raft.now);
     }
 

@@ -334,11 +334,7 @@ mod tests {
     use crate::id::{ClientId, NodeKey, RequestNumber, Term};
 
     fn entry(index: u64, term: u64) -> Entry {
-        Entry {
-            index: Index(index),
-            term: Term(term),
-            payload: Payload::Noop,
-        }
+        Entry::new(Index(index), Term(term), Payload::Noop)
     }
 
     /// A log with the given terms, from index 1.
@@ -354,10 +350,7 @@ mod tests {
     }
 
     fn at(index: u64, term: u64) -> LogPosition {
-        LogPosition {
-            index: Index(index),
-            term: Term(term),
-        }
+        LogPosition::new(Index(index), Term(term))
     }
 
     #[test]
@@ -405,11 +398,7 @@ mod tests {
     /// A disk that still holds entries which its snapshot contains gives back those after it.
     #[test]
     fn recovery_begins_after_the_snapshot() {
-        let meta = SnapshotMeta {
-            last: at(3, 1),
-            configuration: Configuration::default(),
-            epoch: crate::id::LeaseEpoch::default(),
-        };
+        let meta = SnapshotMeta::new(at(3, 1), Configuration::default());
         let data = bytes::Bytes::new();
         let durable = Durable {
             snapshot: Some(Snapshot { meta, data }),
@@ -621,11 +610,11 @@ mod tests {
                         Settings::default(),
                     )))
                 }
-                _ => Payload::Command(Command {
-                    client: ClientId(1),
-                    request: RequestNumber(made),
-                    data: vec![0; made as usize % 40].into(),
-                }),
+                _ => Payload::Command(Command::new(
+                    ClientId(1),
+                    RequestNumber(made),
+                    vec![0; made as usize % 40].into(),
+                )),
             };
             Entry {
                 payload,
@@ -686,11 +675,10 @@ mod tests {
         }
 
         fn meta(&self, through: usize) -> SnapshotMeta {
-            SnapshotMeta {
-                last: self.twin.position(through),
-                configuration: self.twin.configuration_at(through),
-                epoch: crate::id::LeaseEpoch::default(),
-            }
+            SnapshotMeta::new(
+                self.twin.position(through),
+                self.twin.configuration_at(through),
+            )
         }
 
         /// All that can be asked of a log, at every place.
@@ -725,10 +713,7 @@ mod tests {
                     }
                 }
                 for term in 0..=self.term + 1 {
-                    let from = LogPosition {
-                        index: at,
-                        term: Term(term),
-                    };
+                    let from = LogPosition::new(at, Term(term));
                     assert_eq!(log.agreeing_position(from), twin.agreeing_position(from));
                     for count in 0..4 {
                         for differs_from in 0..=count {

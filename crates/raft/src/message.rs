@@ -398,11 +398,7 @@ mod entries_codec {
                 .ok_or(DecodeError::message("index overflow"))?;
             let term = Term::decode(d, ctx)?;
             let payload = Payload::decode(d, ctx)?;
-            entries.push(Entry {
-                index: Index(index),
-                term,
-                payload,
-            });
+            entries.push(Entry::new(Index(index), term, payload));
         }
         Ok(entries)
     }
@@ -419,11 +415,7 @@ mod tests {
 
     fn append() -> Append {
         let (index, term) = (Index(4), Term(2));
-        let entry = |index| Entry {
-            index: Index(index),
-            term,
-            payload: Payload::Noop,
-        };
+        let entry = |index| Entry::new(Index(index), term, Payload::Noop);
         Append {
             round: Round(1),
             sessions: Sessions::of(SessionId(2)),

@@ -892,23 +892,20 @@ mod tests {
     fn voter(length: u64) -> Raft {
         let voters = (1..=3).map(|n| (NodeKey(n), format!("n{n}"))).collect();
         let configuration = Configuration::of(voters, Settings::default());
-        let entry = |index| Entry {
-            index: Index(index),
-            term: Term(1),
-            payload: match index {
-                1 => Payload::Configuration(Box::new(configuration.clone())),
-                _ => Payload::Noop,
-            },
+        let entry = |index| {
+            Entry::new(
+                Index(index),
+                Term(1),
+                match index {
+                    1 => Payload::Configuration(Box::new(configuration.clone())),
+                    _ => Payload::Noop,
+                },
+            )
         };
-        let durable = Durable {
-            hard_state: HardState {
-                term: Term(1),
-                voted_for: None,
-                ..HardState::default()
-            },
-            snapshot: None,
-            entries: (1..=length).map(entry).collect(),
-        };
+        let durable = Durable::of_log(
+            HardState::new(Term(1), None),
+            (1..=length).map(entry).collect(),
+        );
         Raft::new(ME, Options::default(), 7, durable, Time(0))
     }
 
@@ -926,10 +923,7 @@ mod tests {
             round: Round(1),
             sessions: Sessions::of(SessionId(1)),
             stream: StreamId(0),
-            prev: LogPosition {
-                index: Index(prev),
-                term: Term(1),
-            },
+            prev: LogPosition::new(Index(prev), Term(1)),
             commit_index: Index(commit),
             entries: Vec::new(),
             asked: None,

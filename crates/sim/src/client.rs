@@ -35,14 +35,7 @@ impl World {
         if self.faults_end {
             self.asked.insert(token, host);
         }
-        self.arrive(
-            host,
-            Input::Request {
-                token,
-                operation,
-                timeout: REQUEST_TIMEOUT,
-            },
-        );
+        self.arrive(host, Input::request(token, operation, REQUEST_TIMEOUT));
         token
     }
 

@@ -547,18 +547,10 @@ mod tests {
     }
 
     fn persist(index: u64) -> Write {
-        let entry = |index| Entry {
-            index: Index(index),
-            term: Term(1),
-            payload: Payload::Noop,
-        };
+        let entry = |index| Entry::new(Index(index), Term(1), Payload::Noop);
         Write::Log(Box::new(Persist {
             seq: PersistSeq(index),
-            hard_state: Some(HardState {
-                term: Term(index),
-                voted_for: Some(FRESH),
-                ..HardState::default()
-            }),
+            hard_state: Some(HardState::new(Term(index), Some(FRESH))),
             // More than a sector, so that it can be torn.
             entries: (0..300).map(|n| entry(300 * (index - 1) + n + 1)).collect(),
             ..Persist::default()

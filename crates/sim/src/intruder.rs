@@ -64,12 +64,7 @@ impl World {
         let Some(Process::Node(replica, _)) = &mut self.hosts[host].process else {
             return false;
         };
-        let input = Input::Received {
-            over: replica::Link::FIRST,
-            topic: topic.to_owned(),
-            payload: payload.clone(),
-            retained: false,
-        };
+        let input = Input::received(topic.to_owned(), payload.clone());
         let effects = replica.step([input], now);
         let after = self.fingerprint(host);
         assert_eq!(before, after, "{topic}: an intruder had an effect");
@@ -116,12 +111,7 @@ impl World {
         });
         if !died_before {
             // It may be the first copy that comes through.
-            let input = Input::Received {
-                over: replica::Link::FIRST,
-                topic: topic.clone(),
-                payload: payload.clone(),
-                retained: false,
-            };
+            let input = Input::received(topic.clone(), payload.clone());
             self.step(node, vec![input]);
             if self.hosts[node].process.is_none() {
                 return Some(true);
@@ -222,11 +212,10 @@ impl World {
             Fault::ClearStatus => String::new(),
             _ => self.rng.pick(&texts).expect("four").clone(),
         };
-        let publish = Publish {
-            topic: format!("raft/{}/nodes/{name}/status", self.plan.profile.cluster()),
-            payload: text.into_bytes().into(),
-            retain: true,
-        };
+        let publish = Publish::retained(
+            format!("raft/{}/nodes/{name}/status", self.plan.profile.cluster()),
+            text.into_bytes().into(),
+        );
         let broker = self.draw_broker();
         self.route(broker, &publish);
     }

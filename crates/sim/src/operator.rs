@@ -71,11 +71,7 @@ impl World {
             until: self.now + timeout + AFTERLIFE,
             then,
         });
-        let input = Input::Request {
-            token,
-            operation,
-            timeout: REQUEST_TIMEOUT,
-        };
+        let input = Input::request(token, operation, REQUEST_TIMEOUT);
         self.arrive(host, input);
         Some(())
     }

@@ -98,14 +98,16 @@ fn open(directory: &Path) -> Store<RealDisk> {
 }
 
 fn persist(turn: u64, batch: u64) -> [Persist; 1] {
-    let entry = |index| Entry {
-        index: Index(index),
-        term: Term(2),
-        payload: Payload::Command(Command {
-            client: ClientId(0x0123_4567_89ab_cdef),
-            request: RequestNumber(index),
-            data: vec![0x5a; DATA].into(),
-        }),
+    let entry = |index| {
+        Entry::new(
+            Index(index),
+            Term(2),
+            Payload::Command(Command::new(
+                ClientId(0x0123_4567_89ab_cdef),
+                RequestNumber(index),
+                vec![0x5a; DATA].into(),
+            )),
+        )
     };
     let first = turn * batch + 1;
     let entries = (first..first + batch).map(entry).collect();

@@ -47,29 +47,25 @@ fn run(segment_bytes: usize) -> u128 {
 }
 
 fn persist(index: u64, data: &Bytes) -> Persist {
-    let entry = Entry {
-        index: Index(index),
-        term: Term(2),
-        payload: Payload::Command(Command {
-            client: ClientId(0x0123_4567_89ab_cdef),
-            request: RequestNumber(index),
-            data: data.clone(),
-        }),
-    };
-    let last = LogPosition {
-        index: Index(index.saturating_sub(1)),
-        term: Term(2),
-    };
+    let entry = Entry::new(
+        Index(index),
+        Term(2),
+        Payload::Command(Command::new(
+            ClientId(0x0123_4567_89ab_cdef),
+            RequestNumber(index),
+            data.clone(),
+        )),
+    );
+    let last = LogPosition::new(Index(index.saturating_sub(1)), Term(2));
     let snapshot = index.is_multiple_of(SNAPSHOT_EVERY).then(|| SaveSnapshot {
         snapshot: Snapshot {
-            meta: SnapshotMeta {
+            meta: SnapshotMeta::new(
                 last,
-                configuration: Configuration::of(
+                Configuration::of(
                     [(NodeKey(1), "bench".to_owned())].into(),
                     Settings::default(),
                 ),
-                epoch: raft::LeaseEpoch::default(),
-            },
+            ),
             data: data.clone(),
         },
         discard_log: false,

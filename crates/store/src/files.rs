@@ -46,10 +46,10 @@ impl Name {
             return Some(Name::Segment(hex(sequence)?));
         }
         let (index, term) = name.strip_prefix("snap-")?.split_once('-')?;
-        Some(Name::Snapshot(LogPosition {
-            index: Index(hex(index)?),
-            term: Term(hex(term)?),
-        }))
+        Some(Name::Snapshot(LogPosition::new(
+            Index(hex(index)?),
+            Term(hex(term)?),
+        )))
     }
 }
 
@@ -86,10 +86,7 @@ mod tests {
 
     #[test]
     fn every_name_reads_back_and_no_other_is_ours() {
-        let last = LogPosition {
-            index: Index(300),
-            term: Term(u64::MAX),
-        };
+        let last = LogPosition::new(Index(300), Term(u64::MAX));
         assert_eq!(Name::parse(&snapshot(last)), Name::Snapshot(last));
         assert_eq!(Name::parse("wal-00000000000000ff"), Name::Segment(255));
         for foreign in [

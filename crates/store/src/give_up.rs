@@ -79,11 +79,7 @@ mod tests {
         let disk = CrashDisk::new(seed);
         let options = StoreOptions::new("a", "plant");
         let (mut store, _) = Store::open(disk.clone(), &options, || OLD).expect("a fresh disk");
-        let hard_state = Some(HardState {
-            term: Term(7),
-            voted_for: Some(OLD),
-            ..HardState::default()
-        });
+        let hard_state = Some(HardState::new(Term(7), Some(OLD)));
         let seq = PersistSeq(1);
         let vote = Persist {
             seq,

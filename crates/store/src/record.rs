@@ -130,11 +130,7 @@ fn decode_entries(d: &mut Decoder<'_>) -> Result<Vec<Entry>, DecodeError> {
             return Err(DecodeError::message("an entry is a term and a payload"));
         }
         let (term, payload): (Term, Payload) = (d.decode()?, d.decode()?);
-        entries.push(Entry {
-            index: first + offset,
-            term,
-            payload,
-        });
+        entries.push(Entry::new(first + offset, term, payload));
     }
     Ok(entries)
 }
@@ -147,10 +143,7 @@ mod tests {
     use super::*;
 
     fn position(index: u64, term: u64) -> LogPosition {
-        LogPosition {
-            index: Index(index),
-            term: Term(term),
-        }
+        LogPosition::new(Index(index), Term(term))
     }
 
     fn hex(bytes: &[u8]) -> String {
@@ -160,21 +153,9 @@ mod tests {
     /// These bytes stand on disks: a change here needs a new format version.
     #[test]
     fn golden_records() {
-        let hard_state = HardState {
-            term: Term(5),
-            voted_for: Some(NodeKey(9)),
-            ..HardState::default()
-        };
-        let command = Command {
-            client: ClientId(1),
-            request: RequestNumber(2),
-            data: Bytes::from_static(b"put"),
-        };
-        let entry = |index, payload| Entry {
-            index: Index(index),
-            term: Term(5),
-            payload,
-        };
+        let hard_state = HardState::new(Term(5), Some(NodeKey(9)));
+        let command = Command::new(ClientId(1), RequestNumber(2), Bytes::from_static(b"put"));
+        let entry = |index, payload| Entry::new(Index(index), Term(5), payload);
         let key = "50".to_owned() + &"00".repeat(15) + "09";
         let cases = [
             (

@@ -426,11 +426,7 @@ mod tests {
     }
 
     fn entries(first: u64, count: u64) -> Record<'static> {
-        let entry = |index| Entry {
-            index: Index(index),
-            term: Term(2),
-            payload: Payload::Noop,
-        };
+        let entry = |index| Entry::new(Index(index), Term(2), Payload::Noop);
         let last = first.saturating_add(count);
         Record::Entries((first..last).map(entry).collect())
     }
@@ -524,20 +520,14 @@ mod tests {
             (number(), proptest::option::of(number())).prop_map(|(last, snapshot)| {
                 Record::Checkpoint(Checkpoint {
                     hard_state: HardState::default(),
-                    snapshot: snapshot.map(|index| LogPosition {
-                        index: Index(index),
-                        term: Term(1),
-                    }),
+                    snapshot: snapshot.map(|index| LogPosition::new(Index(index), Term(1))),
                     last_index: Index(last),
                 })
             }),
             (1..6_u64, 1..4_u64).prop_map(|(first, count)| entries(first, count)),
             Just(entries(u64::MAX - 1, 1)),
             (number(), any::<bool>()).prop_map(|(index, discard_log)| Record::Snapshot {
-                last: LogPosition {
-                    index: Index(index),
-                    term: Term(1),
-                },
+                last: LogPosition::new(Index(index), Term(1)),
                 discard_log,
             }),
         ]

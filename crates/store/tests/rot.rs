@@ -17,10 +17,7 @@ fn sample() -> (CrashDisk, Durable) {
     let disk = CrashDisk::new(1);
     let (mut store, _) = open(&disk).expect("fresh");
     store.set_formation("formed".into()).expect("no fault");
-    let zeros = |index| Persist {
-        entries: vec![entry(index, 2, vec![0; 1300])],
-        ..Persist::default()
-    };
+    let zeros = |index| Persist::of_entries(vec![entry(index, 2, vec![0; 1300])]);
     for write in [
         hard_state(2),
         entries(1, 20),

@@ -178,10 +178,7 @@ fn without_tidying_no_write_prepares_a_whole_segment() {
     let (mut store, _) = Store::open(disk.clone(), &options, || KEY).expect("fresh");
     for index in 1..1_000 {
         let before = disk.counts();
-        let large = Persist {
-            entries: vec![entry(index, 2, vec![1; 40_000])],
-            ..Persist::default()
-        };
+        let large = Persist::of_entries(vec![entry(index, 2, vec![1; 40_000])]);
         store.write(&[large]).expect("no fault");
         assert!(disk.counts().bytes - before.bytes < 200_000, "at {index}");
     }
@@ -255,10 +252,7 @@ fn a_snapshot_is_saved_as_fast_as_the_log_grows() {
     let (mut index, mut logged) = (11, 0);
     while disk.read(name).is_none() {
         assert!(logged < 2 * size, "{logged}");
-        let large = Persist {
-            entries: vec![entry(index, 2, vec![1; 100_000])],
-            ..Persist::default()
-        };
+        let large = Persist::of_entries(vec![entry(index, 2, vec![1; 100_000])]);
         store.write(&[large]).expect("no fault");
         (index, logged) = (index + 1, logged + 100_000);
     }
@@ -551,10 +545,7 @@ fn entries_that_leave_a_gap_are_a_bug_of_ours() {
 
 #[test]
 fn a_batch_larger_than_a_segment_gets_one_of_its_own() {
-    let large = Persist {
-        entries: vec![entry(1, 2, vec![0; 1 << 20])],
-        ..Persist::default()
-    };
+    let large = Persist::of_entries(vec![entry(1, 2, vec![0; 1 << 20])]);
     let (disk, store) = written(&[large.clone(), entries(2, 1)]);
     drop(store);
     let (_, recovered) = open(&disk).expect("again");

@@ -355,10 +355,8 @@ impl LegacyProcess {
         options.keep_alive = Duration::from_secs(60);
         let (prefix, client) = (prefix.to_owned(), id.to_owned());
         let topics = KINDS.map(|kind| (format!("{prefix}/raft/{kind}"), Qos::AtLeastOnce));
-        let setup = move |epoch: mqtt::SessionEpoch| SessionSetup {
-            client_id: format!("legacy-{client}-{}", epoch.0),
-            will: None,
-            subscriptions: topics.to_vec(),
+        let setup = move |epoch: mqtt::SessionEpoch| {
+            SessionSetup::without_will(format!("legacy-{client}-{}", epoch.0), topics.to_vec())
         };
         let (publisher, events) = mqtt::connect(options, setup).expect("usable options");
         let began = Instant::now();

@@ -70,10 +70,8 @@ async fn session(bench: &Bench, user: &str, filters: &[&str]) -> (mqtt::Publishe
         .iter()
         .map(|filter| ((*filter).to_owned(), mqtt::Qos::AtLeastOnce))
         .collect();
-    let (publisher, mut events) = mqtt::connect(options, move |_| mqtt::SessionSetup {
-        client_id: id.clone(),
-        will: None,
-        subscriptions: filters.clone(),
+    let (publisher, mut events) = mqtt::connect(options, move |_| {
+        mqtt::SessionSetup::without_will(id.clone(), filters.clone())
     })
     .expect("options that work");
     match events.next().await {

@@ -136,10 +136,8 @@ fn nats_is_fit() {
 
 fn leave(url: &str, topic: &str, payload: &'static str) {
     testkit::runtime().block_on(async {
-        let (publisher, mut events) = mqtt::connect(mqtt_options(url), |_| mqtt::SessionSetup {
-            client_id: "writer".to_owned(),
-            will: None,
-            subscriptions: Vec::new(),
+        let (publisher, mut events) = mqtt::connect(mqtt_options(url), |_| {
+            mqtt::SessionSetup::without_will("writer", Vec::new())
         })
         .expect("options that work");
         let connected = events.next().await;

@@ -51,10 +51,8 @@ fn retained_on(url: &str, filter: &str, login: Option<(&str, &str)>) -> Vec<(Str
         if filter != "#" {
             filters.push((marker.to_owned(), mqtt::Qos::AtLeastOnce));
         }
-        let (publisher, mut events) = mqtt::connect(options, move |_| mqtt::SessionSetup {
-            client_id: "reader".to_owned(),
-            will: None,
-            subscriptions: filters.clone(),
+        let (publisher, mut events) = mqtt::connect(options, move |_| {
+            mqtt::SessionSetup::without_will("reader", filters.clone())
         })
         .expect("options that work");
         let mut found = Vec::new();

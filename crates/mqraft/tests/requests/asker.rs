@@ -74,10 +74,11 @@ pub(crate) async fn ask(
     let answers = format!("{topic}/answers");
     let filter = answers.clone();
     let options = Options::new(url.parse().expect("a URL"));
-    let connected = mqtt::connect(options, move |epoch| SessionSetup {
-        client_id: format!("asker-{number}-{}", epoch.0),
-        will: None,
-        subscriptions: vec![(filter.clone(), Qos::AtLeastOnce)],
+    let connected = mqtt::connect(options, move |epoch| {
+        SessionSetup::without_will(
+            format!("asker-{number}-{}", epoch.0),
+            vec![(filter.clone(), Qos::AtLeastOnce)],
+        )
     });
     let (publisher, events) = connected.expect("a runtime");
     let mut asker = Asker {

@@ -91,12 +91,13 @@ struct Session {
 impl Session {
     async fn open(url: &str) -> Session {
         let options = Options::new(url.parse().expect("a URL"));
-        let connected = mqtt::connect(options, |epoch| SessionSetup {
-            client_id: format!("panel-{}", epoch.0),
-            will: None,
-            subscriptions: [ANSWERS, MIRRORED]
-                .map(|filter| (filter.to_owned(), Qos::AtLeastOnce))
-                .into(),
+        let connected = mqtt::connect(options, |epoch| {
+            SessionSetup::without_will(
+                format!("panel-{}", epoch.0),
+                [ANSWERS, MIRRORED]
+                    .map(|filter| (filter.to_owned(), Qos::AtLeastOnce))
+                    .into(),
+            )
         });
         let (publisher, mut events) = connected.expect("a runtime");
         while !matches!(events.next().await, Some(Event::Connected { .. })) {}

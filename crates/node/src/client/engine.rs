@@ -70,13 +70,14 @@ impl Engine {
         let brokers = mqtt.brokers.len();
         let client_id = mqtt.client_id.clone();
         let mqtt = mqtt.heard_on(&plan.own_topic());
-        let links = Links::connect(mqtt, move |session| mqtt::SessionSetup {
-            client_id: match &client_id {
-                Some(id) => id.of(session.link),
-                None => plan.client_id(session),
-            },
-            will: None,
-            subscriptions: subscriptions(&[plan.subscription(), plan.leader_topic()]),
+        let links = Links::connect(mqtt, move |session| {
+            mqtt::SessionSetup::without_will(
+                match &client_id {
+                    Some(id) => id.of(session.link),
+                    None => plan.client_id(session),
+                },
+                subscriptions(&[plan.subscription(), plan.leader_topic()]),
+            )
         })?;
         let mut engine = Engine {
             client,

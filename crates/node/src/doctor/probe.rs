@@ -55,12 +55,12 @@ impl Probe {
     pub async fn connect(mqtt: Mqtt, filters: &[String], timeout: Duration) -> Result<Probe> {
         let id = u64::from_be_bytes(random()?);
         let filters = filters.to_vec();
-        let (publisher, mut events) =
-            mqtt::connect(mqtt.first(), move |epoch| mqtt::SessionSetup {
-                client_id: format!("probe-{id:016x}-{}", epoch.0),
-                will: None,
-                subscriptions: subscriptions(&filters),
-            })?;
+        let (publisher, mut events) = mqtt::connect(mqtt.first(), move |epoch| {
+            mqtt::SessionSetup::without_will(
+                format!("probe-{id:016x}-{}", epoch.0),
+                subscriptions(&filters),
+            )
+        })?;
         let mut last = None;
         match tokio::time::timeout(timeout, connected(&mut events, &mut last)).await {
             Ok(connected) => connected?,

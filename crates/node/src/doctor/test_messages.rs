@@ -153,12 +153,7 @@ impl TestMessages {
     /// Whether this, heard on [`TestMessages::own_topic`], is the word of a process that has our name.
     pub(super) fn is_taken_by(&mut self, payload: Bytes) -> bool {
         let topic = self.own_topic();
-        let heard = Input::Received {
-            over: Link::FIRST,
-            topic,
-            payload,
-            retained: false,
-        };
+        let heard = Input::received(topic, payload);
         let effects = self.asker.step([heard], clock::now());
         let taken = |effect: &Effect| {
             matches!(effect, Effect::Event(Event::Stop(StopReason::NameTaken(_))))
@@ -249,12 +244,8 @@ mod tests {
         let at = raft::Time;
         node.step([connected()], at(0));
         node.step([Input::Tick], at(3_000_000));
-        let heard = |payload: Bytes| Input::Received {
-            over: Link::FIRST,
-            topic: "raft/plant/rpc/gw-1/gw-1".to_owned(),
-            payload,
-            retained: false,
-        };
+        let heard =
+            |payload: Bytes| Input::received("raft/plant/rpc/gw-1/gw-1".to_owned(), payload);
         let probe = messages.probe.payload.clone();
         let effects = node.step([heard(probe)], at(3_100_000));
         let answers = effects.into_iter().filter_map(|effect| match effect {

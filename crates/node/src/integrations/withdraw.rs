@@ -54,10 +54,8 @@ async fn withdraw(
     timeout: Timeout,
 ) -> Result<()> {
     let client_id = id.to_owned();
-    let (publisher, mut events) = mqtt::connect(options, move |_| SessionSetup {
-        client_id: client_id.clone(),
-        will: None,
-        subscriptions: Vec::new(),
+    let (publisher, mut events) = mqtt::connect(options, move |_| {
+        SessionSetup::without_will(client_id.clone(), Vec::new())
     })?;
     let mut last = None;
     match tokio::time::timeout(timeout.left(), connected(&mut events, &mut last)).await {

@@ -492,11 +492,7 @@ impl Driver {
                 self.state.last_token += 1;
                 let token = Token(self.state.last_token);
                 self.state.answers.insert(token, answer);
-                Input::Request {
-                    token,
-                    operation,
-                    timeout,
-                }
+                Input::request(token, operation, timeout)
             }
             Command::Task(task, ends) => {
                 self.state.last_token += 1;

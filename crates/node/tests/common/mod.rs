@@ -44,10 +44,11 @@ pub(crate) fn subscribe(
 ) -> (Publisher, Events) {
     let options = Options::new(url.parse().expect("a URL"));
     let filters: Vec<String> = filters.iter().map(ToString::to_string).collect();
-    let setup = move |epoch: mqtt::SessionEpoch| SessionSetup {
-        client_id: format!("{id}-{}", epoch.0),
-        will: None,
-        subscriptions: filters.iter().map(|filter| (filter.clone(), qos)).collect(),
+    let setup = move |epoch: mqtt::SessionEpoch| {
+        SessionSetup::without_will(
+            format!("{id}-{}", epoch.0),
+            filters.iter().map(|filter| (filter.clone(), qos)).collect(),
+        )
     };
     mqtt::connect(options, setup).expect("usable options")
 }

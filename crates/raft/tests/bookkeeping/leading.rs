@@ -288,11 +288,11 @@ impl Twin {
 }
 
 fn command(request: u64, size: usize) -> Command {
-    Command {
-        client: ClientId(1),
-        request: RequestNumber(request),
-        data: Bytes::from(vec![b'x'; size]),
-    }
+    Command::new(
+        ClientId(1),
+        RequestNumber(request),
+        Bytes::from(vec![b'x'; size]),
+    )
 }
 
 /// The leader, and beside it the twin.
@@ -304,21 +304,9 @@ struct Pair {
 impl Pair {
     /// This node wins an election in `configuration`, whichever votes that takes.
     fn new(configuration: Configuration, options: Options) -> Pair {
-        let formation = Entry {
-            index: Index(1),
-            term: Term(1),
-            payload: Payload::Configuration(Box::new(configuration.clone())),
-        };
-        let hard_state = HardState {
-            term: Term(1),
-            voted_for: None,
-            ..HardState::default()
-        };
-        let durable = Durable {
-            hard_state,
-            snapshot: None,
-            entries: vec![formation.clone()],
-        };
+        let formation = Entry::first(configuration.clone());
+        let hard_state = HardState::new(Term(1), None);
+        let durable = Durable::of_log(hard_state, vec![formation.clone()]);
         let raft = Raft::new(ME, options, 1, durable, Time(1_000));
         let twin = Twin {
             configuration,

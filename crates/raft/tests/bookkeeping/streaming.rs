@@ -276,25 +276,19 @@ impl Pair {
         let configuration = Configuration::of(voters, Settings::default());
         let entries: Vec<Entry> = (1..)
             .zip(terms)
-            .map(|(index, term)| Entry {
-                index: Index(index),
-                term: Term(*term),
-                payload: match index {
-                    1 => Payload::Configuration(Box::new(configuration.clone())),
-                    _ => Payload::Noop,
-                },
+            .map(|(index, term)| {
+                Entry::new(
+                    Index(index),
+                    Term(*term),
+                    match index {
+                        1 => Payload::Configuration(Box::new(configuration.clone())),
+                        _ => Payload::Noop,
+                    },
+                )
             })
             .collect();
         let broadcast_end = entries.last().expect("a log").index;
-        let durable = Durable {
-            hard_state: HardState {
-                term: Term(7),
-                voted_for: None,
-                ..HardState::default()
-            },
-            snapshot: None,
-            entries,
-        };
+        let durable = Durable::of_log(HardState::new(Term(7), None), entries);
         let options = Options {
             max_append_bytes: 70,
             max_in_flight: window,
@@ -551,11 +545,11 @@ impl Pair {
     fn propose(&mut self, count: usize) {
         let commands = (0..count).map(|_| {
             self.proposed += 1;
-            Command {
-                client: ClientId(1),
-                request: RequestNumber(self.proposed),
-                data: Bytes::from_static(b"12345678"),
-            }
+            Command::new(
+                ClientId(1),
+                RequestNumber(self.proposed),
+                Bytes::from_static(b"12345678"),
+            )
         });
         let commands = commands.collect();
         self.step(Input::Propose(commands));

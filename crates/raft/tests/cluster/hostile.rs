@@ -30,11 +30,7 @@ fn entry(dice: &mut Dice, index: Index, term: Term) -> Entry {
         1..4 => Payload::Noop,
         _ => Payload::Command(command(1, 1, "x")),
     };
-    Entry {
-        index,
-        term,
-        payload,
-    }
+    Entry::new(index, term, payload)
 }
 
 /// Mostly a plausible number, sometimes an absurd one.
@@ -48,10 +44,7 @@ fn number(dice: &mut Dice) -> u64 {
 }
 
 fn position(dice: &mut Dice) -> LogPosition {
-    LogPosition {
-        index: Index(number(dice)),
-        term: Term(number(dice)),
-    }
+    LogPosition::new(Index(number(dice)), Term(number(dice)))
 }
 
 fn append(dice: &mut Dice) -> Append {
@@ -90,11 +83,7 @@ fn chunk(dice: &mut Dice) -> SnapshotChunk {
         round: Round(number(dice)),
         stream: StreamId(dice.below(3)),
         sessions: Sessions::of(SessionId(1)),
-        meta: SnapshotMeta {
-            last: position(dice),
-            configuration,
-            epoch: raft::LeaseEpoch::default(),
-        },
+        meta: SnapshotMeta::new(position(dice), configuration),
         length: dice.pick(&[data.len() as u64, 30, u64::MAX]),
         offset: dice.pick(&[0, 0, 10, u64::MAX]),
         data: Bytes::from(data),
@@ -191,20 +180,8 @@ fn message(dice: &mut Dice, term: Term) -> Message {
 
 fn run(seed: u64) {
     let mut dice = Dice(raft::Rng::new(seed));
-    let first = Entry {
-        index: Index(1),
-        term: Term(1),
-        payload: Payload::Configuration(Box::new(configuration())),
-    };
-    let durable = Durable {
-        hard_state: HardState {
-            term: Term(1),
-            voted_for: None,
-            ..HardState::default()
-        },
-        snapshot: None,
-        entries: vec![first],
-    };
+    let first = Entry::first(configuration());
+    let durable = Durable::of_log(HardState::new(Term(1), None), vec![first]);
     let options = Options {
         trailing_entries: 1,
         max_append_bytes: 60,

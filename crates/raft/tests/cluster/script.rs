@@ -271,11 +271,10 @@ impl Stage {
             .split_terminator('_')
             .map(|term| term.parse().map(Term))
             .collect::<Result<_, _>>()?;
-        let hard_state = HardState {
-            term: Term(arguments.number("term", 1)?),
-            voted_for: arguments.key("vote").map(node).transpose()?,
-            ..HardState::default()
-        };
+        let hard_state = HardState::new(
+            Term(arguments.number("term", 1)?),
+            arguments.key("vote").map(node).transpose()?,
+        );
         self.world().preset(key, hard_state, &terms);
         self.start(key);
         self.told.clear();

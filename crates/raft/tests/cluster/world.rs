@@ -80,19 +80,10 @@ impl World {
             .map(|n| (NodeKey(n), format!("n{n}")))
             .collect();
         let configuration = Configuration::of(members, settings);
-        let formed = Durable {
-            hard_state: HardState {
-                term: Term(1),
-                voted_for: None,
-                ..HardState::default()
-            },
-            snapshot: None,
-            entries: vec![Entry {
-                index: Index(1),
-                term: Term(1),
-                payload: Payload::Configuration(Box::new(configuration.clone())),
-            }],
-        };
+        let formed = Durable::of_log(
+            HardState::new(Term(1), None),
+            vec![Entry::first(configuration.clone())],
+        );
         let mut world = World {
             now: Time(0),
             nodes: BTreeMap::new(),
@@ -256,19 +247,17 @@ impl World {
     pub(crate) fn preset(&mut self, key: NodeKey, hard_state: HardState, terms: &[Term]) {
         self.crash(key, 0);
         let formation = Payload::Configuration(Box::new(self.configuration.clone()));
-        let entries = terms.iter().zip(1..).map(|(term, index)| Entry {
-            index: Index(index),
-            term: *term,
-            payload: match index {
-                1 => formation.clone(),
-                _ => Payload::Command(self::command(0, 0, "")),
-            },
+        let entries = terms.iter().zip(1..).map(|(term, index)| {
+            Entry::new(
+                Index(index),
+                *term,
+                match index {
+                    1 => formation.clone(),
+                    _ => Payload::Command(self::command(0, 0, "")),
+                },
+            )
         });
-        let disk = Durable {
-            hard_state,
-            snapshot: None,
-            entries: entries.collect(),
-        };
+        let disk = Durable::of_log(hard_state, entries.collect());
         self.facts.learn_log(&disk);
         self.nodes.get_mut(&key).expect("known").disk = disk;
     }
@@ -855,11 +844,11 @@ impl Facts {
 }
 
 pub(crate) fn command(client: u64, request: u64, data: &str) -> Command {
-    Command {
-        client: ClientId(client),
-        request: RequestNumber(request),
-        data: Bytes::copy_from_slice(data.as_bytes()),
-    }
+    Command::new(
+        ClientId(client),
+        RequestNumber(request),
+        Bytes::copy_from_slice(data.as_bytes()),
+    )
 }
 
 /// Carries out a write as `Persist` is documented.

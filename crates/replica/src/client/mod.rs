@@ -592,11 +592,7 @@ impl Client {
         if !self.endpoint.is_too_old(leader, &request) {
             return self.endpoint.send(leader, &request);
         }
-        let reply = Reply {
-            number,
-            client,
-            answer: Answer::NotYet(older_leader(leader)),
-        };
+        let reply = Reply::new(client, number, Answer::NotYet(older_leader(leader)));
         if let Some((token, result)) = self.requests.on_reply(reply, self.now) {
             self.effects.push(ClientEffect::Done { token, result });
         }
@@ -633,12 +629,10 @@ mod tests {
         let mut now = Time(0);
         let client = Client::new("raft", &name("plant-a"), KeyRing::from(None), [1; 32], now);
         let mut client = client.expect("a prefix");
-        client.endpoint.join(&Formation {
-            voters: BTreeMap::from([(NodeKey(1), "gw-1".to_owned())]),
-            settings: raft::Settings::default(),
-            witnesses: std::collections::BTreeSet::new(),
-            origin: None,
-        });
+        client.endpoint.join(&Formation::new(
+            BTreeMap::from([(NodeKey(1), "gw-1".to_owned())]),
+            raft::Settings::default(),
+        ));
         client.requests.learn(Index(1));
         client.leader = Some(name("gw-1"));
         let watch = ClientInput::Watch {

@@ -87,12 +87,7 @@ impl Lobby {
             return None;
         }
         let voters = nodes.iter().map(|(name, key)| (*key, name.clone()));
-        let record = Formation {
-            voters: voters.collect(),
-            settings: self.settings,
-            origin: None,
-            witnesses: std::collections::BTreeSet::new(),
-        };
+        let record = Formation::new(voters.collect(), self.settings);
         (!self.is_refused(&record)).then_some(Step::Save(Holds::Accepted(record)))
     }
 
@@ -187,15 +182,13 @@ mod tests {
     }
 
     fn record(names: &[&str]) -> Formation {
-        Formation {
-            voters: names
+        Formation::new(
+            names
                 .iter()
                 .map(|who| (key(who), who.to_string()))
                 .collect(),
-            settings: Settings::default(),
-            origin: None,
-            witnesses: std::collections::BTreeSet::new(),
-        }
+            Settings::default(),
+        )
     }
 
     fn lobby(me: &str, holds: Holds) -> Lobby {

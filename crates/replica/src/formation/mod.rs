@@ -540,12 +540,7 @@ impl Lobby {
             return self.trouble(Trouble::NobodyLeads);
         }
         let voters = BTreeMap::from([(self.key, self.me.to_string())]);
-        let record = Formation {
-            voters,
-            settings: self.settings,
-            origin: None,
-            witnesses: BTreeSet::new(),
-        };
+        let record = Formation::new(voters, self.settings);
         match &self.holds {
             Holds::Nothing => {
                 let since = *self.listens_since.get_or_insert(now);

@@ -261,11 +261,7 @@ impl HomeAssistant {
     }
 
     fn publish(&mut self, topic: String, payload: Bytes) {
-        self.effects.push(Publish {
-            topic,
-            payload,
-            retain: true,
-        });
+        self.effects.push(Publish::retained(topic, payload));
     }
 
     fn on_health(&mut self, payload: &Bytes, now: Time) {
@@ -408,9 +404,5 @@ fn health(view: &HomeView) -> Bytes {
 }
 
 fn empty(topic: String) -> Publish {
-    Publish {
-        topic,
-        payload: Bytes::new(),
-        retain: true,
-    }
+    Publish::retained(topic, Bytes::new())
 }

@@ -129,11 +129,10 @@ impl Observer {
         if self.birth_due && now >= self.birth_at {
             self.birth_due = false;
             self.birth_at = now + PUT_BACK;
-            out.push(Publish {
-                topic: self.endpoint.topics.status(&self.endpoint.name),
-                payload: self.birth(epoch),
-                retain: true,
-            });
+            out.push(Publish::retained(
+                self.endpoint.topics.status(&self.endpoint.name),
+                self.birth(epoch),
+            ));
         }
         let due = self.answers.extract_if(.., |(at, ..)| *at <= now);
         let due: Vec<_> = due.collect();

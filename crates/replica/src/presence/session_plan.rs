@@ -73,11 +73,7 @@ impl SessionPlan {
     }
 
     fn status(&self, payload: Bytes) -> Publish {
-        Publish {
-            topic: self.topics.status(&self.name),
-            payload,
-            retain: true,
-        }
+        Publish::retained(self.topics.status(&self.name), payload)
     }
 
     /// The topic on which this node speaks to itself.

@@ -75,6 +75,18 @@ pub(crate) struct Condition {
     pub(crate) tags: Tags,
 }
 
+impl Condition {
+    /// A condition without a metric or tags.
+    pub(crate) fn plain(role: &'static str, term: u64) -> Condition {
+        Condition {
+            role,
+            term,
+            metric: Metric::default(),
+            tags: Tags::default(),
+        }
+    }
+}
+
 impl Status {
     /// The birth, or the news, of a node.
     pub(crate) fn online(
@@ -97,12 +109,7 @@ impl Status {
     }
 
     fn offline(ring: &KeyRing, speaker: Speaker<'_>, role: &'static str) -> Bytes {
-        let condition = Condition {
-            role,
-            term: 0,
-            metric: Metric::default(),
-            tags: Tags::default(),
-        };
+        let condition = Condition::plain(role, 0);
         Status::sign(ring, speaker, State::Offline, 0, &condition)
     }
 

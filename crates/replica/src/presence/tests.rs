@@ -60,12 +60,7 @@ fn who_was_given_up_is_asked_again() {
         ..me
     };
     let ring = KeyRing::insecure();
-    let condition = Condition {
-        role: "follower",
-        term: 1,
-        metric: Metric::default(),
-        tags: Tags::default(),
-    };
+    let condition = Condition::plain("follower", 1);
     let birth = Status::online(&ring, other, 1, &condition);
     let claim = Status::parse(&ring, me.root, other.name, &birth).expect("its own birth");
     let mut presence = Presence::default();
@@ -102,12 +97,7 @@ fn who_is_agreed_to_be_gone_is_not_there_again_for_the_next_leader() {
         session: Session::first(1),
     };
     let ring = KeyRing::insecure();
-    let condition = Condition {
-        role: "learner",
-        term: 1,
-        metric: Metric::default(),
-        tags: Tags::default(),
-    };
+    let condition = Condition::plain("learner", 1);
     let birth = Status::online(&ring, speaker, 1, &condition);
     let birth = Status::parse(&ring, speaker.root, &other, &birth).expect("its own birth");
     let mut presence = Presence::default();
@@ -145,12 +135,7 @@ fn who_is_agreed_to_be_gone_is_not_there_again_for_the_next_leader() {
 fn who_was_asked_in_vain_is_denied_whoever_claims_its_place() {
     let other = name("b");
     let ring = KeyRing::insecure();
-    let condition = Condition {
-        role: "leader",
-        term: 1,
-        metric: Metric::default(),
-        tags: Tags::default(),
-    };
+    let condition = Condition::plain("leader", 1);
     let birth = |n: u8| {
         let speaker = Speaker {
             root: "raft/plant",
@@ -206,12 +191,7 @@ fn a_successor_is_not_forgotten_with_its_predecessor() {
         ..me
     });
     let ring = KeyRing::insecure();
-    let condition = Condition {
-        role: "follower",
-        term: 1,
-        metric: Metric::default(),
-        tags: Tags::default(),
-    };
+    let condition = Condition::plain("follower", 1);
     let birth = |of: Speaker<'_>| {
         let birth = Status::online(&ring, of, 1, &condition);
         Status::parse(&ring, me.root, &other, &birth).expect("its own birth")
@@ -269,12 +249,7 @@ impl Seen {
         let status = match news {
             None => Status::will(&self.ring, speaker),
             Some((count, role)) => {
-                let condition = Condition {
-                    role,
-                    term: 1,
-                    metric: Metric::default(),
-                    tags: Tags::default(),
-                };
+                let condition = Condition::plain(role, 1);
                 Status::online(&self.ring, speaker, count, &condition)
             }
         };

@@ -93,16 +93,8 @@ impl Replica {
         let empty = durable.entries.is_empty() && durable.snapshot.is_none();
         self.conflicts.started_empty = empty;
         if voter && empty {
-            let hard_state = HardState {
-                term: Term(1),
-                voted_for: None,
-                ..HardState::default()
-            };
-            durable = Durable {
-                hard_state,
-                snapshot: None,
-                entries: vec![formation.first_entry()],
-            };
+            let hard_state = HardState::new(Term(1), None);
+            durable = Durable::of_log(hard_state, vec![formation.first_entry()]);
             self.effects.push(Effect::Persist(Persist {
                 seq: PersistSeq(0),
                 hard_state: Some(hard_state),

@@ -128,11 +128,7 @@ fn found(
     };
     let persist = Persist {
         seq: PersistSeq(1),
-        hard_state: Some(HardState {
-            term,
-            voted_for: None,
-            ..HardState::default()
-        }),
+        hard_state: Some(HardState::new(term, None)),
         snapshot: Some(SaveSnapshot {
             snapshot,
             discard_log: true,
@@ -261,15 +257,13 @@ mod tests {
 
     fn formation() -> Formation {
         let voter = |n: u128| (NodeKey(n), format!("gw-{n}"));
-        Formation {
-            voters: BTreeMap::from([voter(1), voter(2), voter(3)]),
-            settings: Settings {
+        Formation::new(
+            BTreeMap::from([voter(1), voter(2), voter(3)]),
+            Settings {
                 lease_ms: 300,
                 ..Settings::default()
             },
-            witnesses: std::collections::BTreeSet::new(),
-            origin: None,
-        }
+        )
     }
 
     fn put(request: u64) -> Command {
@@ -278,30 +272,21 @@ mod tests {
     }
 
     fn entry(index: u64, term: u64, payload: Payload) -> Entry {
-        Entry {
-            index: Index(index),
-            term: Term(term),
-            payload,
-        }
+        Entry::new(Index(index), Term(term), payload)
     }
 
     /// What a follower's disk holds: the first entry, three writes, the last of a later term.
     fn durable() -> Durable {
-        Durable {
-            hard_state: HardState {
-                term: Term(5),
-                voted_for: Some(NodeKey(2)),
-                ..HardState::default()
-            },
-            snapshot: None,
-            entries: vec![
+        Durable::of_log(
+            HardState::new(Term(5), Some(NodeKey(2))),
+            vec![
                 formation().first_entry(),
                 entry(2, 2, Payload::Noop),
                 entry(3, 2, Payload::Command(put(1))),
                 entry(4, 2, Payload::Command(put(2))),
                 entry(5, 4, Payload::Command(put(3))),
             ],
-        }
+        )
     }
 
     fn record(formation: Formation) -> Vec<u8> {
@@ -333,11 +318,7 @@ mod tests {
         let configuration = Configuration::of(formation().voters, formation().settings);
         let compacted = Durable {
             snapshot: Some(Snapshot {
-                meta: SnapshotMeta {
-                    last: whole.entries[3].position(),
-                    configuration,
-                    epoch: raft::LeaseEpoch::default(),
-                },
+                meta: SnapshotMeta::new(whole.entries[3].position(), configuration),
                 data: survivor(&upto).store.snapshot(),
             }),
             entries: whole.entries[4..].to_vec(),

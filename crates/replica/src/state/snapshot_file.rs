@@ -297,11 +297,11 @@ mod tests {
         for n in 1..=keys {
             let write = Write::put(format!("key-{n}"), vec![n as u8; 700]);
             let request = RequestNumber(n);
-            store.apply(&Entry {
-                index: Index(n),
-                term: Term(3),
-                payload: Payload::Command(command(ClientId(1), request, None, None, write)),
-            });
+            store.apply(&Entry::new(
+                Index(n),
+                Term(3),
+                Payload::Command(command(ClientId(1), request, None, None, write)),
+            ));
         }
         store
     }
@@ -311,12 +311,7 @@ mod tests {
         let settings = Settings::default();
         SavedMeta {
             root: "raft/plant-a".to_owned(),
-            formation: Formation {
-                voters: voters.clone(),
-                settings,
-                witnesses: std::collections::BTreeSet::new(),
-                origin: None,
-            },
+            formation: Formation::new(voters.clone(), settings),
             node: "gw-1".to_owned(),
             index: store.applied(),
             term: Term(3),

@@ -432,10 +432,7 @@ fn a_list_comes_first() {
 #[test]
 fn another_cluster_key_holds_up_the_founding() {
     let mut world = World::empty();
-    let other = Config {
-        ring: KeyRing::of(cluster_key(8)),
-        ..config("b", 1)
-    };
+    let other = config("b", 1).with_key(cluster_key(8));
     world.start(other, None, Durable::default());
     start(&mut world, &["a"], 2);
     world.run(Duration::from_millis(2_500));

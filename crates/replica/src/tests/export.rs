@@ -139,11 +139,11 @@ fn no_offset_is_too_large() {
 
 /// A write at `a`, which `b` has applied when this returns.
 fn write(world: &mut World, n: u64, bytes: usize) {
-    let request = Input::Request {
-        token: Token(1_000 + n),
-        operation: Operation::Write(Write::put(format!("key-{n}"), vec![n as u8; bytes])),
-        timeout: Duration::from_secs(20),
-    };
+    let request = Input::request(
+        Token(1_000 + n),
+        Operation::Write(Write::put(format!("key-{n}"), vec![n as u8; bytes])),
+        Duration::from_secs(20),
+    );
     let before = world.node("b").replica.store().revision();
     world.step(&name("a"), vec![request]);
     while world.node("b").replica.store().revision() == before {

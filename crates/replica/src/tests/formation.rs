@@ -248,12 +248,10 @@ fn a_chosen_node_that_lost_its_promise_is_missed() {
 fn promises_that_exclude_each_other_are_told() {
     let record = |names: [(&str, u128); 3]| {
         let voters = names.map(|(who, key)| (NodeKey(key << 100), who.to_owned()));
-        to_vec(&Holds::Accepted(Formation {
-            voters: voters.into(),
-            settings: Settings::default(),
-            witnesses: std::collections::BTreeSet::new(),
-            origin: None,
-        }))
+        to_vec(&Holds::Accepted(Formation::new(
+            voters.into(),
+            Settings::default(),
+        )))
     };
     let one = record([("a", 1), ("b", 2), ("c", 3)]);
     let other = record([("a", 1), ("b", 2), ("d", 4)]);
@@ -287,12 +285,10 @@ fn who_promised_itself_to_what_cannot_be_formed_follows() {
     world.assert_alive("a");
     let voters = [("a", 1), ("b", 2), ("d", 4)];
     let voters = voters.map(|(who, key)| (NodeKey(key << 100), who.to_owned()));
-    let stale = to_vec(&Holds::Accepted(Formation {
-        voters: voters.into(),
-        settings: Settings::default(),
-        witnesses: std::collections::BTreeSet::new(),
-        origin: None,
-    }));
+    let stale = to_vec(&Holds::Accepted(Formation::new(
+        voters.into(),
+        Settings::default(),
+    )));
     world.start(expecting("d", 4, 3), Some(stale.into()), Durable::default());
     world.run(4 * SECOND);
     assert_eq!(role(&world, "d"), "learner");

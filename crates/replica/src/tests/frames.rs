@@ -24,11 +24,7 @@ fn request(operation: Operation) -> Body {
 }
 
 fn reply(answer: Answer) -> Body {
-    Body::Reply(Reply {
-        number: RequestNumber(42),
-        client: CLIENT,
-        answer,
-    })
+    Body::Reply(Reply::new(CLIENT, RequestNumber(42), answer))
 }
 
 fn pair() -> KeyValue {

@@ -51,12 +51,10 @@ const SEQUENCE: u64 = 0x0102_0304_0506_0708;
 
 fn formation() -> Formation {
     let voter = |n: u128| (NodeKey(n << 120 | n), format!("gw-{n}"));
-    Formation {
-        voters: BTreeMap::from([voter(1), voter(2), voter(3)]),
-        settings: Settings::default(),
-        witnesses: BTreeSet::new(),
-        origin: None,
-    }
+    Formation::new(
+        BTreeMap::from([voter(1), voter(2), voter(3)]),
+        Settings::default(),
+    )
 }
 
 fn at(index: u64, term: u64) -> LogPosition {
@@ -86,11 +84,10 @@ fn heartbeat() -> Body {
 }
 
 fn append(entries: Vec<Payload>) -> Body {
-    let entries = entries.into_iter().zip(1..).map(|(payload, n)| Entry {
-        index: Index(1_000 + n),
-        term: Term(7),
-        payload,
-    });
+    let entries = entries
+        .into_iter()
+        .zip(1..)
+        .map(|(payload, n)| Entry::new(Index(1_000 + n), Term(7), payload));
     consensus(Raft::Append(Append {
         round: Round(300),
         sessions: Sessions::of(SessionId(0xfeed_face_cafe_beef)),
@@ -214,11 +211,11 @@ fn request(operation: Operation) -> Body {
 }
 
 fn reply(answer: Answer) -> Body {
-    Body::Reply(Reply {
-        number: RequestNumber(42),
-        client: ClientId(0x1122_3344_5566_7788),
+    Body::Reply(Reply::new(
+        ClientId(0x1122_3344_5566_7788),
+        RequestNumber(42),
         answer,
-    })
+    ))
 }
 
 fn handshake(challenge: Option<u64>, echo: Option<u64>) -> Body {
@@ -323,11 +320,10 @@ fn bodies() -> Vec<(&'static str, Body)> {
             round: Round(301),
             stream: StreamId(3),
             sessions: Sessions::of(SessionId(0xfeed_face_cafe_beef)),
-            meta: SnapshotMeta {
-                last: at(900, 6),
-                configuration: Configuration::of(formation().voters, Settings::default()),
-                epoch: raft::LeaseEpoch::default(),
-            },
+            meta: SnapshotMeta::new(
+                at(900, 6),
+                Configuration::of(formation().voters, Settings::default()),
+            ),
             length: 1_000,
             offset: 128,
             data: Bytes::from_static(data),
@@ -538,21 +534,16 @@ fn bodies() -> Vec<(&'static str, Body)> {
             consensus(Raft::Fetched(Fetched::Entries(CommittedEntries {
                 prev: at(1_000, 6),
                 ends: true,
-                entries: vec![Entry {
-                    index: Index(1_001),
-                    term: Term(7),
-                    payload: command(put(16)),
-                }],
+                entries: vec![Entry::new(Index(1_001), Term(7), command(put(16)))],
             }))),
         ),
         (
             "fetched-snapshot",
             consensus(Raft::Fetched(Fetched::Snapshot(SnapshotPiece {
-                meta: SnapshotMeta {
-                    last: at(900, 6),
-                    configuration: Configuration::of(formation().voters, Settings::default()),
-                    epoch: LeaseEpoch::default(),
-                },
+                meta: SnapshotMeta::new(
+                    at(900, 6),
+                    Configuration::of(formation().voters, Settings::default()),
+                ),
                 length: 1_000,
                 offset: 128,
                 data: Bytes::from_static(b"piece"),
@@ -905,11 +896,7 @@ fn frames_about_other_clusters() {
     let fetched = Fetched::Entries(CommittedEntries {
         prev: LogPosition::default(),
         ends: true,
-        entries: vec![Entry {
-            index: Index(1),
-            term: Term(2),
-            payload: Payload::Command(command),
-        }],
+        entries: vec![Entry::new(Index(1), Term(2), Payload::Command(command))],
     });
     let message = raft::Message {
         term: Term(2),
@@ -1071,17 +1058,17 @@ fn records() {
     let mut store = Store::default();
     let writes = [put(3), put(4), Write::Delete { key: "x".into() }];
     for (write, n) in writes.into_iter().zip(1..) {
-        store.apply(&Entry {
-            index: Index(n),
-            term: Term(2),
-            payload: Payload::Command(command::command(
+        store.apply(&Entry::new(
+            Index(n),
+            Term(2),
+            Payload::Command(command::command(
                 ClientId(5),
                 RequestNumber(n),
                 (n > 1).then_some(RequestNumber(n - 1)),
                 None,
                 write,
             )),
-        });
+        ));
     }
     let first = std::fs::read_to_string(file(OLDEST, "snapshot")).expect("it is pinned");
     let first = hex_decode(first.trim().trim_start_matches("store ")).expect("hex");

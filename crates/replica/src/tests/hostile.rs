@@ -12,10 +12,8 @@ use crate::channel::keys::{Incarnation, KeyRing};
 use crate::channel::link::{Link, Session};
 use crate::channel::peers::{MAX_KEPT_TOTAL, MAX_PEERS};
 use crate::channel::speaker::Speaker;
-use crate::name::Metric;
 use crate::presence::{Condition, MAX_NODES, PresenceEvent, Status};
 use crate::replica::{Config, Event};
-use crate::tags::Tags;
 use crate::wire::{Body, Formation, Holds, NodeStatus, to_vec};
 use crate::{Publish, Refused};
 
@@ -436,12 +434,7 @@ fn fields_of_a_status_cannot_be_shifted() {
         incarnation: Incarnation([1; 16]),
         session: Session::first(1),
     };
-    let condition = Condition {
-        role: "leader",
-        term: 7,
-        metric: Metric::default(),
-        tags: Tags::default(),
-    };
+    let condition = Condition::plain("leader", 7);
     let birth = Status::online(&ring, speaker, 1, &condition);
     let text = String::from_utf8(birth.to_vec()).unwrap();
     let session = text.split("\"session\":\"").nth(1).unwrap()[..16].to_owned();
@@ -591,14 +584,12 @@ fn copied_data_directories_form_no_cluster() {
 #[test]
 fn a_shortened_list_of_voters_forms_nothing() {
     let key = |n: u128| NodeKey(n << 100);
-    let record = Formation {
-        voters: (1..=3)
+    let record = Formation::new(
+        (1..=3)
             .map(|n| (key(n), ["a", "b", "c"][n as usize - 1].to_owned()))
             .collect(),
-        settings: Settings::default(),
-        witnesses: std::collections::BTreeSet::new(),
-        origin: None,
-    };
+        Settings::default(),
+    );
     let accepted = to_vec(&Holds::Accepted(record));
     for list in [vec!["a"], vec!["a", "b"]] {
         let mut world = World::empty();
@@ -636,12 +627,7 @@ fn floods_stay_within_bounds() {
     let (peers, kept_bytes) = world.node("a").replica.peers().sizes();
     assert_eq!(peers, MAX_PEERS);
     assert!(kept_bytes <= MAX_KEPT_TOTAL);
-    let condition = Condition {
-        role: "learner",
-        term: 0,
-        metric: Metric::default(),
-        tags: Tags::default(),
-    };
+    let condition = Condition::plain("learner", 0);
     for n in 0..MAX_NODES + 500 {
         let who = name(&format!("n{n}"));
         let speaker = Speaker {

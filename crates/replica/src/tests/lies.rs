@@ -58,11 +58,7 @@ fn append(prev: LogPosition, entries: Vec<Entry>) -> Raft {
 
 fn entry(index: u64, term: u64, payload: Payload) -> Entry {
     let (index, term) = (Index(index), Term(term));
-    Entry {
-        index,
-        term,
-        payload,
-    }
+    Entry::new(index, term, payload)
 }
 
 fn chunk(last: LogPosition, length: u64, offset: u64) -> SnapshotChunk {
@@ -71,11 +67,7 @@ fn chunk(last: LogPosition, length: u64, offset: u64) -> SnapshotChunk {
         round: Round(1),
         stream: StreamId(MAX),
         sessions: Sessions::of(SessionId(1)),
-        meta: SnapshotMeta {
-            last,
-            configuration: Configuration::of(voters, Settings::default()),
-            epoch: raft::LeaseEpoch::default(),
-        },
+        meta: SnapshotMeta::new(last, Configuration::of(voters, Settings::default())),
         length,
         offset,
         data: Bytes::from_static(b"data"),
@@ -311,11 +303,11 @@ fn other_lies() {
             Some(RequestNumber(MAX)),
             Operation::Write(Write::Delete { key: "k".into() }),
         ),
-        Body::Reply(Reply {
-            number: RequestNumber(1),
-            client: ClientId(1),
-            answer: Answer::NotLeader(Some("#".into())),
-        }),
+        Body::Reply(Reply::new(
+            ClientId(1),
+            RequestNumber(1),
+            Answer::NotLeader(Some("#".into())),
+        )),
         Body::Probe,
         Body::StatusRequest,
     ];
@@ -394,11 +386,7 @@ fn payload() -> BoxedStrategy<Payload> {
         ))
     });
     let garbage = vec(any::<u8>(), 0..20).prop_map(|data| {
-        Payload::Command(Command {
-            client: ClientId(1),
-            request: RequestNumber(MAX),
-            data: data.into(),
-        })
+        Payload::Command(Command::new(ClientId(1), RequestNumber(MAX), data.into()))
     });
     prop_oneof![
         2 => Just(Payload::Noop),
@@ -439,11 +427,7 @@ fn raft_body() -> BoxedStrategy<Raft> {
     });
     let honest_chunk = (store, number(), number(), configuration()).prop_map(
         |((index, data), term, stream, configuration)| SnapshotChunk {
-            meta: SnapshotMeta {
-                last: at(index, term),
-                configuration,
-                epoch: raft::LeaseEpoch::default(),
-            },
+            meta: SnapshotMeta::new(at(index, term), configuration),
             stream: StreamId(stream),
             data: data.clone(),
             ..chunk(at(index, term), data.len() as u64, 0)
@@ -458,11 +442,7 @@ fn raft_body() -> BoxedStrategy<Raft> {
     )
         .prop_map(
             |(last, length, offset, data, configuration)| SnapshotChunk {
-                meta: SnapshotMeta {
-                    last,
-                    configuration,
-                    epoch: raft::LeaseEpoch::default(),
-                },
+                meta: SnapshotMeta::new(last, configuration),
                 data: data.into(),
                 ..chunk(last, length, offset)
             },
@@ -568,11 +548,7 @@ proptest! {
                         Act::Read => Operation::Get("a".into()),
                         _ => Operation::Write(Write::Delete { key: "a".into() }),
                     };
-                    let request = Input::Request {
-                        token: crate::Token(1),
-                        operation,
-                        timeout: Duration::from_secs(1),
-                    };
+                    let request = Input::request(crate::Token(1), operation, Duration::from_secs(1));
                     world.step(&name(&to), vec![request]);
                 }
                 Act::Restart => {

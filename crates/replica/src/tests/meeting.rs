@@ -7,7 +7,7 @@ use raft::{Durable, NodeKey, Time};
 use super::world::{World, cluster_key, name};
 use crate::Trouble;
 use crate::channel::frame::{FrameError, Header, VERSION};
-use crate::channel::keys::{ClusterId, KeyRing};
+use crate::channel::keys::ClusterId;
 use crate::replica::{Config, Event, StopReason};
 use crate::{Plan, Refused};
 
@@ -16,10 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn config(who: &str, key: u128, voters: &[&str]) -> Config {
     let voters = voters.iter().map(|text| name(text)).collect();
-    Config {
-        ring: KeyRing::of(cluster_key(7)),
-        ..Config::new(name(who), NodeKey(key << 100), name("plant"), voters)
-    }
+    Config::new(name(who), NodeKey(key << 100), name("plant"), voters).with_key(cluster_key(7))
 }
 
 /// Nodes with keys from `first_key` on.
@@ -507,10 +504,7 @@ fn a_newcomer_with_another_key_is_told_of_the_key() {
     let mut world = World::empty();
     start(&mut world, &["a", "b", "c"], 1);
     world.run(4 * SECOND);
-    let newcomer = Config {
-        ring: KeyRing::of(cluster_key(8)),
-        ..config("new", 4, &[])
-    };
+    let newcomer = config("new", 4, &[]).with_key(cluster_key(8));
     world.start(newcomer, None, Durable::default());
     world.run(4 * SECOND);
     assert!(is_told(&world, "new", FrameError::UnknownKey));

@@ -5,7 +5,6 @@ use std::time::Duration;
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::channel::keys::KeyRing;
 use crate::client::requests::RequestError;
 use crate::name::Metric;
 use crate::replica::{Config, Event, Input, StopReason};
@@ -46,10 +45,8 @@ fn transfer(world: &mut World, asks: &str, to: &str) {
 /// An observer, under a key of its own.
 fn observe(world: &mut World, who: &str) {
     let voters = ["a", "b", "c"].map(name).to_vec();
-    let config = Config {
-        ring: KeyRing::of(cluster_key(7)),
-        ..Config::new(name(who), NodeKey(9 << 100), name("plant"), voters)
-    };
+    let config =
+        Config::new(name(who), NodeKey(9 << 100), name("plant"), voters).with_key(cluster_key(7));
     world.start(config, None, Durable::default());
     world.run(3 * SECOND);
 }

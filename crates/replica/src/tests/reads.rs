@@ -8,7 +8,6 @@ use raft::{ClientId, RequestNumber};
 
 use super::world::{World, name};
 use crate::Publish;
-use crate::channel::link::Link;
 use crate::client::requests::Token;
 use crate::replica::Input;
 use crate::wire::{Answer, Body, Operation, Request, Write};
@@ -35,12 +34,7 @@ fn ask(world: &mut World, questions: Vec<(u64, Operation)>) -> Vec<(u64, Answer)
         member.endpoint.send(&name("a"), &Body::Request(request));
     }
     let frames = member.endpoint.take_out().into_iter();
-    let inputs = frames.map(|Publish { topic, payload, .. }| Input::Received {
-        over: Link::FIRST,
-        topic,
-        payload,
-        retained: false,
-    });
+    let inputs = frames.map(|Publish { topic, payload, .. }| Input::received(topic, payload));
     hear(world, inputs.collect())
 }
 
@@ -114,11 +108,7 @@ fn reads_of_one_step_wait_for_one_round() {
         let mut world = World::formed(&["a", "b", "c"]);
         let leader = world.node("a").replica.leader().expect("a leader");
         let tokens = || (1_000..1_000 + reads).map(Token);
-        let read = |token| Input::Request {
-            token,
-            operation: Operation::Get("door".into()),
-            timeout: SECOND,
-        };
+        let read = |token| Input::request(token, Operation::Get("door".into()), SECOND);
         let before = world.captured.len();
         world.step(&leader, tokens().map(read).collect());
         world.run(Duration::from_millis(50));

@@ -44,11 +44,7 @@ fn a_write_that_two_of_a_name_answered_ends_unknown() {
     submit(&mut requests, 1);
     let hear = |requests: &mut Requests, key: u128, answer: Answer, now: Time| {
         let (client, number) = (ClientId(7), RequestNumber(1));
-        let reply = Reply {
-            client,
-            number,
-            answer,
-        };
+        let reply = Reply::new(client, number, answer);
         requests.answered_by(number, &name("a"), NodeKey(key), false);
         assert_eq!(requests.on_reply(reply, now), None);
     };
@@ -71,11 +67,7 @@ fn a_write_that_only_the_leaders_twin_denied_ends_unknown() {
         let mut hear = |key: u128, answer: Answer, has_twin: bool, now: Time| {
             assert_eq!(requests.due(now).len(), 1);
             let (client, number) = (ClientId(7), RequestNumber(1));
-            let reply = Reply {
-                client,
-                number,
-                answer,
-            };
+            let reply = Reply::new(client, number, answer);
             requests.answered_by(number, &name("a"), NodeKey(key), has_twin);
             assert_eq!(requests.on_reply(reply, now), None);
         };
@@ -99,11 +91,7 @@ fn a_change_whose_last_copy_is_not_answered_ends_unknown() {
     };
     let hear = |requests: &mut Requests, answer: Answer, now: Time| {
         let (client, number) = (ClientId(7), RequestNumber(1));
-        let reply = Reply {
-            client,
-            number,
-            answer,
-        };
+        let reply = Reply::new(client, number, answer);
         assert_eq!(requests.on_reply(reply, now), None);
     };
     let quarter = |n: u32| Time(0) + n * SECOND / 4;
@@ -137,11 +125,7 @@ fn a_retry_bears_the_session_of_its_first_copy() {
     submit(&mut requests, 1);
     submit(&mut requests, 2);
     let sent = requests.due(Time(0));
-    let expired = Reply {
-        number: sent[0].number,
-        client: ClientId(7),
-        answer: Answer::SessionExpired,
-    };
+    let expired = Reply::new(ClientId(7), sent[0].number, Answer::SessionExpired);
     let end = requests.on_reply(expired, Time(0));
     assert_eq!(end, Some((Token(1), Err(RequestError::Unknown))));
     submit(&mut requests, 3);
@@ -168,11 +152,7 @@ fn a_write_that_another_leader_may_have_logged_ends_unknown() {
     requests.on_new_leader(Time(1_000));
     assert_eq!(requests.due(Time(1_000)).len(), 1, "to the next");
     let answer = Answer::NotYet("a node runs an older build".to_owned());
-    let reply = Reply {
-        client: ClientId(7),
-        number: RequestNumber(1),
-        answer,
-    };
+    let reply = Reply::new(ClientId(7), RequestNumber(1), answer);
     assert_eq!(requests.on_reply(reply, Time(2_000)), None);
     let ends = requests.expire(Time(0) + SECOND);
     assert_eq!(ends, [(Token(1), RequestError::Unknown)]);
@@ -184,11 +164,7 @@ fn a_write_that_another_leader_may_have_logged_ends_unknown() {
 fn a_write_that_found_no_room_is_withdrawn_where_it_is_in_doubt() {
     let hear = |requests: &mut Requests, answer: Answer| {
         let (client, number) = (ClientId(7), RequestNumber(1));
-        let reply = Reply {
-            client,
-            number,
-            answer,
-        };
+        let reply = Reply::new(client, number, answer);
         let end = requests.on_reply(reply, Time(2_000));
         end.map(|(_, result)| result)
     };

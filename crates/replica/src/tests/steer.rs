@@ -5,7 +5,6 @@ use std::time::Duration;
 use raft::{Durable, NodeKey, Role, Time};
 
 use super::world::{World, cluster_key, name};
-use crate::channel::keys::KeyRing;
 use crate::channel::link::Link;
 use crate::client::requests::RequestError;
 use crate::name::Metric;
@@ -22,10 +21,8 @@ fn formed(with: impl Fn(&mut Config)) -> World {
     let voters: Vec<_> = ["a", "b", "c"].map(name).into();
     for (n, voter) in voters.iter().enumerate() {
         let key = NodeKey((n as u128 + 1) << 100);
-        let mut config = Config {
-            ring: KeyRing::of(cluster_key(7)),
-            ..Config::new(voter.clone(), key, name("plant"), voters.clone())
-        };
+        let mut config =
+            Config::new(voter.clone(), key, name("plant"), voters.clone()).with_key(cluster_key(7));
         with(&mut config);
         world.start(config, None, Durable::default());
     }
@@ -35,10 +32,8 @@ fn formed(with: impl Fn(&mut Config)) -> World {
 }
 
 fn observer(world: &mut World, who: &str, key: u128) {
-    let config = Config {
-        ring: KeyRing::of(cluster_key(7)),
-        ..Config::new(name(who), NodeKey(key << 100), name("plant"), Vec::new())
-    };
+    let config = Config::new(name(who), NodeKey(key << 100), name("plant"), Vec::new())
+        .with_key(cluster_key(7));
     world.start(config, None, Durable::default());
     world.run(2 * SECOND);
 }

@@ -206,11 +206,7 @@ impl Story {
 
     fn log(&mut self, payload: Payload) -> String {
         let before = self.store.revision();
-        let entry = Entry {
-            index: self.store.applied() + 1,
-            term: Term(2),
-            payload,
-        };
+        let entry = Entry::new(self.store.applied() + 1, Term(2), payload);
         let answer = self.store.apply(&entry).map(|applied| applied.answer);
         let revision = self.store.revision();
         let came = match revision > before {

@@ -132,11 +132,7 @@ impl Story {
     }
 
     fn log(&mut self, payload: Payload) -> Option<Answer> {
-        let entry = Entry {
-            index: self.store.applied() + 1,
-            term: Term(2),
-            payload,
-        };
+        let entry = Entry::new(self.store.applied() + 1, Term(2), payload);
         let answer = self.store.apply(&entry).map(|applied| applied.answer);
         let outcome = self.model.apply(&entry);
         let right = outcome.map(|outcome| outcome.answer);
@@ -195,11 +191,8 @@ impl Story {
             write.clone(),
         ));
         from.next += 1;
-        from.sent.push(Entry {
-            index: Index(0),
-            term: Term(0),
-            payload: payload.clone(),
-        });
+        from.sent
+            .push(Entry::new(Index(0), Term(0), payload.clone()));
         match self.log(payload).expect("a client is answered") {
             Answer::SessionForgotten(_) => {
                 self.clients[client] = self.client();

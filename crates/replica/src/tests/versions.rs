@@ -186,11 +186,9 @@ fn there_is_no_way_back_from_what_is_new() {
             frame_version,
             ..node.config.clone()
         };
-        durable.entries.extend(payload.map(|payload| Entry {
-            index,
-            term: Term(9),
-            payload,
-        }));
+        durable
+            .entries
+            .extend(payload.map(|payload| Entry::new(index, Term(9), payload)));
         let formation = node.formation.as_deref();
         Replica::new(config, formation, durable.clone(), [9; 32], Time(0))
     };

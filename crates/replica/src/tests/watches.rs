@@ -8,7 +8,6 @@ use raft::Time;
 use super::world::{World, cluster_key, name};
 use crate::Publish;
 use crate::channel::keys::KeyRing;
-use crate::channel::link::Link;
 use crate::client::requests::Token;
 use crate::client::watches::MAX_RANGES;
 use crate::client::{Client, ClientEffect, ClientInput};
@@ -266,11 +265,7 @@ fn a_quiet_watch_outlives_a_burst() {
     let value = Bytes::from(vec![b'x'; 60_000]);
     let burst = (0..100).map(|n| {
         let write = Write::put(format!("other/{n}"), value.clone());
-        Input::Request {
-            token: Token(20_000 + n),
-            operation: Operation::Write(write),
-            timeout: 5 * SECOND,
-        }
+        Input::request(Token(20_000 + n), Operation::Write(write), 5 * SECOND)
     });
     world.step(&name("a"), burst.collect());
     put(&mut world, "a", "s/1");
@@ -295,11 +290,8 @@ fn a_watch_sees_all_leases_end() {
     });
     let do_all = |world: &mut World, writes: Vec<Write>| -> Vec<Answer> {
         let first = 1_000 + world.now.0;
-        let request = |(write, token)| Input::Request {
-            token: Token(token),
-            operation: Operation::Write(write),
-            timeout: 5 * SECOND,
-        };
+        let request =
+            |(write, token)| Input::request(Token(token), Operation::Write(write), 5 * SECOND);
         let count = writes.len() as u64;
         let requests = writes.into_iter().zip(first..).map(request);
         world.step(&name("a"), requests.collect());
@@ -516,12 +508,7 @@ fn a_watch_that_ends_as_it_begins_leaves_nothing_due() {
         let body = Body::Watch(question(hold_ms));
         member.endpoint.send(&name("a"), &body);
         let Publish { topic, payload, .. } = member.endpoint.take_out().swap_remove(0);
-        Input::Received {
-            over: Link::FIRST,
-            topic,
-            payload,
-            retained: false,
-        }
+        Input::received(topic, payload)
     });
     let answers = world.step(&name("a"), inputs.into());
     assert_eq!(answers.len(), 1, "the question was heard");

@@ -157,11 +157,10 @@ impl World {
 
     /// What the broker keeps.
     pub(super) fn retained(&self) -> Vec<Publish> {
-        let kept = self.retained.iter().map(|(topic, payload)| Publish {
-            topic: topic.clone(),
-            payload: payload.clone(),
-            retain: true,
-        });
+        let kept = self
+            .retained
+            .iter()
+            .map(|(topic, payload)| Publish::retained(topic.clone(), payload.clone()));
         kept.collect()
     }
 
@@ -328,12 +327,7 @@ impl World {
                 continue;
             }
             let at = self.now + self.delays.way(&publish.topic, &who);
-            let input = Input::Received {
-                over: Link::FIRST,
-                topic: publish.topic.clone(),
-                payload: publish.payload.clone(),
-                retained: false,
-            };
+            let input = Input::received(publish.topic.clone(), publish.payload.clone());
             self.delays.send(&publish.topic, &who, input, at);
         }
         let Some(mut member) = self.member.take() else {
@@ -495,11 +489,7 @@ impl World {
     pub(super) fn submit(&mut self, who: &str, operation: Operation, timeout: Duration) -> Token {
         self.tokens += 1;
         let token = Token(self.tokens);
-        let request = Input::Request {
-            token,
-            operation,
-            timeout,
-        };
+        let request = Input::request(token, operation, timeout);
         self.step(&name(who), vec![request]);
         token
     }

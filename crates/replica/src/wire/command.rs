@@ -71,11 +71,7 @@ pub(crate) fn command(
         begun,
     };
     append_to(&logged, &mut data);
-    Command {
-        client,
-        request,
-        data: data.into(),
-    }
+    Command::new(client, request, data.into())
 }
 
 /// The leader's own command for the log; the number tells it which one was refused.

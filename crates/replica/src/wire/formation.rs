@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
-use raft::{ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Payload, Settings, Term};
+use raft::{ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Settings, Term};
 
 use crate::hash::sha256;
 use crate::wire::to_vec;
@@ -187,6 +187,16 @@ impl Origin {
 }
 
 impl Formation {
+    /// A formation of data nodes that were named in a list.
+    pub fn new(voters: BTreeMap<NodeKey, String>, settings: Settings) -> Formation {
+        Formation {
+            voters,
+            settings,
+            origin: None,
+            witnesses: BTreeSet::new(),
+        }
+    }
+
     /// Whether a node founded it by itself, without a list of voters.
     pub fn is_auto(&self) -> bool {
         self.origin == Some(Origin::AUTO)
@@ -228,10 +238,6 @@ impl Formation {
             witnesses: self.witnesses.clone(),
             ..Configuration::of(self.voters.clone(), self.settings)
         };
-        Entry {
-            index: Index(1),
-            term: Term(1),
-            payload: Payload::Configuration(Box::new(configuration)),
-        }
+        Entry::first(configuration)
     }
 }

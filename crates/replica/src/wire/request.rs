@@ -274,6 +274,17 @@ pub struct Reply {
     pub answer: Answer,
 }
 
+impl Reply {
+    /// The answer to one request of one client.
+    pub fn new(client: raft::ClientId, number: RequestNumber, answer: Answer) -> Reply {
+        Reply {
+            number,
+            client,
+            answer,
+        }
+    }
+}
+
 /// The result of a request. A caller gets the successful answers; `Requests::on_reply` retries or makes errors of
 /// the others.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

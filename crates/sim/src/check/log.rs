@@ -66,11 +66,11 @@ impl Logs {
     pub(super) fn committed(&self, index: Index) -> Entry {
         let term = self.term_of_commit(index);
         let taken = self.taken(LogPosition { index, term });
-        Entry {
+        Entry::new(
             index,
             term,
-            payload: taken.expect("some log took it").payload.clone(),
-        }
+            taken.expect("some log took it").payload.clone(),
+        )
     }
 
     /// The term of the entry that is committed at `index`; zero before the first.
@@ -333,11 +333,11 @@ impl Logs {
                     ),
                 );
             };
-            compacted.push(Entry {
-                index: position.index,
-                term: position.term,
-                payload: taken.payload.clone(),
-            });
+            compacted.push(Entry::new(
+                position.index,
+                position.term,
+                taken.payload.clone(),
+            ));
             let term = taken.past.unwrap_or_default();
             let index = position.index.previous();
             position = LogPosition { index, term };

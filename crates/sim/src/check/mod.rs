@@ -155,7 +155,12 @@ pub(crate) struct At<'a> {
     pub(crate) name: &'a str,
 }
 
-impl At<'_> {
+impl<'a> At<'a> {
+    pub(crate) fn new(now: Micros, host: usize, name: &'a replica::Name) -> At<'a> {
+        let name = name.as_str();
+        At { now, host, name }
+    }
+
     /// Ends the run.
     pub(crate) fn broken(self, checker: Checker, what: fmt::Arguments) -> ! {
         let At { now, host, name } = self;

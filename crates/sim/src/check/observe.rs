@@ -62,11 +62,7 @@ impl World {
         let Some(raft) = replica.raft() else {
             return;
         };
-        let at = At {
-            now: self.now,
-            host,
-            name: h.name.as_str(),
-        };
+        let at = At::new(self.now, host, &h.name);
         let local = h.clock.read(self.now);
         let (judge, seen) = (&mut self.judges[h.cluster], &mut h.seen);
         let stored = h.disk.durable.hard_state;
@@ -215,11 +211,7 @@ impl World {
         let mut counting = h.seen.log.possible(index);
         let counted = counting.find(|configuration| is_quorum(configuration, &holders));
         let configuration = counted.unwrap_or_else(|| raft.configuration()).clone();
-        let at = At {
-            now: self.now,
-            host,
-            name: h.name.as_str(),
-        };
+        let at = At::new(self.now, host, &h.name);
         let last = LogPosition { index, term };
         let fact = Fact::OnDisks {
             last,
@@ -276,11 +268,7 @@ impl World {
         }
         let proposals = h.proposals(&persist.entries, &self.judges[h.cluster].logs, self.now);
         let (before, cut) = h.seen.log.take(&persist.entries);
-        let at = At {
-            now: self.now,
-            host,
-            name: h.name.as_str(),
-        };
+        let at = At::new(self.now, host, &h.name);
         let entries = persist.entries.clone();
         let fact = Fact::Took {
             entries,
@@ -305,11 +293,7 @@ impl World {
         if let Some(raft::Lease { epoch, from, until }) = lease
             && (changed || !connected)
         {
-            let at = At {
-                now: self.now,
-                host,
-                name: h.name.as_str(),
-            };
+            let at = At::new(self.now, host, &h.name);
             let commit = h.seen.progress.commit;
             let key = h.disk.key;
             let leases = h.seen.log.possible(commit).map(|c| c.settings.lease());
@@ -341,11 +325,7 @@ impl World {
             from: true_time(lease.from),
             until: true_time(lease.until),
         });
-        let at = At {
-            now: self.now,
-            host,
-            name: h.name.as_str(),
-        };
+        let at = At::new(self.now, host, &h.name);
         self.judges[h.cluster].claim(at, claim);
     }
 
@@ -354,11 +334,7 @@ impl World {
         if !self.is_judged() {
             return;
         }
-        let at = At {
-            now: self.now,
-            host,
-            name: self.hosts[host].name.as_str(),
-        };
+        let at = At::new(self.now, host, &self.hosts[host].name);
         self.judges[self.hosts[host].cluster].claim_ends(at);
     }
 
@@ -432,11 +408,7 @@ impl World {
             return;
         }
         let h = &self.hosts[host];
-        let at = At {
-            now: self.now,
-            host,
-            name: h.name.as_str(),
-        };
+        let at = At::new(self.now, host, &h.name);
         let (led, changes) = h.seen.pace.so_far(h.clock.read(self.now));
         let tenure = Duration::from_micros(self.plan.profile.tenure);
         let tenure = tenure * (1 << changes);

@@ -63,11 +63,7 @@ impl World {
         // The formation record stands for term 1 and entry 1 until they are written themselves.
         let formed = Index(u64::from(founds));
         let term = kept.term.max(Term(formed.0));
-        let at = At {
-            now: self.now,
-            host,
-            name: h.name.as_str(),
-        };
+        let at = At::new(self.now, host, &h.name);
         let Some((message, to)) = promise.said else {
             let spoken = promise.term;
             if term < spoken {
@@ -75,11 +71,7 @@ impl World {
             }
             let sessions = self.hosts[host].seen.leading.announces(spoken);
             let h = &self.hosts[host];
-            let at = At {
-                now: self.now,
-                host,
-                name: h.name.as_str(),
-            };
+            let at = At::new(self.now, host, &h.name);
             let fact = Fact::SpeaksAsLeader {
                 key,
                 term: spoken,

@@ -38,11 +38,7 @@ impl World {
             .line(self.now, "world", || "the bridge is up".to_owned());
         for broker in 0..self.brokers.all.len() {
             for (topic, payload) in self.brokers.all[broker].retained.clone() {
-                let retained = Publish {
-                    topic,
-                    payload,
-                    retain: true,
-                };
+                let retained = Publish::retained(topic, payload);
                 self.send_over_bridge(broker, &retained);
             }
         }

@@ -148,10 +148,6 @@ impl World {
     }
 
     pub(super) fn at(&self, host: usize) -> At<'_> {
-        At {
-            now: self.now,
-            host,
-            name: self.hosts[host].name.as_str(),
-        }
+        At::new(self.now, host, &self.hosts[host].name)
     }
 }

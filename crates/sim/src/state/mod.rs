@@ -453,11 +453,7 @@ impl World {
         self.trace(host, || {
             format!("state {}: {operation:?}", token.0 - FIRST_TOKEN)
         });
-        let request = Input::Request {
-            token,
-            operation,
-            timeout,
-        };
+        let request = Input::request(token, operation, timeout);
         self.arrive(host, request);
     }
 
@@ -472,11 +468,7 @@ impl World {
             return;
         };
         let name = self.hosts[call.host].name.clone();
-        let at = At {
-            now: self.now,
-            host: call.host,
-            name: name.as_str(),
-        };
+        let at = At::new(self.now, call.host, &name);
         self.state.judge.answered(at, &call, &result);
         if let Err(RequestError::Full(_)) = &result {
             self.happened("refused by a full state");
@@ -582,11 +574,7 @@ impl World {
         let holders: Vec<(usize, u64)> = all
             .filter_map(|seat| Some((seat.host, holds(seat)?)))
             .collect();
-        let at = At {
-            now: self.now,
-            host: one.host,
-            name: self.hosts[one.host].name.as_str(),
-        };
+        let at = At::new(self.now, one.host, &self.hosts[one.host].name);
         self.trace(one.host, || format!("holds lock {lock} with token {token}"));
         self.state.judge.took(at, lock, permits, token, &holders);
         self.happened("lock taken");
@@ -630,11 +618,7 @@ impl World {
     /// What a watch has seen.
     pub(crate) fn state_watched(&mut self, host: usize, token: Token, watched: &Watched) {
         let name = self.hosts[host].name.clone();
-        let at = At {
-            now: self.now,
-            host,
-            name: name.as_str(),
-        };
+        let at = At::new(self.now, host, &name);
         let mine = |watcher: &Watcher| watcher.asked.is_some_and(|(_, _, asked)| asked == token);
         if let Some(n) = self.state.watchers.iter().position(mine) {
             let watcher = &self.state.watchers[n];
@@ -674,11 +658,7 @@ impl World {
     /// More of the log is committed.
     pub(crate) fn state_learns(&mut self, host: usize, entries: impl IntoIterator<Item = Entry>) {
         let name = self.hosts[host].name.clone();
-        let at = At {
-            now: self.now,
-            host,
-            name: name.as_str(),
-        };
+        let at = At::new(self.now, host, &name);
         for entry in entries {
             self.state.judge.learn(at, &entry);
         }
@@ -689,11 +669,7 @@ impl World {
         if !self.uses_state() {
             return;
         }
-        let at = At {
-            now: self.now,
-            host,
-            name: self.hosts[host].name.as_str(),
-        };
+        let at = At::new(self.now, host, &self.hosts[host].name);
         self.state.judge.applied(at, applied, revision);
     }
 

@@ -49,16 +49,12 @@ impl Story {
             begun: None,
         };
         let data = minicbor::to_vec(&logged).expect("memory suffices").into();
-        let command = Command {
-            client: ClientId(client),
-            request: RequestNumber(request),
-            data,
-        };
-        let entry = Entry {
-            index: self.0.model.applied() + 1,
-            term: Term(2),
-            payload: Payload::Command(command),
-        };
+        let command = Command::new(ClientId(client), RequestNumber(request), data);
+        let entry = Entry::new(
+            self.0.model.applied() + 1,
+            Term(2),
+            Payload::Command(command),
+        );
         self.0.learn(at(now), &entry);
     }
 

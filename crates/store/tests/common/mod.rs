@@ -31,49 +31,33 @@ pub fn open(disk: &CrashDisk) -> Result<(Store<CrashDisk>, Recovered), OpenError
 }
 
 pub fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Entry {
-    Entry {
-        index: Index(index),
-        term: Term(term),
-        payload: Payload::Command(Command {
-            client: ClientId(1),
-            request: RequestNumber(index),
-            data: data.into(),
-        }),
-    }
+    Entry::new(
+        Index(index),
+        Term(term),
+        Payload::Command(Command::new(ClientId(1), RequestNumber(index), data.into())),
+    )
 }
 
 pub fn entries(from: u64, count: u64) -> Persist {
-    Persist {
-        entries: (from..from + count)
+    Persist::of_entries(
+        (from..from + count)
             .map(|index| entry(index, 2, format!("entry {index}")))
             .collect(),
-        ..Persist::default()
-    }
+    )
 }
 
 pub fn hard_state(term: u64) -> Persist {
     Persist {
-        hard_state: Some(HardState {
-            term: Term(term),
-            voted_for: Some(KEY),
-            ..HardState::default()
-        }),
+        hard_state: Some(HardState::new(Term(term), Some(KEY))),
         ..Persist::default()
     }
 }
 
 pub fn snapshot(index: u64, data: impl Into<Bytes>, discard_log: bool) -> Persist {
-    let meta = SnapshotMeta {
-        last: LogPosition {
-            index: Index(index),
-            term: Term(2),
-        },
-        configuration: Configuration::of(
-            BTreeMap::from([(KEY, "a".to_owned())]),
-            Settings::default(),
-        ),
-        epoch: raft::LeaseEpoch::default(),
-    };
+    let meta = SnapshotMeta::new(
+        LogPosition::new(Index(index), Term(2)),
+        Configuration::of(BTreeMap::from([(KEY, "a".to_owned())]), Settings::default()),
+    );
     Persist {
         snapshot: Some(SaveSnapshot {
             snapshot: Snapshot {
@@ -200,11 +184,12 @@ pub enum Action {
 pub fn persists(action: &Action, twin: &Twin, seq: u64) -> Vec<Persist> {
     let last = twin.last_index();
     let term = twin.durable.hard_state.term.0;
-    let appended = |from: u64, count: u64, size: usize, fill: u8| Persist {
-        entries: (from..from + count)
-            .map(|index| entry(index, term, vec![fill; size]))
-            .collect(),
-        ..Persist::default()
+    let appended = |from: u64, count: u64, size: usize, fill: u8| {
+        Persist::of_entries(
+            (from..from + count)
+                .map(|index| entry(index, term, vec![fill; size]))
+                .collect(),
+        )
     };
     let mut write = match action {
         Action::Append { count, size, fill } => appended(last + 1, *count, *size, *fill),

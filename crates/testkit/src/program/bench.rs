@@ -284,12 +284,6 @@ impl Answer {
         assert!(self.stderr.contains(words), "no {words:?}: {self:?}");
     }
 
-    /// The array in this field of the JSON output; empty if the command failed to print one.
-    pub fn json_list(&self, field: &str) -> Vec<Value> {
-        let json: Value = serde_json::from_str(&self.stdout).unwrap_or_default();
-        json[field].as_array().cloned().unwrap_or_default()
-    }
-
     /// Standard output as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {

@@ -125,10 +125,8 @@ impl SecondSession {
     ) -> Result<SecondSession> {
         let since = clock::now();
         own.excuse(since);
-        let (publisher, events) = mqtt::connect(options, move |epoch| SessionSetup {
-            client_id: client_id(epoch),
-            will: None,
-            subscriptions: subscriptions.clone(),
+        let (publisher, events) = mqtt::connect(options, move |epoch| {
+            SessionSetup::without_will(client_id(epoch), subscriptions.clone())
         })?;
         Ok(SecondSession {
             own,

@@ -26,6 +26,17 @@ pub struct Publish {
     pub retain: bool,
 }
 
+impl Publish {
+    /// A message that the broker retains.
+    pub fn retained(topic: String, payload: Bytes) -> Publish {
+        Publish {
+            topic,
+            payload,
+            retain: true,
+        }
+    }
+}
+
 /// Bodies for one process that may share a frame.
 pub(super) struct Gathered {
     /// The first of them, which goes alone if no other follows.

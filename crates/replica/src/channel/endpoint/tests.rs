@@ -81,12 +81,7 @@ fn a_process_that_was_displaced_proves_itself_again_after_the_other() {
 }
 
 fn met(a: &mut Endpoint, b: &mut Endpoint) {
-    let formation = Formation {
-        voters: BTreeMap::new(),
-        settings: raft::Settings::default(),
-        witnesses: std::collections::BTreeSet::new(),
-        origin: None,
-    };
+    let formation = Formation::new(BTreeMap::new(), raft::Settings::default());
     a.join(&formation);
     b.join(&formation);
     a.send_in_lobby(&b.name.clone(), &Body::StatusRequest);

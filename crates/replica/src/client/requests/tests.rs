@@ -49,11 +49,7 @@ impl Story {
             Operation::Write(write) => self.apply(client, number, settled, begun, write),
             other => unreachable!("not of this story: {other:?}"),
         };
-        Reply {
-            number,
-            client,
-            answer,
-        }
+        Reply::new(client, number, answer)
     }
 
     fn apply(
@@ -64,11 +60,11 @@ impl Story {
         begun: Option<Index>,
         write: Write,
     ) -> Answer {
-        let entry = Entry {
-            index: Index(self.store.applied().0 + 1),
-            term: Term(2),
-            payload: Payload::Command(command(client, number, settled, begun, write)),
-        };
+        let entry = Entry::new(
+            Index(self.store.applied().0 + 1),
+            Term(2),
+            Payload::Command(command(client, number, settled, begun, write)),
+        );
         self.store.apply(&entry).expect("a command").answer
     }
 
@@ -143,11 +139,11 @@ fn what_waits_long_holds_up_no_write() {
         let request = due.last().expect("it is due");
         assert_eq!(request.settled, (token > 1).then_some(request.number));
         let (revision, applied) = (token, true);
-        let reply = Reply {
-            number: request.number,
-            client: request.client,
-            answer: Answer::Written(Written { revision, applied }),
-        };
+        let reply = Reply::new(
+            request.client,
+            request.number,
+            Answer::Written(Written { revision, applied }),
+        );
         assert!(requests.on_reply(reply, Time(0)).is_some());
     }
 }
@@ -171,11 +167,7 @@ fn a_write_that_is_put_off_is_not_overtaken() {
             done.push(token);
         }
         for Request { client, number, .. } in requests.due(now) {
-            let reply = |answer| Reply {
-                client,
-                number,
-                answer,
-            };
+            let reply = |answer| Reply::new(client, number, answer);
             match busy_with {
                 Some(_) => _ = requests.on_reply(reply(Answer::Busy), now),
                 None => {
@@ -208,11 +200,7 @@ fn a_line_keeps_a_leader_with_much_room_at_work() {
             done += usize::from(requests.on_reply(reply, now).is_some());
         }
         for Request { client, number, .. } in requests.due(now) {
-            let reply = |answer| Reply {
-                client,
-                number,
-                answer,
-            };
+            let reply = |answer| Reply::new(client, number, answer);
             if under_way.len() == ROOM {
                 requests.on_reply(reply(Answer::Busy), now);
                 continue;
@@ -239,11 +227,7 @@ fn a_write_without_room_is_refused_in_the_end() {
             for Request { client, number, .. } in requests.due(now) {
                 copies += 1;
                 let answer = Answer::Busy;
-                let reply = Reply {
-                    number,
-                    client,
-                    answer,
-                };
+                let reply = Reply::new(client, number, answer);
                 if lost != Some(copies) {
                     assert_eq!(requests.on_reply(reply, now), None);
                 }
@@ -363,11 +347,7 @@ fn a_client_is_new_whose_writes_were_all_put_off() {
     ask_for_large_answers(&mut story, Duration::from_secs(1));
     for Request { client, number, .. } in story.requests.due(Time(0)) {
         let answer = Answer::Busy;
-        let reply = Reply {
-            client,
-            number,
-            answer,
-        };
+        let reply = Reply::new(client, number, answer);
         assert_eq!(story.requests.on_reply(reply, Time(0)), None);
     }
     let later = Time(1_000_000);

@@ -227,12 +227,9 @@ mod tests {
     }
 
     fn hear(node: &mut Replica, publishes: &[Publish], now: Time) -> Vec<Publish> {
-        let inputs = publishes.iter().map(|publish| Input::Received {
-            over: Link::FIRST,
-            topic: publish.topic.clone(),
-            payload: publish.payload.clone(),
-            retained: false,
-        });
+        let inputs = publishes
+            .iter()
+            .map(|publish| Input::received(publish.topic.clone(), publish.payload.clone()));
         said(node.step(inputs.collect::<Vec<_>>(), now))
     }
 

@@ -87,6 +87,27 @@ pub enum Input {
     Tick,
 }
 
+impl Input {
+    /// A request of the node's own program.
+    pub fn request(token: Token, operation: Operation, timeout: Duration) -> Input {
+        Input::Request {
+            token,
+            operation,
+            timeout,
+        }
+    }
+
+    /// A live message, not a retained one, from the first broker.
+    pub fn received(topic: String, payload: Bytes) -> Input {
+        Input::Received {
+            over: Link::FIRST,
+            topic,
+            payload,
+            retained: false,
+        }
+    }
+}
+
 /// An action that the runtime has to carry out, in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {

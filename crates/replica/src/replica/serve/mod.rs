@@ -196,11 +196,7 @@ impl Replica {
 
     pub(super) fn reply(&mut self, asked: &Asked, answer: Answer) {
         let (client, number) = (asked.client, asked.number);
-        let reply = |answer| Reply {
-            client,
-            number,
-            answer,
-        };
+        let reply = |answer| Reply::new(client, number, answer);
         let Origin::Remote(name) = &asked.origin else {
             return self.on_reply(reply(answer));
         };
@@ -243,11 +239,7 @@ impl Replica {
         }
         let why = self.older_build();
         let answer = Answer::NotYet(why.unwrap_or_else(|| older_leader(leader)));
-        self.on_reply(Reply {
-            number,
-            client,
-            answer,
-        });
+        self.on_reply(Reply::new(client, number, answer));
     }
 
     pub(super) fn send_requests(&mut self) {

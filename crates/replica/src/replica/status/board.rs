@@ -139,11 +139,7 @@ impl Replica {
             self.board.born.open(session);
             let payload = self.birth_in(session);
             let Endpoint { name, topics, .. } = &self.endpoint;
-            let publish = Publish {
-                topic: topics.status(name),
-                payload,
-                retain: true,
-            };
+            let publish = Publish::retained(topics.status(name), payload);
             self.effects
                 .push(Effect::PublishOver(session.link, publish));
         }

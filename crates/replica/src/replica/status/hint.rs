@@ -100,10 +100,7 @@ impl Replica {
         self.board.hint.published = Some(hint);
         let payload = json.to_string().into_bytes().into();
         let topic = self.endpoint.topics.leader();
-        self.effects.push(Effect::Publish(Publish {
-            topic,
-            payload,
-            retain: true,
-        }));
+        self.effects
+            .push(Effect::Publish(Publish::retained(topic, payload)));
     }
 }

@@ -30,11 +30,7 @@ impl Story {
             begun,
             write,
         ));
-        let entry = Entry {
-            index: self.store.applied() + 1,
-            term: Term(2),
-            payload,
-        };
+        let entry = Entry::new(self.store.applied() + 1, Term(2), payload);
         self.store
             .apply(&entry)
             .expect("a command has an answer")

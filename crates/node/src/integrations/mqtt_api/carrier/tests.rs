@@ -33,11 +33,7 @@ fn options_for(url: &str) -> mqtt::Options {
 }
 
 fn own_session(options: &mqtt::Options) -> Arc<OwnSession> {
-    let setup = |_| SessionSetup {
-        client_id: "gw-1".to_owned(),
-        will: None,
-        subscriptions: Vec::new(),
-    };
+    let setup = |_| SessionSetup::without_will("gw-1", Vec::new());
     let (publisher, _) = mqtt::connect(options.clone(), setup).expect("valid options");
     let log = Log {
         node: "gw-1".into(),
