@@ -107,6 +107,8 @@ pub use mqtt::{
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
 pub use recipes::contender::{Claim, Contender, Progress};
 pub use recipes::lock::{Held, LockToken};
+pub use recipes::service::candidate::Candidate;
+pub use recipes::service::operator::Services;
 pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::{
@@ -117,6 +119,10 @@ pub use replica::{
     PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading, RequestError, SavedError,
     SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target, TopicLengthError,
     Transacted, Transaction, Value, Write, WriteAccess, Written,
+};
+pub use replica::{
+    Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,
+    StandbyState,
 };
 pub use replica::{
     Data, MAX_LOCK_NAME, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument,

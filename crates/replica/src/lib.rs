@@ -12,6 +12,7 @@
 //! - `client`: a caller's requests and watches until they are answered. [`Client`] is a process that is no node;
 //! - `outside`: what others than the cluster see: JSON requests, the mirror, Home Assistant, a fleet of
 //!   node-raft-over-mqtt;
+//! - `service`: where a program runs: priorities, health and an operator's orders on top of an election;
 //! - `replica`: all of it as one node.
 //!
 //! What is deliberately absent: sockets, TLS, files and threads (the `node` crate), and any
@@ -28,6 +29,7 @@ mod name;
 mod outside;
 mod presence;
 mod replica;
+mod service;
 mod state;
 mod tags;
 #[cfg(test)]
@@ -75,6 +77,11 @@ pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
     Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Mark, Part, RecordLease,
     Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work,
+};
+pub use service::{
+    Candidacy, CandidateRecord, DEFAULT_PRIORITY, DRAINS, Decision, Fitness, Health, Move,
+    MoveReason, Placement, SERVICES, Seat, ServiceKey, ServiceKeys, ServiceOrder, ServiceState,
+    ServiceStatus, ServiceView, Standby, StandbyState, StartRecord,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

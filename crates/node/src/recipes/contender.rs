@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;
-use crate::recipes::session::Session;
+use crate::recipes::service::candidate::Candidate;
+use crate::recipes::session::{RENEWALS, Session};
 use crate::state::kv::Kv;
 
 /// The pause after an attempt that failed.
@@ -16,6 +17,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A grant that got no answer has twice the time at the next attempt, up to so many timeouts: a client cannot measure
 /// the disks of the nodes.
 const MAX_GRANT_TIMEOUTS: u32 = 4;
+
+/// The highest number of renewals within a time to live.
+const MAX_RENEWALS: u32 = 20;
 
 /// A lock or an election to contend for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +62,8 @@ pub struct Contender {
     claim: Claim,
     ttl: Duration,
     ttl_follows_link: bool,
+    renewals: u32,
+    candidate: Option<Candidate>,
     /// Whether `next` retries after transient errors.
     retries: bool,
     /// The session of the present attempt, before it has joined the queue.
@@ -95,6 +101,22 @@ impl Contender {
             retries: false,
             ..self
         }
+    }
+
+    /// Makes the election a service: priorities, fitness and an operator's orders decide who wins it. A lock stays as it
+    /// is, and so does [`Contender::try_step`].
+    #[must_use]
+    pub fn as_candidate(self, candidate: &Candidate) -> Contender {
+        let candidate = Some(candidate.clone());
+        Contender { candidate, ..self }
+    }
+
+    /// Renews each session so many times within its time to live, 3 to 20; the default is 3. With more renewals a claim
+    /// outlasts a longer outage, and costs more messages.
+    #[must_use]
+    pub fn with_renewals(self, renewals: u32) -> Contender {
+        let renewals = renewals.clamp(RENEWALS, MAX_RENEWALS);
+        Contender { renewals, ..self }
     }
 
     /// Sets the time to live of the following sessions.
@@ -144,7 +166,13 @@ impl Contender {
         let progress = match self.session.take() {
             None => self.begin().await.map(Progress::Begun),
             Some(session) => {
-                let held = session.claim(&self.claim, waits).await;
+                let held = match (&self.claim, &self.candidate) {
+                    (Claim::Election { name, value }, Some(candidate)) if waits => session
+                        .stand(candidate, name, value.clone())
+                        .await
+                        .map(Some),
+                    _ => session.claim(&self.claim, waits).await,
+                };
                 held.map(|held| held.map_or(Progress::Occupied, Progress::Held))
             }
         };
@@ -158,7 +186,7 @@ impl Contender {
             false => self.ttl,
         };
         let kv = self.kv.with_timeout_times(self.grant_timeouts);
-        let begun = Session::begin(&kv, ttl).await;
+        let begun = Session::with_renewals(&kv, ttl, self.renewals).await;
         self.grant_timeouts = match begun {
             // The request was sent, so there is a leader.
             Err(Error::Unknown(_)) => MAX_GRANT_TIMEOUTS.min(2 * self.grant_timeouts),
@@ -191,6 +219,8 @@ impl Kv {
             claim,
             ttl,
             ttl_follows_link: false,
+            renewals: RENEWALS,
+            candidate: None,
             retries: true,
             session: None,
             has_failed: false,

@@ -1,7 +1,8 @@
-//! Coordination built on keys and leases: sessions, locks, elections, barriers and shared work.
+//! Coordination built on keys and leases: sessions, locks, elections, services, barriers and shared work.
 
 pub(crate) mod barrier;
 pub(crate) mod contender;
 pub(crate) mod lock;
+pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod work;

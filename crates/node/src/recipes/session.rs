@@ -15,8 +15,8 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
-/// How often a session is kept alive within its time to live.
-const RENEWALS: u32 = 3;
+/// How often a session is kept alive within its time to live, by default.
+pub(super) const RENEWALS: u32 = 3;
 
 /// How many times as often a session is kept alive where answers take long.
 const SLOW_RENEWALS: u32 = 4;
@@ -57,12 +57,22 @@ impl Session {
     /// # Errors
     /// As [`Kv::grant`].
     pub async fn begin(kv: &Kv, ttl: Duration) -> Result<Session> {
+        Session::with_renewals(kv, ttl, RENEWALS).await
+    }
+
+    pub(super) async fn with_renewals(kv: &Kv, ttl: Duration, renewals: u32) -> Result<Session> {
         // Another cluster may have a lease of the same number, which is another client's.
         let kv = kv.in_this_cluster();
         let granted = kv.grant(ttl).await?;
         let (lease, ttl) = (granted.lease(), Duration::from_millis(granted.grant.ttl_ms));
         let until = Arc::new(watch::Sender::new(Some(granted.until())));
-        let keeper = tokio::spawn(keep_alive(kv.clone(), lease, ttl, Arc::clone(&until)));
+        let keeper = tokio::spawn(keep_alive(
+            kv.clone(),
+            lease,
+            ttl,
+            renewals,
+            Arc::clone(&until),
+        ));
         Ok(Session {
             inner: Arc::new(Inner {
                 kv,
@@ -202,9 +212,10 @@ async fn keep_alive(
     kv: Kv,
     lease: LeaseId,
     ttl: Duration,
+    renewals: u32,
     until: Arc<watch::Sender<Option<Time>>>,
 ) {
-    let interval = ttl / RENEWALS;
+    let interval = ttl / renewals;
     let mut under_way = JoinSet::new();
     loop {
         let Some(end) = *until.borrow() else { return };
@@ -220,9 +231,9 @@ async fn keep_alive(
             tokio::time::sleep(interval / SLOW_RENEWALS).await;
             continue;
         }
-        // Of a time to live, two thirds are left when it is next asked for.
+        // All of the time to live but one interval is left when it is next asked for.
         let left = end.since(now);
-        let wait = left.saturating_sub(interval.saturating_mul(RENEWALS - 1));
+        let wait = left.saturating_sub(interval.saturating_mul(renewals - 1));
         let wait = in_step(now, wait, interval / 4 * 3);
         tokio::time::sleep(wait.max(AGAIN.min(interval / 4))).await;
         renew(kv.clone(), lease, end, Arc::clone(&until)).await;

@@ -7,16 +7,16 @@
 //! token that only ever grows from holder to holder.
 
 mod owned;
-mod queue;
+pub(super) mod queue;
 
 use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{KeyEvent, KeyRange, Queue};
+use replica::{KeyEvent, KeyRange, MoveReason, Queue};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use self::queue::late_after;
 use self::queue::{Entry, LATE, Place, Waits};
@@ -57,11 +57,13 @@ pub struct Held {
     /// The key was removed from outside, as an operator can.
     removed: watch::Receiver<bool>,
     looker: JoinHandle<()>,
+    /// Of a service: the task that follows its rules, and the request to give way.
+    service: Option<(JoinSet<()>, watch::Receiver<Option<MoveReason>>)>,
 }
 
 impl Held {
     /// Holds a place that is among the first of its queue.
-    fn new(place: Place) -> Held {
+    pub(super) fn new(place: Place) -> Held {
         let (sender, removed) = watch::channel(false);
         let (session, key) = (&place.entry.session, place.entry.key.clone());
         let (kv, ttl) = (session.kv().clone(), session.ttl());
@@ -72,7 +74,18 @@ impl Held {
             entry: place.entry,
             removed,
             looker: tokio::spawn(looking),
+            service: None,
         }
+    }
+
+    /// Makes it the claim of a service, whose task ends with it.
+    pub(super) fn of_service(
+        mut self,
+        task: JoinSet<()>,
+        dismissal: watch::Receiver<Option<MoveReason>>,
+    ) -> Held {
+        self.service = Some((task, dismissal));
+        self
     }
 
     /// Holds the place if it is among the first `permits`, and else leaves the queue.
@@ -108,9 +121,33 @@ impl Held {
         self.until().is_some()
     }
 
+    /// Waits until the work under it has to end: it has [ended](Held::ended), or the holder of a service is
+    /// [dismissed](Held::dismissed).
+    pub async fn lost(&self) {
+        tokio::select! {
+            () = self.ended() => {}
+            _ = self.dismissed() => {}
+        }
+    }
+
+    /// Waits until the holder of a service is asked to give way. The claim stays certain until it is released or
+    /// dropped, so the work can end in order. Never returns for a lock or a plain election.
+    pub async fn dismissed(&self) -> MoveReason {
+        if let Some((_, dismissal)) = &self.service
+            && let Ok(Some(reason)) = dismissal
+                .clone()
+                .wait_for(Option::is_some)
+                .await
+                .map(|reason| *reason)
+        {
+            return reason;
+        }
+        std::future::pending().await
+    }
+
     /// Waits until it is no longer certainly held: the session has ended, or another client has removed
     /// the key, which shows as soon as a watch tells.
-    pub async fn lost(&self) {
+    pub async fn ended(&self) {
         let mut removed = self.removed.clone();
         tokio::select! {
             () = self.entry.session.ended() => {}

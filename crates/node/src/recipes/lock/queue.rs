@@ -38,16 +38,16 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A key in a queue. Dropped, it goes.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(in crate::recipes) struct Entry {
     pub(super) session: Session,
-    pub(super) key: Bytes,
+    pub(in crate::recipes) key: Bytes,
     /// The write of the key has ended: no copy of it is on its way any more.
     written: bool,
     left: bool,
 }
 
 impl Entry {
-    pub(super) async fn leave(&mut self) -> Result<()> {
+    pub(in crate::recipes) async fn leave(&mut self) -> Result<()> {
         let delete = Action::Delete(KeyRange::Key(self.key.clone()));
         self.session.kv().act([], [delete]).await?;
         self.left = true;
@@ -73,7 +73,7 @@ pub(crate) fn late_after(timeout: Duration) -> Duration {
 
 /// Whether a contender waits for its turn.
 #[derive(Clone, Copy)]
-pub(super) enum Waits {
+pub(in crate::recipes) enum Waits {
     /// As long as its session lives.
     Yes,
     /// The contender only asks whether it is among the first.
@@ -81,13 +81,13 @@ pub(super) enum Waits {
 }
 
 /// A place in a queue, and the contenders before it.
-pub(super) struct Place {
-    pub(super) entry: Entry,
+pub(in crate::recipes) struct Place {
+    pub(in crate::recipes) entry: Entry,
     prefix: Bytes,
-    pub(super) created: u64,
+    pub(in crate::recipes) created: u64,
     pub(super) term: u64,
     /// The first revision whose changes have not been seen.
-    pub(super) next: u64,
+    pub(in crate::recipes) next: u64,
     /// The revision at which each key came to be.
     before: BTreeMap<Bytes, u64>,
     /// The values of those that were before it when it came.
@@ -97,7 +97,7 @@ pub(super) struct Place {
 impl Place {
     /// Writes the key, and looks which others are before it. Where it is among the first `permits`, the
     /// transaction that writes it has shown that, and nothing more is asked.
-    pub(super) async fn take(
+    pub(in crate::recipes) async fn take(
         session: &Session,
         prefix: Bytes,
         value: Bytes,
@@ -213,7 +213,7 @@ impl Place {
             .collect();
     }
 
-    pub(super) fn is_among_first(&self, permits: u32) -> bool {
+    pub(in crate::recipes) fn is_among_first(&self, permits: u32) -> bool {
         self.before.len() < permits as usize
     }
 

@@ -1,0 +1,125 @@
+//! How failures of a program count against a machine, and when they are forgiven.
+//!
+//! A machine on which the program kept failing cannot know that it has been repaired, short of running the program. So
+//! it becomes worth a try in two ways: once the program has worked elsewhere, which shows that the fault was the
+//! machine's; and after a pause that doubles with each failed try, so that a program that fails everywhere stays put.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use super::record::{Fitness, one_line};
+
+/// After so many crashes in a row a machine has failed.
+const CRASHES: u32 = 3;
+
+/// A program that has run for so long has started well.
+const STARTED_WELL: Duration = Duration::from_secs(60);
+
+/// The shortest run that counts as proof that the program works.
+const LEAST_PROOF: Duration = Duration::from_secs(5);
+
+/// A run is proof only if it is so many times longer than the runs that failed.
+const PROOF_FACTOR: u32 = 3;
+
+/// The first pause before a machine that gave way is fit again.
+const FIRST_PAUSE: Duration = Duration::from_secs(60);
+
+/// How often the pause doubles.
+const DOUBLINGS: u32 = 5;
+
+/// One machine's record of failures.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Failures {
+    /// All failures so far.
+    pub(super) total: u64,
+    /// The cause of the latest failure that still counts.
+    pub(super) why: Option<String>,
+    pub(super) fitness: Fitness,
+    in_a_row: u32,
+    /// The longest of those runs, among the ones that had not started well.
+    longest_run: Duration,
+    /// How often the machine has given way without a good run in between.
+    gave_way: u32,
+    fit_at: Option<Time>,
+}
+
+impl Failures {
+    /// Counts a crash after a run of this length.
+    pub(super) fn crashed(&mut self, why: &str, run: Duration) {
+        self.total += 1;
+        self.in_a_row = self.in_a_row.saturating_add(1);
+        self.why = Some(one_line(why));
+        self.fit_at = None;
+        if run < STARTED_WELL {
+            self.longest_run = self.longest_run.max(run);
+        }
+        if self.in_a_row >= CRASHES {
+            self.fitness = Fitness::Failed;
+        }
+    }
+
+    /// Counts a failed check. That is final at once: the check has had several tries.
+    pub(super) fn unhealthy(&mut self, why: &str, run: Duration) {
+        self.crashed(why, run);
+        self.fitness = Fitness::Failed;
+    }
+
+    /// The machine no longer holds the claim. Begins the pause after which it is fit again.
+    pub(super) fn left(&mut self, now: Time) {
+        self.in_a_row = 0;
+        match self.fitness {
+            Fitness::Fit => self.forgive(),
+            _ if self.fit_at.is_some() => {}
+            _ => {
+                self.fit_at = Some(now + FIRST_PAUSE * (1 << self.gave_way.min(DOUBLINGS)));
+                self.gave_way = self.gave_way.saturating_add(1);
+            }
+        }
+    }
+
+    /// The program has stepped down: others are to come first for a while.
+    pub(super) fn stepped_down(&mut self, now: Time) {
+        self.fitness = self.fitness.min(Fitness::Doubtful);
+        self.fit_at = Some(now + FIRST_PAUSE);
+    }
+
+    /// The program has worked on this machine since then. Returns when to call again.
+    pub(super) fn works_here(&mut self, since: Time, now: Time) -> Option<Time> {
+        if now >= since + self.proof() {
+            self.forgive();
+        }
+        if now >= since + STARTED_WELL {
+            self.gave_way = 0;
+        }
+        let proved = self.why.is_some().then(|| since + self.proof());
+        proved.or((self.gave_way > 0).then(|| since + STARTED_WELL))
+    }
+
+    /// This machine is a standby, and the program has worked on another one since then, if at all. Returns when to
+    /// call again.
+    pub(super) fn waits(&mut self, works_since: Option<Time>, now: Time) -> Option<Time> {
+        if self.fit_at.is_some_and(|at| now >= at) {
+            self.forgive();
+        }
+        let proved = works_since.map(|since| since + self.proof());
+        if self.fitness == Fitness::Failed && proved.is_some_and(|at| now >= at) {
+            self.fitness = Fitness::Doubtful;
+        }
+        let proved = proved.filter(|_| self.fitness == Fitness::Failed);
+        proved.into_iter().chain(self.fit_at).min()
+    }
+
+    /// Makes the machine fit. The length of its next pause stays.
+    pub(super) fn forgive(&mut self) {
+        *self = Failures {
+            total: self.total,
+            gave_way: self.gave_way,
+            ..Failures::default()
+        };
+    }
+
+    fn proof(&self) -> Duration {
+        (self.longest_run * PROOF_FACTOR).clamp(LEAST_PROOF, STARTED_WELL)
+    }
+}

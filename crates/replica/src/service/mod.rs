@@ -1,0 +1,25 @@
+//! Services: named elections with a health and a place.
+//!
+//! The election's queue alone keeps a service from running twice. The rules here only decide who stands in that queue,
+//! in which order, and when the winner gives way. So a candidate that knows nothing of them still takes part: it counts
+//! as fit, with the default priority.
+//!
+//! - `record`: the keys that candidates and operators write;
+//! - `view`: those keys, read;
+//! - `fitness`: how failures of a program count against a machine, and when they are forgiven;
+//! - `placement`: one candidate's decisions;
+//! - `status`: a service as operators see it.
+
+mod fitness;
+mod placement;
+mod record;
+mod status;
+mod view;
+
+pub use placement::{Candidacy, Decision, Placement, Seat};
+pub use record::{
+    CandidateRecord, DEFAULT_PRIORITY, DRAINS, Fitness, Health, MoveReason, SERVICES, ServiceKey,
+    ServiceOrder, StartRecord,
+};
+pub use status::{Move, ServiceState, ServiceStatus, Standby, StandbyState};
+pub use view::{ServiceKeys, ServiceView};

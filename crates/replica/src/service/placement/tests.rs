@@ -1,0 +1,1 @@
+//! Candidates on one queue, in virtual time.
