@@ -19,6 +19,7 @@ builder.rs    join                join
 builder.rs    data_dir            dataDir
 builder.rs    tag                 tags
 builder.rs    metric              metric
+builder.rs    failover            failover
 builder.rs    election_timeout    electionTimeout
 builder.rs    heartbeat_interval  heartbeatInterval
 builder.rs    hand_over           handOver

@@ -61,6 +61,7 @@ mod clock;
 mod cluster;
 pub mod doctor;
 mod error;
+mod failover;
 mod files;
 mod handle;
 mod integrations;
@@ -83,6 +84,7 @@ pub use clock::{nap, now, sleep_until};
 pub use cluster::{Cluster, Leader};
 pub use doctor::probe::{Probe, Probed};
 pub use error::{Error, ErrorKind, KeyFileError, Result};
+pub use failover::Failover;
 pub use files::archive::{
     NewCluster, Recovery, is_unused_data_dir, read_snapshot, recover, replace_file,
     restore_snapshot, write_snapshot,

@@ -61,6 +61,8 @@ export interface NodeOptions extends ClusterOptions {
   metric?: number;
   /** What others see of the node beside its name. */
   tags?: Record<string, string>;
+  /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
+  failover?: number;
   /** How long a voter waits for a silent leader; the same on all. */
   electionTimeout?: number;
   heartbeatInterval?: number;

@@ -29,11 +29,12 @@ impl<const GROUPS: u8> Flags<GROUPS> {
         *self.0
     }
 
-    /// Whether a flag is set that only a node has. `--id` does not count: a client may have a name too.
+    /// Whether a flag is set that only a node has. `--id` and `--failover` do not count: a client has them too.
     pub(crate) fn describes_node(&mut self) -> bool {
         let mut fields = self.0.fields();
         fields.any(|(setting, field)| {
-            setting.group & (IDENTITY | NODE | HTTP) != 0 && setting.name != "id" && field.is_set()
+            let is_shared = matches!(setting.name.as_str(), "id" | "failover");
+            setting.group & (IDENTITY | NODE | HTTP) != 0 && !is_shared && field.is_set()
         })
     }
 }

@@ -35,6 +35,7 @@ pub struct NodeBuilder {
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
+    pub(crate) failover: Option<Duration>,
     pub(crate) election_timeout: Duration,
     /// No election timeout was given, so the default is only the minimum.
     pub(crate) follows_link: bool,
@@ -83,6 +84,7 @@ impl RaftNode {
             data_dir: None,
             metric: None,
             tags: Vec::new(),
+            failover: None,
             election_timeout: raft::Options::default().election_timeout,
             heartbeat_interval: None,
             follows_link: true,
@@ -185,6 +187,13 @@ impl NodeBuilder {
     /// decides which node stands first, never which may win.
     pub fn metric(mut self, metric: f64) -> NodeBuilder {
         self.metric = Some(metric);
+        self
+    }
+
+    /// How long a service may be down after its machine vanishes, 1 s to 30 min. The election timeout, the leader's
+    /// lease, heartbeats and the MQTT keep-alive follow from it unless they are set: docs/timing.md.
+    pub fn failover(mut self, time: Duration) -> NodeBuilder {
+        self.failover = Some(time);
         self
     }
 

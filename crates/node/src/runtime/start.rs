@@ -22,6 +22,7 @@ use crate::brokers::links::Links;
 use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::failover::Failover;
 use crate::files::archive::{is_unused_data_dir, unreadable};
 use crate::handle::builder::NodeBuilder;
 use crate::handle::node::RaftNode;
@@ -451,7 +452,11 @@ impl NodeBuilder {
     }
 
     fn timing(&self) -> Result<raft::Options> {
-        let election_timeout = self.election_timeout;
+        let failover = self.failover.map(Failover::new).transpose()?;
+        let election_timeout = match failover.filter(|_| self.follows_link) {
+            Some(failover) => failover.election_timeout(),
+            None => self.election_timeout,
+        };
         if !ELECTION_TIMEOUTS.contains(&election_timeout) {
             return Err(Error::Timing(format!(
                 "an election timeout lies between 50 ms and 10 min, not at {election_timeout:?}"

@@ -154,6 +154,7 @@ class RaftNode(State):
         request_timeout: float | None = None,
         metric: float | None = None,
         tags: Mapping[str, str] | None = None,
+        failover: float | None = None,
         election_timeout: float | None = None,
         heartbeat_interval: float | None = None,
         hand_over: bool | None = None,
@@ -197,7 +198,8 @@ class RaftNode(State):
         given = dict(locals())
         given = {name: value for name, value in given.items() if name not in calls}
         given["broker"] = broker if isinstance(broker, str) else list(broker)
-        for name in ("request_timeout", "election_timeout", "heartbeat_interval", "stall_timeout", "keep_alive"):
+        times = ("request_timeout", "failover", "election_timeout", "heartbeat_interval", "stall_timeout", "keep_alive")
+        for name in times:
             given[name] = milliseconds(given[name])
         self._given = _options(given)
         self._given["log"] = log is not None
