@@ -77,6 +77,7 @@ mod testing;
 mod timeout;
 
 pub use brokers::connection::Mqtt;
+pub use brokers::topic_watch::{Heard, TopicWatch};
 pub use bytes::Bytes;
 pub use client::Client;
 pub use client::remote::Remote;
@@ -126,6 +127,7 @@ pub use replica::{
     Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,
     StandbyState,
 };
+pub use replica::{CheckRules, Finding, Pulse, Tally, short_line};
 pub use replica::{
     Data, MAX_LOCK_NAME, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument,
 };

@@ -83,6 +83,7 @@ pub use service::{
     MoveReason, Placement, SERVICES, Seat, ServiceKey, ServiceKeys, ServiceOrder, ServiceState,
     ServiceStatus, ServiceView, Standby, StandbyState, StartRecord,
 };
+pub use service::{CheckRules, Finding, Pulse, Tally, short_line};
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };

@@ -5,3 +5,4 @@ pub(crate) mod connection;
 pub(crate) mod forbidden_topics;
 pub(crate) mod links;
 pub(crate) mod setup;
+pub(crate) mod topic_watch;

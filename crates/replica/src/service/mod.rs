@@ -6,16 +6,19 @@
 //!
 //! - `record`: the keys that candidates and operators write;
 //! - `view`: those keys, read;
+//! - `health`: when the results of checks make a program unhealthy;
 //! - `fitness`: how failures of a program count against a machine, and when they are forgiven;
 //! - `placement`: one candidate's decisions;
 //! - `status`: a service as operators see it.
 
 mod fitness;
+mod health;
 mod placement;
 mod record;
 mod status;
 mod view;
 
+pub use health::{CheckRules, Finding, Pulse, Tally, short_line};
 pub use placement::{Candidacy, Decision, Placement, Seat};
 pub use record::{
     CandidateRecord, DEFAULT_PRIORITY, DRAINS, Fitness, Health, MoveReason, SERVICES, ServiceKey,
