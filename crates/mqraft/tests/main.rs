@@ -30,6 +30,7 @@ mod run;
 mod run_demotion;
 mod run_family;
 mod run_node;
+mod run_service;
 mod run_stdin;
 mod service;
 mod sessions;

@@ -13,6 +13,7 @@ pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod run;
+mod run_service;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -9,10 +9,11 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::node::NodeArgs;
+use super::run_service::ServiceArgs;
 use crate::context::Context;
 use crate::exit::Failure;
 #[cfg(target_os = "linux")]
-use crate::run::{self, Repeat, Settings, Wanted};
+use crate::run::{self, Orphaned, Repeat, Settings, Wanted};
 use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
 
 /// Runs a program on one machine at a time: starts it once this machine has won the election NAME,
@@ -34,9 +35,9 @@ pub(crate) struct RunArgs {
     /// machine gives up the election, cannot renew it or is killed; its time is limited by --grace.
     #[arg(long, value_name = "CMD")]
     on_demote: Option<OsString>,
-    /// Time for the program to end after SIGTERM, before it is killed.
-    #[arg(long, value_name = "TIME", default_value = "5s")]
-    grace: Span,
+    /// Time for the program to end after SIGTERM, before it is killed [default: 5s; with --failover less after a failure]
+    #[arg(long, value_name = "TIME")]
+    grace: Option<Span>,
     /// How long other machines wait at most for a machine that disappeared [default: 14.5s with a grace of 5s,
     /// 22s with --on-demote]
     #[arg(long, value_name = "TIME")]
@@ -47,6 +48,8 @@ pub(crate) struct RunArgs {
     /// The program and its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
+    #[command(flatten)]
+    service: ServiceArgs,
     #[command(flatten)]
     node_args: NodeArgs,
 }
@@ -93,13 +96,23 @@ impl RunArgs {
             Reader::Client
         };
         let layer = context.settings(flags.layer(), reader)?;
+        let machine = layer.id.clone().unwrap_or_else(places::host_name);
+        let mut candidacy = self.service.candidacy(&machine);
+        candidacy.is_permanent = !self.once;
+        let failover = layer
+            .failover
+            .as_ref()
+            .map(|time| raft_over_mqtt::Failover::new(time.0));
         let settings = Settings {
             claim: Wanted::Election,
             name: self.name,
-            node: layer.id.clone().unwrap_or_else(places::host_name),
+            node: machine,
             command: self.command,
             on_demote: self.on_demote,
-            grace: self.grace.0,
+            blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(),
+            candidacy: Some(candidacy),
+            failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
+            grace: self.grace.map(|grace| grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),
             repeat: if self.once {
                 Repeat::UntilItEnds
@@ -109,6 +122,12 @@ impl RunArgs {
             key_file: layer.cluster_key_file.clone(),
             until_stdin_closes,
         };
+        if let Some(claim) = Orphaned::from_env() {
+            claim
+                .release(&settings, &Connection::resolve(&layer)?)
+                .await?;
+            return Ok(ExitCode::SUCCESS);
+        }
         match is_node {
             true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
             false => run::as_client(settings, Connection::resolve(&layer)?).await,
@@ -131,7 +150,10 @@ impl LockArgs {
             node: layer.id.unwrap_or_else(places::host_name),
             command: self.command,
             on_demote: None,
-            grace: self.grace.0,
+            blocks_on_failed_demotion: false,
+            candidacy: None,
+            failover: None,
+            grace: Some(self.grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),
             repeat: Repeat::Never,
             key_file: layer.cluster_key_file,

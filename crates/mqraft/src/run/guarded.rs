@@ -81,6 +81,7 @@ impl Guarded {
         attachment: Attachment,
         env: &[(&str, String)],
         limits: Limits,
+        token: u64,
     ) -> io::Result<Guarded> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
@@ -92,8 +93,11 @@ impl Guarded {
         }
         watchdog.arg0("mqraft").arg(WATCHDOG);
         if let Some(line) = &settings.on_demote {
-            let grace_us = format!("--grace-us={}", settings.grace.as_micros());
+            let grace_us = format!("--grace-us={}", settings.grace().as_micros());
             watchdog.arg(grace_us).arg("--on-demote").arg(line);
+        }
+        if settings.candidacy.is_some() {
+            watchdog.arg(format!("--release={token}"));
         }
         // A single run must come to an end, even if it leaves something like ssh's control master behind.
         if settings.repeat == Repeat::Always {
@@ -170,6 +174,7 @@ impl Guarded {
 
     /// Ends a watchdog that has nothing left to do.
     pub(crate) async fn close(mut self) {
+        self.order(Order::Dismiss);
         self.control = None;
         let ended = tokio::time::timeout(PATIENCE, self.watchdog.wait()).await;
         if ended.is_err() {

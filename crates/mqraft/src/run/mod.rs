@@ -2,7 +2,7 @@
 //! when a lock is held.
 //!
 //! ```text
-//!  claim.rs ── Granted, Renewed, Lost ──▶ supervisor ── Spawn, Limits, Stop, Demote ──▶ promotion.rs
+//!    claim ─── Granted, Renewed, Lost ──▶ supervisor ── Spawn, Limits, Stop, Demote ──▶ promotion.rs
 //!  signals.rs ──────────────────────────▶  (decides)                                     guarded.rs
 //!                                              ▲                                             │ order.rs
 //!                                              └───────── Exited, Gone, Demoted ───────── watchdog
@@ -23,6 +23,7 @@ mod holder;
 mod order;
 mod program;
 mod promotion;
+mod release;
 mod settings;
 mod signals;
 mod supervisor;
@@ -33,7 +34,7 @@ use std::collections::VecDeque;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raft_over_mqtt::Cluster;
+use raft_over_mqtt::{Candidate, Cluster};
 use rustix::process::{Signal, kill_current_process_group};
 
 use crate::exit::{Exit, Failure};
@@ -43,12 +44,13 @@ use crate::node::Running;
 use crate::service;
 use crate::settings::{Connection, NodeSettings};
 use attachment::Attachment;
-use claim::Claim;
+use claim::{Claim, Farewell};
 use contact::Contact;
 use guarded::Event;
 use order::Order;
 use program::must_exist;
 use promotion::Promotion;
+pub(crate) use release::Orphaned;
 use settings::USUAL_DRIFT_PPM;
 pub(crate) use settings::{Settings, Wanted};
 use signals::{Arrival, Signals};
@@ -89,6 +91,7 @@ fn prepare(settings: &Settings) -> Result<(Signals, Terminal), Failure> {
     let terminal = Terminal::at_start();
     let signals = Signals::listen(settings.until_stdin_closes).map_err(deaf)?;
     settings.check_demotion(timing);
+    settings.log_choices(timing);
     Ok((signals, terminal))
 }
 
@@ -111,7 +114,8 @@ async fn supervise(
     if attachment.lacks_job_control() {
         signals.catch_ctrl_z().map_err(deaf)?;
     }
-    let claim = Claim::contend(Arc::clone(&contact), &settings, timing);
+    let candidate = settings.candidacy.clone().map(Candidate::new);
+    let claim = Claim::contend(Arc::clone(&contact), &settings, timing, candidate.clone());
     tracing::info!("waiting for {}", settings.claim_in_words());
     let rules = Rules {
         timing,
@@ -129,6 +133,8 @@ async fn supervise(
         signals,
         terminal,
         claim: Some(claim),
+        candidate,
+        farewell: Farewell::default(),
         promotion: None,
         pending: VecDeque::new(),
         told: String::new(),
@@ -149,6 +155,9 @@ struct Runner {
     attachment: Attachment,
     terminal: Terminal,
     claim: Option<Claim>,
+    /// `None` for a lock.
+    candidate: Option<Candidate>,
+    farewell: Farewell,
     promotion: Option<Promotion>,
     /// Inputs that resulted from carrying out an output.
     pending: VecDeque<Input>,
@@ -173,6 +182,7 @@ impl Runner {
             for output in outputs {
                 if let Output::Exit(code) = output {
                     // A machine that only waits for the claim leaves the queue too: those behind it go on.
+                    self.farewell.block = None;
                     self.give_up().await;
                     let ended = self.node_ended.unwrap_or(Ok(()));
                     return ended.map(|()| ExitCode::from(code));
@@ -217,6 +227,8 @@ impl Runner {
         if from_terminal && is_running && self.attachment.shared_group.is_some() {
             self.delivered = Some(signal);
         }
+        // Ctrl-C ends a trial, of which no service that is down is to be left.
+        self.farewell.forget |= signal == Signal::INT && self.candidate.is_some();
         match signal {
             Signal::CHILD => self.reap_orphans(),
             Signal::HUP => self.on_hang_up().await,
@@ -304,7 +316,31 @@ impl Runner {
         let is_stopping = self.supervisor.stops_program();
         let promotion = self.promotion.as_mut();
         let input = promotion.and_then(|promotion| promotion.on_event(event, is_stopping));
+        let crash = match (event, input) {
+            (Event::Exited { code, .. }, _) if code != 0 => Some(format!("exit code {code}")),
+            (_, Some(Input::NotStarted)) => Some("the program could not be started".to_owned()),
+            _ => None,
+        };
+        if let (Some(candidate), Some(why), false) = (&self.candidate, crash, is_stopping) {
+            candidate.crashed(&why);
+        }
+        if let Event::Demoted(code) = event {
+            self.farewell.block = self.settings.blocking_fault(code);
+        }
         input.unwrap_or(Input::Tick)
+    }
+
+    /// The program has failed its check. The other verdicts go to the candidate alone: `healthy`, `set_unfit`.
+    #[expect(dead_code, reason = "checks call it, and set `Candidacy::has_check`")]
+    fn on_unhealthy(&self, why: &str) -> Input {
+        if let Some(candidate) = self
+            .candidate
+            .as_ref()
+            .filter(|_| !self.supervisor.stops_program())
+        {
+            candidate.unhealthy(why);
+        }
+        Input::Unhealthy
     }
 
     async fn carry_out(&mut self, output: Output) {
@@ -320,6 +356,12 @@ impl Runner {
             Output::Kill => self.order(Order::Kill),
             Output::Demote => self.demote(),
             Output::KillDemotion => self.order(Order::KillDemotion),
+            Output::Vacate(token) => {
+                let block = self.farewell.block.take();
+                self.claim
+                    .iter()
+                    .for_each(|claim| claim.vacate(token, block.clone()));
+            }
             Output::Release => self.give_up().await,
             Output::Exit(_) => unreachable!("the loop ends with it"),
         }
@@ -327,11 +369,13 @@ impl Runner {
 
     async fn give_up(&mut self) {
         if let Some(claim) = self.claim.take() {
-            claim.release().await;
+            claim.release(std::mem::take(&mut self.farewell)).await;
         }
     }
 
     fn spawn(&mut self, grant: Grant, limits: Limits) {
+        self.farewell.block = None;
+        self.candidate.iter().for_each(Candidate::restarted);
         let new = || Promotion::new(&self.settings, self.attachment, grant, limits);
         let failed = self.promotion.get_or_insert_with(new).start();
         self.pending.extend(failed);

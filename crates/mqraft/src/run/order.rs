@@ -12,7 +12,7 @@
 //!    │── Start again, or Demote ────▶│
 //!    │◀──────────────── Demoting ────│── runs `--on-demote`, also unasked
 //!    │◀───────────────── Demoted ────│
-//!    │── closes ────────────────────▶│  ends
+//!    │── Dismiss, closes ───────────▶│  ends
 //! ```
 //!
 //! The first record can carry a descriptor (`SCM_RIGHTS`): the command's stdin.
@@ -47,6 +47,8 @@ pub(crate) enum Order {
     Demote { kill_at: Moment },
     /// Kills the command for the demotion now.
     KillDemotion,
+    /// mqraft is about to close the socket, and lives on: the claim is not to be released.
+    Dismiss,
 }
 
 /// A report from the watchdog to mqraft.
@@ -80,6 +82,7 @@ impl Order {
             Order::Demote { kill_at } => record(6, kill_at.0, 0),
             Order::KillDemotion => record(7, 0, 0),
             Order::Interrupted { signal, kill_at } => record(8, number(signal), kill_at.0),
+            Order::Dismiss => record(9, 0, 0),
         }
     }
 
@@ -104,6 +107,7 @@ impl Order {
                 signal: signal(a)?,
                 kill_at: Moment(b),
             },
+            9 => Order::Dismiss,
             _ => return None,
         })
     }
@@ -201,6 +205,7 @@ mod tests {
             Order::Start,
             Order::Demote { kill_at: Moment(9) },
             Order::KillDemotion,
+            Order::Dismiss,
         ] {
             assert_eq!(Order::from_record(&order.to_record()), Some(order));
         }

@@ -87,7 +87,7 @@ impl Promotion {
 
     /// Runs `--on-demote`. Returns an input where that fails at once.
     pub(super) fn demote(&mut self) -> Option<Input> {
-        let kill_at = self.enter_demotion(Moment::now() + self.settings.grace);
+        let kill_at = self.enter_demotion(Moment::now() + self.settings.grace());
         let error = self.ensure_watchdog().err();
         self.order(Order::Demote { kill_at });
         error.map(|error| {
@@ -245,6 +245,7 @@ impl Promotion {
                 self.attachment,
                 &self.environment(),
                 self.limits,
+                self.grant.token,
             )?;
             self.watchdog = Some(watchdog);
         }

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::Claim;
+use raft_over_mqtt::{Candidacy, Claim};
 
 use super::program::shell_line_fault;
 use super::supervisor::Repeat;
-use super::timing::Timing;
+use super::timing::{GRACE, Timing};
 use crate::exit::Failure;
 
 /// The drift that a cluster assumes unless it has settled another.
@@ -24,7 +24,13 @@ pub(crate) struct Settings {
     pub(crate) node: String,
     pub(crate) command: Vec<OsString>,
     pub(crate) on_demote: Option<OsString>,
-    pub(crate) grace: Duration,
+    /// A failed demotion stops the service on all machines.
+    pub(crate) blocks_on_failed_demotion: bool,
+    /// The place of an election's program; `None` for a lock.
+    pub(crate) candidacy: Option<Candidacy>,
+    pub(crate) failover: Option<Duration>,
+    /// `None`: the default, or what follows from `failover`.
+    pub(crate) grace: Option<Duration>,
     pub(crate) ttl: Option<Duration>,
     pub(crate) repeat: Repeat,
     /// Followed while the program runs.
@@ -51,9 +57,48 @@ impl Settings {
     }
 
     pub(super) fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
-        match self.on_demote {
-            Some(_) => Timing::with_demotion(self.grace, self.ttl, drift_ppm),
-            None => Timing::new(self.grace, self.ttl, drift_ppm),
+        match (self.failover, self.on_demote.is_some()) {
+            (Some(failover), demotes) => {
+                Timing::for_failover(failover, self.grace, self.ttl, demotes, drift_ppm)
+            }
+            (None, true) => Timing::with_demotion(self.grace(), self.ttl, drift_ppm),
+            (None, false) => Timing::new(self.grace(), self.ttl, drift_ppm),
+        }
+    }
+
+    /// The time for the program, and as much for its demotion, to end in order.
+    pub(super) fn grace(&self) -> Duration {
+        self.grace.unwrap_or(GRACE)
+    }
+
+    /// Whether the time to live grows on a slow link: the user has not set it, by either flag.
+    pub(super) fn ttl_follows_link(&self) -> bool {
+        self.ttl.is_none() && self.failover.is_none()
+    }
+
+    pub(super) fn keeps_running(&self) -> bool {
+        self.candidacy.as_ref().is_some_and(|it| it.keeps_running)
+    }
+
+    /// The reason to block the service after a demotion with this exit code, if there is one.
+    pub(super) fn blocking_fault(&self, code: u8) -> Option<String> {
+        let machine = &self.node;
+        (self.blocks_on_failed_demotion && code != 0)
+            .then(|| format!("--on-demote ended with exit code {code} on {machine}"))
+    }
+
+    /// Logs the times that follow from `--failover`, and the risk of `--on-outage keep`.
+    pub(super) fn log_choices(&self, timing: Timing) {
+        if let Some(failover) = self.failover {
+            tracing::info!(
+                "--failover {failover:?}: {}",
+                timing.in_words(USUAL_DRIFT_PPM)
+            );
+        }
+        if self.keeps_running() {
+            tracing::warn!(
+                "--on-outage keep: the program may run twice while machines cannot hear each other"
+            );
         }
     }
 

@@ -37,6 +37,22 @@ const MOST_DRIFT_PPM: u32 = 100_000;
 /// and nothing has to be stopped.
 const SPARE: Duration = Duration::from_secs(4);
 
+/// How often a claim is renewed within its time to live, unless a short failover time needs more.
+const RENEWALS: u32 = 3;
+const MOST_RENEWALS: u32 = 6;
+
+/// The grace of a program, unless it is set.
+pub(super) const GRACE: Duration = Duration::from_secs(5);
+
+/// The shares of `--failover`, in percent. A machine that vanishes may have led the cluster: a new leader is elected,
+/// and then counts the time to live anew.
+const ELECTION_SHARE: u32 = 30;
+const TTL_SHARE: u32 = 65;
+/// For the program and its demotion together.
+const STOPPING_SHARE: u32 = 14;
+/// For the kill margin, and as much for a renewal.
+const MARGIN_SHARE: u32 = 5;
+
 /// A point on the clock of [`raft_over_mqtt::now`], in microseconds: it goes on while the machine sleeps,
 /// and NTP does not slew it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +112,13 @@ pub(crate) struct Limits {
 /// The time that a program gets to end by itself, and the time to live that a claim needs for that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
+    /// The grace where the claim goes on meanwhile.
     pub(crate) grace: Duration,
+    /// The grace where the claim is about to end, or the program has failed. `--failover` shortens it.
+    pub(crate) urgent_grace: Duration,
+    /// From SIGKILL to the end of the claim.
+    pub(crate) margin: Duration,
+    pub(crate) renewals: u32,
     pub(crate) ttl: Duration,
     /// The time reserved for `--on-demote` after the program.
     pub(crate) demotion: Duration,
@@ -124,9 +146,88 @@ impl Timing {
         }
         Ok(Timing {
             grace,
+            urgent_grace: grace,
+            margin: KILL_MARGIN,
+            renewals: RENEWALS,
             ttl,
             demotion: Duration::ZERO,
         })
+    }
+
+    /// The timing with which another machine starts within `failover`. A grace or time to live that is set stays.
+    ///
+    /// # Errors
+    /// When the grace does not fit into the time to live; the message names a value that would do.
+    pub(crate) fn for_failover(
+        failover: Duration,
+        grace: Option<Duration>,
+        ttl: Option<Duration>,
+        has_demotion: bool,
+        drift_ppm: u32,
+    ) -> Result<Timing, Failure> {
+        let share = |percent| whole_ms(failover * percent / 100);
+        let steps = 1 + u32::from(has_demotion);
+        let urgent_grace = grace.unwrap_or(GRACE.min(share(STOPPING_SHARE) / steps));
+        let mut timing = Timing {
+            grace: grace.unwrap_or(GRACE),
+            urgent_grace,
+            margin: KILL_MARGIN.min(share(MARGIN_SHARE)),
+            renewals: RENEWALS,
+            ttl: ttl.unwrap_or(share(TTL_SHARE)),
+            demotion: urgent_grace * (steps - 1),
+        };
+        // The program is to run on while the cluster elects a new leader.
+        while timing.renewals < MOST_RENEWALS
+            && timing.ttl < timing.least_ttl(share(ELECTION_SHARE), drift_ppm)
+        {
+            timing.renewals += 1;
+        }
+        let least = timing.least_ttl(timing.margin, drift_ppm);
+        if timing.ttl >= least {
+            return Ok(timing);
+        }
+        Err(Failure::usage(match ttl {
+            Some(ttl) => format!(
+                "--ttl {ttl:?} is too short: with --failover {failover:?} and a grace of {urgent_grace:?} it takes --ttl {}ms or more, to renew, stop and kill in time",
+                least.as_millis()
+            ),
+            None => format!(
+                "--grace {urgent_grace:?} does not fit into --failover {failover:?}: use --failover {}s, or leave --grace out",
+                timing.failover_for(Duration::ZERO, drift_ppm).as_secs()
+            ),
+        }))
+    }
+
+    /// A failover time, in whole seconds, that would do for this grace where a commit takes this long.
+    pub(crate) fn failover_for(&self, commit_time: Duration, drift_ppm: u32) -> Duration {
+        let needed = 2 * RENEWAL_COMMITS * commit_time + self.urgent_grace + self.demotion;
+        // The margins grow with the failover time, and take less than half of the claim.
+        let needed = 2 * needed;
+        let ttl = ttl_with_room(needed, MOST_RENEWALS, drift_ppm);
+        Duration::from_secs((ttl * 100 / TTL_SHARE).as_secs() + 1)
+    }
+
+    /// The chosen times, for the log.
+    pub(crate) fn in_words(&self, drift_ppm: u32) -> String {
+        let Timing {
+            grace,
+            urgent_grace,
+            ttl,
+            renewals,
+            ..
+        } = *self;
+        let stopping = self.least_ttl(self.margin, drift_ppm);
+        let outage = whole_ms(ttl.saturating_sub(stopping) * (renewals - 1) / renewals);
+        format!(
+            "the claim lasts {ttl:?} and is renewed every {:?}; the program has {grace:?} to end in a move, and {urgent_grace:?} after a failure; it survives an outage of the broker of about {outage:?}",
+            whole_ms(ttl / renewals)
+        )
+    }
+
+    /// The shortest time to live in which the program can be stopped after a renewal that takes this long.
+    fn least_ttl(&self, renewal: Duration, drift_ppm: u32) -> Duration {
+        let needed = renewal + self.urgent_grace + self.demotion + self.margin;
+        ttl_with_room(needed, self.renewals, drift_ppm)
     }
 
     /// As [`Timing::new`], with a second grace for `--on-demote`. A time to live that is too short for
@@ -150,7 +251,7 @@ impl Timing {
     /// The warning for a time to live within which `--on-demote` may not be able to end.
     pub(crate) fn too_short_to_demote(&self, drift_ppm: u32) -> Option<String> {
         let Timing { grace, ttl, .. } = self;
-        (self.demotion < *grace).then(|| {
+        (self.demotion < self.urgent_grace).then(|| {
             format!(
                 "--ttl {ttl:?} leaves --on-demote only {}ms of its {grace:?} after a program that needs \
                  its whole grace, so it may still run when another machine starts: set --ttl {}ms or more, \
@@ -164,14 +265,12 @@ impl Timing {
     /// The default time to live where a commit takes this long: [`Timing::ttl`] on a fast link.
     pub(crate) fn ttl_for(&self, commit_time: Duration, drift_ppm: u32) -> Duration {
         let renewal = 2 * RENEWAL_COMMITS * commit_time;
-        let stopping = self.grace + self.demotion;
-        self.ttl.max(least_ttl(renewal, stopping, drift_ppm))
+        self.ttl.max(self.least_ttl(renewal, drift_ppm))
     }
 
     /// Whether a renewal comes back before the program has to be stopped, where a commit takes this long.
     pub(crate) fn allows(&self, commit_time: Duration, drift_ppm: u32) -> bool {
-        let stopping = self.grace + self.demotion;
-        self.ttl >= least_ttl(RENEWAL_COMMITS * commit_time, stopping, drift_ppm)
+        self.ttl >= self.least_ttl(RENEWAL_COMMITS * commit_time, drift_ppm)
     }
 
     /// From SIGTERM until the program and its demotion have certainly ended.
@@ -181,9 +280,9 @@ impl Timing {
 
     /// When a process group has to end whose claim ends at `until`.
     pub(crate) fn limits(&self, until: Moment) -> Limits {
-        let kill_at = until - KILL_MARGIN - self.demotion;
+        let kill_at = until - self.margin - self.demotion;
         Limits {
-            term_at: kill_at - self.grace,
+            term_at: kill_at - self.urgent_grace,
             kill_at,
         }
     }
@@ -192,13 +291,27 @@ impl Timing {
 /// The shortest time to live for which a program that gets `grace` can be stopped in time, in whole
 /// milliseconds. A claim is renewed each third of it; what is left then is for the rest.
 fn least_ttl(renewal: Duration, grace: Duration, drift_ppm: u32) -> Duration {
-    let needed = u128::from(micros(renewal + grace + KILL_MARGIN));
-    // A claim lasts ttl·(1−ρ)/(1+ρ): the holder's clock may be slow, all others fast. A third of
-    // the ttl less, that is ttl·(2−4ρ)/(3·(1+ρ)).
-    let drift = u128::from(drift_ppm.min(MOST_DRIFT_PPM));
-    let (dividend, divisor) = (3 * (1_000_000 + drift), 2_000_000 - 4 * drift);
-    let micros = (needed * dividend).div_ceil(divisor);
+    ttl_with_room(renewal + grace + KILL_MARGIN, RENEWALS, drift_ppm)
+}
+
+/// The shortest time to live, in whole milliseconds, of which `needed` is left when a renewal is due.
+fn ttl_with_room(needed: Duration, renewals: u32, drift_ppm: u32) -> Duration {
+    // A claim lasts ttl·(1−ρ)/(1+ρ): the holder's clock may be slow, all others fast. One of n
+    // intervals less, that is ttl·((n−1)−(n+1)·ρ)/(n·(1+ρ)).
+    let (n, drift) = (
+        u128::from(renewals),
+        u128::from(drift_ppm.min(MOST_DRIFT_PPM)),
+    );
+    let (dividend, divisor) = (
+        n * (1_000_000 + drift),
+        (n - 1) * 1_000_000 - (n + 1) * drift,
+    );
+    let micros = (u128::from(micros(needed)) * dividend).div_ceil(divisor);
     Duration::from_millis(u64::try_from(micros.div_ceil(1_000)).unwrap_or(u64::MAX))
+}
+
+fn whole_ms(time: Duration) -> Duration {
+    Duration::from_millis(micros(time) / 1_000)
 }
 
 #[cfg(test)]
@@ -296,6 +409,37 @@ mod tests {
                 kept_ms < 5_000,
                 "{warning}"
             );
+        }
+    }
+
+    /// Whatever the failover time: an election and the claim fit into it, and the program outlasts the election.
+    #[test]
+    fn the_times_that_follow_from_a_failover_time_fit_into_it() {
+        for (ms, has_demotion) in [1_000, 2_000, 15_000, 120_000, 1_800_000]
+            .into_iter()
+            .flat_map(|ms| [(ms, false), (ms, true)])
+        {
+            let failover = Duration::from_millis(ms);
+            let timing = Timing::for_failover(failover, None, None, has_demotion, DRIFT).unwrap();
+            let election = failover * 3 / 10;
+            assert!(election + timing.ttl < failover, "{timing:?}");
+            let renewal_due = Moment(0) + timing.ttl / timing.renewals;
+            let limits = timing.limits(Moment(0) + timing.ttl);
+            assert!(limits.term_at > renewal_due + election, "{timing:?}");
+            assert_eq!(timing.renewals == RENEWALS, ms >= 120_000, "{timing:?}");
+        }
+    }
+
+    #[test]
+    fn a_grace_that_does_not_fit_is_refused_with_a_failover_time_that_does() {
+        for (grace, has_demotion) in [(1, false), (5, false), (5, true), (90, true)] {
+            let timing = |failover| {
+                Timing::for_failover(secs(failover), Some(secs(grace)), None, has_demotion, DRIFT)
+            };
+            let message = timing(2).unwrap_err().message;
+            let (_, advice) = message.split_once("use --failover ").unwrap();
+            let advised = advice.split_once('s').unwrap().0.parse().unwrap();
+            assert_eq!(timing(advised).unwrap().urgent_grace, secs(grace));
         }
     }
 

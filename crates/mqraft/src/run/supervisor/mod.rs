@@ -55,6 +55,10 @@ pub(crate) enum Input {
     Renewed { until: Moment },
     /// The claim is lost; another machine may hold it.
     Lost,
+    /// Another machine is to have the service: the program is to end in order, and the claim with this token to be vacated.
+    GiveWay(u64),
+    /// The program has failed its check.
+    Unhealthy,
     /// The program itself has ended; others of its group may be left.
     Exited(u8),
     /// The watchdog has begun to end the program by its own clock.
@@ -92,6 +96,8 @@ pub(crate) enum Output {
     Demote,
     /// Kill the command for the demotion.
     KillDemotion,
+    /// Give up the claim that [`Input::GiveWay`] named, and wait for the next one.
+    Vacate(u64),
     /// Give the claim up.
     Release,
     /// End with this exit code. The last output.
@@ -142,6 +148,7 @@ pub(crate) struct Supervisor {
     /// The claim under which the program was started last, until its demotion is begun.
     promoted: Option<Grant>,
     demoting: bool,
+    gives_way: Option<u64>,
     ending: Option<Ending>,
     /// A signal has told us to end: the next one kills.
     told_to_end: bool,
@@ -177,6 +184,7 @@ impl Supervisor {
             program: None,
             promoted: None,
             demoting: false,
+            gives_way: None,
             ending: None,
             told_to_end: false,
             back_off: FIRST_BACK_OFF,
@@ -252,7 +260,7 @@ impl Supervisor {
                 if self.promoted.is_some_and(|old| old.token != grant.token) {
                     self.kill(outputs);
                 }
-                self.claim = Some(grant);
+                (self.claim, self.gives_way) = (Some(grant), None);
                 self.tell_limits(outputs);
             }
             Input::Renewed { until } => {
@@ -262,6 +270,11 @@ impl Supervisor {
                 }
             }
             Input::Lost => self.claim = None,
+            Input::GiveWay(token) => {
+                self.gives_way = Some(token);
+                self.stop(Signal::TERM, self.rules.timing.grace, now, outputs);
+            }
+            Input::Unhealthy => self.unhealthy(now, outputs),
             Input::Exited(code) => self.exited(code, now, outputs),
             Input::Overdue => self.overdue(now),
             Input::Gone => self.gone(now),
@@ -304,7 +317,17 @@ impl Supervisor {
         program.exited = Some(code);
         if program.stop.is_none() {
             self.ended_by_itself(now);
-            self.stop(Signal::TERM, now, outputs);
+            self.stop(Signal::TERM, self.rules.timing.urgent_grace, now, outputs);
+        }
+    }
+
+    fn unhealthy(&mut self, now: Moment, outputs: &mut Vec<Output>) {
+        if let Some(Program {
+            since, stop: None, ..
+        }) = self.program
+        {
+            self.wait_after_run(since, now);
+            self.stop(Signal::TERM, self.rules.timing.urgent_grace, now, outputs);
         }
     }
 
@@ -314,7 +337,11 @@ impl Supervisor {
         if self.rules.repeat == Repeat::UntilItEnds {
             self.ending.get_or_insert(Ending { code });
         }
-        if now.since(program.since) >= STARTED_WELL {
+        self.wait_after_run(program.since, now);
+    }
+
+    fn wait_after_run(&mut self, since: Moment, now: Moment) {
+        if now.since(since) >= STARTED_WELL {
             self.back_off = FIRST_BACK_OFF;
         }
         self.wait_before_next(now);
@@ -361,12 +388,16 @@ impl Supervisor {
     fn end(&mut self, signal: Signal, now: Moment, outputs: &mut Vec<Output>) {
         let code = self.rules.repeat.code_of_nothing(signal);
         self.ending.get_or_insert(Ending { code });
-        self.stop(signal, now, outputs);
+        self.stop(signal, self.rules.timing.grace, now, outputs);
     }
 
-    fn stop(&mut self, signal: Signal, now: Moment, outputs: &mut Vec<Output>) {
-        let limit = self.limits().map_or(now, |limits| limits.kill_at);
-        let kill_at = limit.min(now + self.rules.timing.grace);
+    fn stop(&mut self, signal: Signal, grace: Duration, now: Moment, outputs: &mut Vec<Output>) {
+        let kill_at = match self.limits() {
+            // A short claim is renewed meanwhile; if not, its limits kill earlier.
+            Some(_) if grace > self.rules.timing.urgent_grace => now + grace,
+            Some(limits) => limits.kill_at.min(now + grace),
+            None => now,
+        };
         let Some(program) = &mut self.program else {
             return;
         };
@@ -403,7 +434,7 @@ impl Supervisor {
         if over || out_of_grace {
             self.kill(outputs);
         } else if limits.is_some_and(|limits| now >= limits.term_at) {
-            self.stop(Signal::TERM, now, outputs);
+            self.stop(Signal::TERM, self.rules.timing.urgent_grace, now, outputs);
         }
     }
 
@@ -413,7 +444,7 @@ impl Supervisor {
         let timing = self.rules.timing;
         let live = self
             .claim
-            .filter(|claim| now < timing.limits(claim.until).term_at);
+            .filter(|claim| now < timing.limits(claim.until).term_at && self.gives_way.is_none());
         let token = live.map(|claim| claim.token);
         if let Some(grant) = self.promoted
             && (self.ending.is_some() || token != Some(grant.token))
@@ -430,6 +461,10 @@ impl Supervisor {
             }
             self.over = true;
             outputs.push(Output::Exit(code));
+        } else if let Some(token) = self.gives_way.take() {
+            self.claim = None;
+            (self.back_off, self.start_at) = (FIRST_BACK_OFF, now);
+            outputs.push(Output::Vacate(token));
         } else if let Some(grant) = live {
             self.start(grant, now, outputs);
         }

@@ -294,6 +294,52 @@ fn sigint_before_the_one_run_is_no_success() {
     assert_eq!(ended, [Output::Exit(130)]);
 }
 
+/// The claim is shorter than the grace, and is renewed while the program ends.
+#[test]
+fn a_move_gives_the_whole_grace_then_demotes_then_vacates() {
+    let timing = Timing::for_failover(Duration::from_secs(2), None, None, true, 1_000).unwrap();
+    let mut supervisor = Supervisor::new(Rules {
+        timing,
+        on_demote: true,
+        ..rules()
+    });
+    supervisor.step(Input::Granted(grant(7, 1_300)), at(0));
+    assert_eq!(
+        supervisor.step(Input::GiveWay(7), at(0)),
+        [stop(Signal::TERM, 5_000)]
+    );
+    for now in (200..4_000).step_by(200) {
+        let renewed = supervisor.step(
+            Input::Renewed {
+                until: at(now + 1_300),
+            },
+            at(now),
+        );
+        assert!(matches!(renewed[..], [Output::Limits(_)]), "{renewed:?}");
+    }
+    assert_eq!(supervisor.step(Input::Gone, at(4_000)), [Output::Demote]);
+    assert_eq!(
+        supervisor.step(Input::DemotionOver, at(4_100)),
+        [Output::Vacate(7)]
+    );
+    let next = supervisor.step(Input::Granted(grant(9, 5_500)), at(4_200));
+    assert!(matches!(next[..], [Output::Spawn { .. }]), "{next:?}");
+}
+
+#[test]
+fn an_unhealthy_program_is_stopped_and_started_again() {
+    let mut supervisor = running(rules());
+    assert_eq!(
+        supervisor.step(Input::Unhealthy, at(100)),
+        [stop(Signal::TERM, 5_100)]
+    );
+    assert_eq!(supervisor.step(Input::Gone, at(150)), []);
+    assert_eq!(
+        supervisor.step(Input::Tick, at(200)),
+        [spawn(grant(7, 12_000), 12_000)]
+    );
+}
+
 #[test]
 fn other_signals_are_passed_on() {
     let mut supervisor = running(rules());
@@ -385,6 +431,8 @@ enum Act {
     /// mqraft is stopped for so long.
     Freeze(u64),
     WatchdogDies,
+    GiveWay,
+    Unhealthy,
 }
 
 fn acts() -> impl Strategy<Value = Vec<Act>> {
@@ -399,6 +447,7 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
         1 => proptest::bool::weighted(0.5).prop_map(Act::Signal),
         2 => ms(20_000).prop_map(Act::Freeze),
         1 => Just(Act::WatchdogDies),
+        2 => prop_oneof![Just(Act::GiveWay), Just(Act::Unhealthy)],
     ];
     proptest::collection::vec(act, 1..60)
 }
@@ -477,6 +526,8 @@ impl World {
                 }
             }
             Act::Exit => self.leader_exits(),
+            Act::GiveWay => self.inbox.push_back(Input::GiveWay(self.token)),
+            Act::Unhealthy => self.inbox.push_back(Input::Unhealthy),
             Act::Mind(span) => self.minds = span,
             Act::Signal(ends) => {
                 let signal = if ends { Signal::TERM } else { Signal::HUP };
@@ -632,13 +683,14 @@ impl World {
                 assert!(self.demotion_ends_at.is_none(), "demoted twice at once");
                 self.demotion_ends_at = Some(self.now + self.grace);
             }
-            Output::Release => {
+            Output::Vacate(token) if token != self.token => {}
+            Output::Release | Output::Vacate(_) => {
                 assert!(self.group.is_none(), "released while it runs");
                 assert!(
                     self.demotion_ends_at.is_none(),
                     "released before the demotion is over"
                 );
-                self.released = true;
+                self.released = output == Output::Release;
                 self.until = self.now;
             }
             Output::Exit(_) => {
@@ -665,9 +717,11 @@ proptest! {
             Just(Repeat::Never),
         ],
         on_demote: bool,
+        has_failover: bool,
     ) {
         let grace = Duration::from_millis(grace * 100);
         let timing = match on_demote {
+            _ if has_failover => Timing::for_failover(Duration::from_secs(20), None, None, on_demote, 0).unwrap(),
             true => Timing::with_demotion(grace, None, 0).unwrap(),
             false => Timing::new(grace, None, 0).unwrap(),
         };

@@ -16,6 +16,9 @@ pub(crate) struct WatchdogArgs {
     /// How long the demotion may take, in microseconds.
     #[arg(long, default_value_t = 0)]
     pub(crate) grace_us: u64,
+    /// The fencing token of a claim to release if mqraft is killed.
+    #[arg(long)]
+    pub(crate) release: Option<u64>,
     /// A program that puts itself into the background counts as running.
     #[arg(long)]
     pub(crate) follow_daemon: bool,

@@ -20,13 +20,15 @@
 //! started go on. A service manager that kills the whole control group covers that.
 //!
 //! This file decides. `job.rs` has the processes of one command, `control.rs` the socket to mqraft,
-//! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage.
+//! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage, `heir.rs` the
+//! release of a claim whose mqraft was killed.
 
 mod alarm;
 mod args;
 mod control;
 mod daemon;
 mod exec;
+mod heir;
 mod job;
 mod stderr;
 
@@ -45,6 +47,7 @@ pub(crate) use args::{EXEC, ExecArgs, WATCHDOG, WatchdogArgs};
 use control::Control;
 use exec::CANNOT_RUN;
 pub(crate) use exec::{OWN_PROGRAM, exec};
+use heir::Heir;
 use job::{Job, Setup};
 use stderr::say;
 
@@ -79,6 +82,8 @@ struct Watchdog {
     unreaped: Option<Pid>,
     /// For stderr at the very end: a write can block, or stop a process in the background.
     last_words: Vec<String>,
+    heir: Option<Heir>,
+    demotion_code: u8,
 }
 
 enum Phase {
@@ -102,6 +107,8 @@ impl Watchdog {
         family::adopt_orphans()?;
         let (control, limits, stdin) = Control::accept()?;
         Ok(Watchdog {
+            heir: args.release.and_then(Heir::of_parent),
+            demotion_code: 0,
             args,
             control,
             alarm,
@@ -131,12 +138,16 @@ impl Watchdog {
         }
         self.release_pid();
         self.last_words.iter().for_each(|words| say(words));
+        if let Some(heir) = self.heir {
+            heir.release(self.demotion_code);
+        }
     }
 
     /// An order for another phase has crossed the report of its end, and is ignored.
     fn obey(&mut self, order: Order) {
         match (order, &mut self.phase) {
             (Order::Limits(limits), _) => self.limits = limits,
+            (Order::Dismiss, _) => self.heir = None,
             (Order::Start, Phase::Idle) => self.start(),
             (Order::Signal(signal), Phase::Program(job)) => job.signal(signal),
             (Order::Stop { signal, kill_at }, Phase::Program(job)) => job.stop(signal, kill_at),
@@ -285,6 +296,7 @@ impl Watchdog {
 
     fn end_demotion(&mut self, code: u8) {
         self.phase = Phase::Demoted;
+        self.demotion_code = code;
         self.control.report(Report::Demoted(code));
         if code != 0 && self.control.is_closed() {
             let words = format!("--on-demote command ended with exit code {code}");

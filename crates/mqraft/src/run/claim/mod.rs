@@ -6,20 +6,24 @@
 //! the drift of clocks. The fencing token is the revision at which the machine joined the queue, so a later holder has
 //! a higher token.
 
+mod holding;
+
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use raft_over_mqtt::{
-    Contender, Error, ErrorKind, Held, Kv, LockToken, Outage, Progress, Session, Timeout,
+    Candidate, Contender, Error, ErrorKind, Held, Kv, Outage, Progress, Session, Timeout,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::contact::{AGAIN, Contact};
-use super::holder::{lock_holders, name_lock_holders, name_winners, sign_lock};
+use super::holder::{lock_holders, name_lock_holders, name_winners};
+use super::release::block_and_clear;
 use super::settings::{Settings, Wanted};
-use super::supervisor::{Grant, Input};
-use super::timing::{Moment, Timing};
+use super::supervisor::Input;
+use super::timing::Timing;
 use crate::exit::{Exit, Failure};
 
 /// After this time, the wait for a lock is logged.
@@ -31,19 +35,39 @@ const SILENT: Duration = Duration::from_secs(15);
 /// How long a claim that was given up after a timeout may take to leave the queue.
 const GOODBYE: Duration = Duration::from_millis(200);
 
+/// How long the other machines are waited for to hear why this one leaves.
+const NOTICE: Duration = Duration::from_millis(300);
+
 /// The message for a session that expired in the queue.
 const SESSION_ENDED: &str = "the claim's session expired while the cluster did not answer, so the program does not run here";
 
 /// A claim that is contended for, held and contended for again until it is given up.
 pub(crate) struct Claim {
     events: mpsc::Receiver<Input>,
-    release: oneshot::Sender<()>,
+    /// The token of a claim to vacate, and the fault for which to block the service first.
+    vacate: watch::Sender<(u64, Option<String>)>,
+    release: oneshot::Sender<Farewell>,
     task: tokio::task::JoinHandle<Result<(), Failure>>,
+}
+
+/// How the claim is given up for good.
+#[derive(Default)]
+pub(super) struct Farewell {
+    /// The fault for which the service is blocked first.
+    pub(super) block: Option<String>,
+    /// The service is removed if no other machine offers it.
+    pub(super) forget: bool,
 }
 
 impl Claim {
     /// Begins to contend for the claim.
-    pub(super) fn contend(contact: Arc<Contact>, settings: &Settings, timing: Timing) -> Claim {
+    pub(super) fn contend(
+        contact: Arc<Contact>,
+        settings: &Settings,
+        timing: Timing,
+        candidate: Option<Candidate>,
+    ) -> Claim {
+        let (vacate, vacated) = watch::channel((0, None));
         let (sender, events) = mpsc::channel(16);
         let (release, released) = oneshot::channel();
         let task = Task {
@@ -57,10 +81,14 @@ impl Claim {
             ttl_warning: Once::new(),
             session: None,
             events: sender,
+            candidate,
+            vacated,
+            is_kept: Arc::default(),
         };
         let task = tokio::spawn(task.run(released));
         Claim {
             events,
+            vacate,
             release,
             task,
         }
@@ -81,9 +109,14 @@ impl Claim {
         Err(ended.err().unwrap_or_else(silent))
     }
 
+    /// Gives up the claim after [`Input::GiveWay`], and contends again.
+    pub(super) fn vacate(&self, token: u64, block: Option<String>) {
+        self.vacate.send_replace((token, block));
+    }
+
     /// Gives the claim up, so that the next holder need not wait. If the cluster cannot be reached, the claim expires.
-    pub(crate) async fn release(self) {
-        let _ = self.release.send(());
+    pub(super) async fn release(self, farewell: Farewell) {
+        let _ = self.release.send(farewell);
         let _ = self.task.await;
     }
 }
@@ -105,34 +138,70 @@ struct Task {
     /// The newest session. It lives on after a lost claim, until the next one has begun.
     session: Option<Session>,
     events: mpsc::Sender<Input>,
+    /// `None` for a lock.
+    candidate: Option<Candidate>,
+    vacated: watch::Receiver<(u64, Option<String>)>,
+    /// The program was left running when its claim ended.
+    is_kept: Arc<AtomicBool>,
 }
 
 /// The receiver of the events is gone.
 struct Unheard;
 
 impl Task {
-    async fn run(mut self, released: oneshot::Receiver<()>) -> Result<(), Failure> {
-        let ended = tokio::select! {
-            ended = self.contend() => ended,
+    async fn run(mut self, released: oneshot::Receiver<Farewell>) -> Result<(), Failure> {
+        let (contact, candidate) = (Arc::clone(&self.contact), self.candidate.clone());
+        let name = self.settings.name.clone();
+        // The claim is held until this has ended.
+        let farewell = async {
             // Dropped rather than sent, it means the same: the process comes to its end.
-            _ = released => Ok(()),
+            let farewell = released.await.unwrap_or_default();
+            if let Some(why) = &farewell.block {
+                let kv = contact.kv();
+                let _ = tokio::time::timeout(kv.timeout(), block_and_clear(&kv, &name, why)).await;
+            }
+            if let Some(candidate) = &candidate {
+                let _ = tokio::time::timeout(NOTICE, candidate.shut_down()).await;
+            }
+            farewell.forget
+        };
+        let superseded = holding::end_if_superseded(
+            candidate.clone(),
+            Arc::clone(&self.is_kept),
+            self.events.clone(),
+        );
+        let (ended, forget) = tokio::select! {
+            ended = self.contend() => (ended, false),
+            forget = farewell => (Ok(()), forget),
+            never = superseded => match never {},
         };
         if let Some(session) = self.session.take() {
             // If this fails, the session expires.
             let left = self.patience.map(|patience| patience.left().max(GOODBYE));
             let request = self.kv.timeout();
             let limit = left.map_or(request, |left| left.min(request));
-            let _ = tokio::time::timeout(limit, session.end()).await;
+            let is_over = matches!(tokio::time::timeout(limit, session.end()).await, Ok(Ok(())));
+            if is_over && forget {
+                let _ = self.kv.remove_service(&name).await;
+            }
         }
         ended
     }
 
     fn contender(&self) -> Contender {
-        self.kv.contend(self.settings.to_claim(), self.ttl())
+        let contender = self.kv.contend(self.settings.to_claim(), self.ttl());
+        match &self.candidate {
+            Some(candidate) => contender
+                .as_candidate(candidate)
+                .with_renewals(self.timing.renewals),
+            None => contender,
+        }
     }
 
     async fn contend(&mut self) -> Result<(), Failure> {
         let mut contender = self.contender();
+        // The entry of a program that was left running keeps the standbys back for as long as the cluster has it.
+        let mut _expired = None;
         loop {
             let taken = match self.patience {
                 None => self.take(&mut contender).await,
@@ -147,9 +216,10 @@ impl Task {
                 Ok(Some(held)) => {
                     (self.patience, self.silent_since) = (None, None);
                     self.outage.end();
-                    if let Err(Unheard) = self.hold(held).await {
+                    if let Err(Unheard) = self.hold(&held).await {
                         return Ok(());
                     }
+                    _expired = self.is_kept.load(Ordering::Relaxed).then_some(held);
                 }
                 Ok(None) => return Err(self.occupied().await),
                 Err(error) => {
@@ -249,9 +319,9 @@ impl Task {
 
     /// The time to live of the next session.
     fn ttl(&self) -> Duration {
-        match self.settings.ttl.is_some() {
-            true => self.timing.ttl,
-            false => self
+        match self.settings.ttl_follows_link() {
+            false => self.timing.ttl,
+            true => self
                 .timing
                 .ttl_for(self.kv.commit_time(), self.contact.drift_ppm),
         }
@@ -260,102 +330,20 @@ impl Task {
     /// Warns of a time to live that the user has set too short for the link, once.
     fn check_ttl(&self) {
         let commit_time = self.kv.commit_time();
-        if self.settings.ttl.is_some() && !self.timing.allows(commit_time, self.contact.drift_ppm) {
+        if !self.settings.ttl_follows_link()
+            && !self.timing.allows(commit_time, self.contact.drift_ppm)
+        {
             self.ttl_warning.call_once(|| {
-                let (ttl, renewal) = (self.timing.ttl, (2 * commit_time).as_millis());
-                let enough = self.timing.ttl_for(commit_time, self.contact.drift_ppm).as_secs() + 1;
+                let (renewal, drift_ppm) = ((2 * commit_time).as_millis(), self.contact.drift_ppm);
+                let (flag, set, enough) = match (self.settings.ttl, self.settings.failover) {
+                    (None, Some(failover)) => ("--failover", failover, self.timing.failover_for(commit_time, drift_ppm).as_secs()),
+                    _ => ("--ttl", self.timing.ttl, self.timing.ttl_for(commit_time, drift_ppm).as_secs() + 1),
+                };
                 tracing::warn!(
-                    "--ttl {ttl:?} is too short: a renewal takes about {renewal} ms here, so the program \
-                     may be stopped although nothing has failed. Use --ttl {enough}s, or leave it out"
+                    "{flag} {set:?} is too short: a renewal takes about {renewal} ms here, so the program \
+                     may be stopped although nothing has failed. Use {flag} {enough}s, or leave it out"
                 );
             });
         }
-    }
-
-    /// Tells the supervisor how long the claim lasts, until it is lost.
-    async fn hold(&self, held: Held) -> Result<(), Unheard> {
-        let mut changes = held.session().watch_until();
-        let taken_away = async {
-            match self.settings.claim {
-                Wanted::Election => taken_away(&self.kv, &self.settings.name, held.token()).await,
-                // A semaphore has no single winner to watch.
-                Wanted::Lock { .. } => {
-                    match sign_lock(held.session(), &self.settings.node).await {}
-                }
-            }
-        };
-        tokio::pin!(taken_away);
-        let (mut told, mut before) = (false, None);
-        while let Some(until) = held.until() {
-            let until = Moment::from(until);
-            if before
-                .replace(until)
-                .is_some_and(|before| self.is_outgrown(&held, before))
-            {
-                // The program has been told to stop already. The session stays until it has.
-                self.tell(Input::Lost).await?;
-                tokio::time::sleep(self.timing.stopping_time()).await;
-                return Ok(());
-            }
-            let input = match std::mem::replace(&mut told, true) {
-                true => Input::Renewed { until },
-                false => Input::Granted(Grant {
-                    token: held.token().value(),
-                    term: held.term(),
-                    until,
-                }),
-            };
-            self.tell(input).await?;
-            self.check_ttl();
-            tokio::select! {
-                _ = changes.changed() => {}
-                () = held.lost() => {}
-                () = &mut taken_away => break,
-            }
-        }
-        match told {
-            true => self.tell(Input::Lost).await,
-            false => Ok(()),
-        }
-    }
-
-    /// Whether a renewal came too late for the claim that lasted `until`, and the next ones would too: the link has
-    /// become slow since the session began. A new session gets a longer time to live.
-    fn is_outgrown(&self, held: &Held, until: Moment) -> bool {
-        let ttl = held.session().ttl();
-        let timing = Timing { ttl, ..self.timing };
-        let is_late = Moment::now() >= timing.limits(until).term_at;
-        let is_election = self.settings.claim == Wanted::Election;
-        is_election
-            && is_late
-            && self.settings.ttl.is_none()
-            && !timing.allows(self.kv.commit_time(), self.contact.drift_ppm)
-    }
-
-    async fn tell(&self, input: Input) -> Result<(), Unheard> {
-        self.events.send(input).await.map_err(|_| Unheard)
-    }
-}
-
-/// Waits until the election has another winner, or none: the key or the lease of the one with this token
-/// was removed. Its session would notice only when it is next kept alive, and of a key that is gone not
-/// at all.
-async fn taken_away(kv: &Kv, name: &str, token: LockToken) {
-    loop {
-        if let Ok(true) = is_taken_away(kv, name, token).await {
-            return;
-        }
-        tokio::time::sleep(AGAIN).await;
-    }
-}
-
-async fn is_taken_away(kv: &Kv, name: &str, token: LockToken) -> Result<bool, Error> {
-    let mut changes = kv.watch_election(name).await?;
-    loop {
-        let elected = kv.elected(name).await?;
-        if elected.is_none_or(|(_, winner)| winner != token) {
-            return Ok(true);
-        }
-        changes.next().await?;
     }
 }
