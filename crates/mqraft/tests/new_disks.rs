@@ -128,8 +128,8 @@ fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     let mut a = boot(&bench, "a");
     let b = bench.machine("b", &format!("--join {}", bench.insecure()));
     await_program(&bench, Duration::ZERO, &[&a, &b]);
-    let is_member = || ask(&bench, "member list").contains("learner");
-    b.expect_soon(is_member);
+    // Only a disk that has the token can keep the next one above it.
+    b.expect_log("is held by \"a\"");
     a.kill();
     bench.replace_disk("a");
     let (a, replaced) = (boot(&bench, "a"), now());

@@ -14,6 +14,7 @@
 //! - `faults.rs`, `plot.rs`, `intruder.rs`: what goes wrong;
 //! - `operator.rs`: members, settings and leaders come and go meanwhile;
 //! - `sites/`: clusters that are founded apart and meet, and what must hold of their retirement;
+//! - `services/`: a world of its own, for where a service runs;
 //! - `state/`: transactions, leases, locks and watches, and what must hold of them;
 //! - `outsiders.rs`, `json_api.rs`: MQTT clients with JSON requests, and the leader's endpoints for them;
 //! - `check/`, `history/`, `linearizability/`: what must hold anyway;
@@ -44,6 +45,7 @@ mod plot;
 mod quiet;
 mod rng;
 mod seal;
+mod services;
 mod shrink;
 mod sites;
 mod state;
@@ -70,6 +72,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
            [--seconds S] [--auto | --sites | --plant | --bench]
        sim --plan FILE [--trace]
+       sim --services --seeds A..B [--trace]
 
   --seed N      lives through one seed
   --seeds A..B  lives through all seeds from A up to, not including, B
@@ -84,10 +87,12 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --auto        one to seven nodes that were told no voters; faults begin when they are a cluster
   --sites       such nodes on brokers that are bridged late; faults begin at once, and last 120 s at most
   --plant       such nodes around one broker, each with a program: power cuts, new disks, old images, witnesses
+  --services    one service on a model of the agreed keys: broken programs, unfit machines, orders, late news
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
 
 struct Arguments {
     what: What,
+    services: bool,
     trace: bool,
     print: bool,
     shrink: bool,
@@ -107,6 +112,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let plan = match &arguments.what {
+        What::Seeds(seeds) if arguments.services => return run_services(seeds, arguments.trace),
         What::Seeds(seeds) => return run_campaign(seeds.clone(), &arguments),
         What::Seed(seed) => Plan::draw(*seed, arguments.scale),
         What::Plan(path) => match read(path) {
@@ -154,6 +160,16 @@ fn run_one(plan: &Plan, arguments: &Arguments) -> ExitCode {
     }
 }
 
+fn run_services(seeds: &Range<u64>, traces: bool) -> ExitCode {
+    let failed = services::run(seeds.clone(), traces);
+    let held = seeds.clone().count() - failed.len();
+    println!(
+        "seeds        {held} held, {} failed {failed:?}",
+        failed.len()
+    );
+    ExitCode::from(u8::from(!failed.is_empty()))
+}
+
 fn run_campaign(seeds: Range<u64>, arguments: &Arguments) -> ExitCode {
     let began = Instant::now();
     let campaign = campaign::run(seeds, arguments.scale, &arguments.how);
@@ -172,6 +188,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
     let mut what = None;
     let mut arguments = Arguments {
         what: What::Seed(0),
+        services: false,
         trace: false,
         print: false,
         shrink: false,
@@ -198,6 +215,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--jobs" => arguments.how.jobs = flags.next()?.parse::<NonZero<u64>>().ok()?.get(),
             "--seconds" => arguments.scale.seconds = flags.next()?.parse().ok()?,
             "--trace" => arguments.trace = true,
+            "--services" => arguments.services = true,
             "--print" => arguments.print = true,
             "--shrink" => arguments.shrink = true,
             "--minutes" => {
@@ -212,7 +230,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             _ => return None,
         }
     }
-    arguments.what = what?;
+    arguments.what = what.filter(|what| !arguments.services || matches!(what, What::Seeds(_)))?;
     Some(arguments)
 }
 

@@ -28,9 +28,10 @@ use raft::{LogPosition, NodeKey, Payload, Raft, Time};
 use crate::formation::strangers::Rank;
 use crate::name::Name;
 use crate::replica::{Event, Phase, Replica};
+use crate::service::{DRAINS, SERVICES};
 use crate::state::store::Store;
 use crate::state::store::claims::TOKEN_FLOOR;
-use crate::state::{Action, NODES};
+use crate::state::{Action, KeyRange, NODES};
 use crate::trouble::Trouble;
 use crate::wire::{Hello, Holds, Write, command, name};
 
@@ -91,9 +92,16 @@ impl Retirement {
 
 /// Whether a state holds nothing but the list of nodes.
 fn is_bare(store: &Store) -> bool {
+    is_bare_but_for(store, |_| false)
+}
+
+fn is_bare_but_for(store: &Store, is_dispensable: impl Fn(&Bytes) -> bool) -> bool {
     let is_presence =
         |key: &Bytes| key.starts_with(NODES) || *key == RETIRED || *key == TOKEN_FLOOR;
-    store.leases().len() == 0 && store.keys().all(is_presence)
+    store.leases().len() == 0
+        && store
+            .keys()
+            .all(|key| is_presence(key) || is_dispensable(key))
 }
 
 /// The name of a node of the other cluster, if the end of this one is the last thing written to a bare state.
@@ -311,15 +319,17 @@ impl Replica {
             return;
         }
         let leads = self.leads() && self.roll_call.applied_term == self.term();
-        if !leads || self.is_mixed() || !is_bare(&self.store) {
+        let records = [SERVICES, DRAINS].map(|prefix| KeyRange::Prefix(prefix.into()));
+        let is_record = |key: &Bytes| records.iter().any(|range| range.contains(key));
+        if !leads || self.is_mixed() || !is_bare_but_for(&self.store, is_record) {
             return;
         }
         let value = Bytes::copy_from_slice(other.as_str().as_bytes());
         self.retirement.propose_at = self.now + AGAIN;
-        self.propose_own(Write::Own(vec![Action::put(
-            Bytes::from_static(RETIRED),
-            value,
-        )]));
+        // The records of services outlast their leases, and the machines write them anew in the other cluster.
+        let mut actions = Vec::from(records.map(Action::Delete));
+        actions.push(Action::put(Bytes::from_static(RETIRED), value));
+        self.propose_own(Write::Own(actions));
     }
 
     /// Whether there has been no leader for so long that every lease has run out.

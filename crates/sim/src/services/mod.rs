@@ -1,0 +1,194 @@
+//! One service on a few machines: the rules of [`replica::Placement`] under faults, orders and late news.
+//!
+//! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
+//! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended.
+
+mod cluster;
+mod judge;
+mod machine;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use raft::Time;
+use replica::{Candidacy, LeaseId, ServiceKey, ServiceOrder};
+
+use crate::check::Checker;
+use crate::rng::Rng;
+use cluster::Cluster;
+use machine::Machine;
+
+const NAME: &str = "collector";
+
+/// For how long faults and orders come.
+const TROUBLE: Duration = Duration::from_secs(600);
+
+/// Lives through these seeds, and returns those that failed. A panic has said why.
+pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
+    let fails = |seed: &u64| std::panic::catch_unwind(|| Plant::new(*seed, traces).live()).is_err();
+    seeds.filter(fails).collect()
+}
+
+struct Plant {
+    rng: Rng,
+    now: Time,
+    cluster: Cluster,
+    machines: Vec<Machine>,
+    order: ServiceOrder,
+    /// Each start under a claim: when, and on which machine.
+    starts: Vec<(Time, usize)>,
+    token: u64,
+    /// For how long a program has worked, in all.
+    worked: Duration,
+    traces: bool,
+}
+
+impl Plant {
+    fn new(seed: u64, traces: bool) -> Plant {
+        let mut rng = Rng::new(seed);
+        let (keeps_running, has_check, has_old) =
+            (rng.chance(0.25), rng.chance(0.5), rng.chance(0.15));
+        let failback = rng.chance(0.5).then(|| Duration::from_secs(rng.below(30)));
+        let slowest = rng.spread(2_000, 400_000);
+        let machines = (0..rng.between(2, 5)).map(|number| {
+            let mut candidacy = Candidacy::new(format!("gw-{number}"));
+            candidacy.priority = 50 * rng.between(1, 3) as u32;
+            (
+                candidacy.failback,
+                candidacy.has_check,
+                candidacy.keeps_running,
+            ) = (failback, has_check, keeps_running);
+            Machine::new(candidacy, has_old && !keeps_running && number == 0)
+        });
+        Plant {
+            machines: machines.collect(),
+            cluster: Cluster::new(Rng::new(!seed), slowest),
+            rng,
+            now: Time(0),
+            order: ServiceOrder::default(),
+            starts: Vec::new(),
+            token: 0,
+            worked: Duration::ZERO,
+            traces,
+        }
+    }
+
+    fn live(mut self) {
+        for machine in &mut self.machines {
+            machine.boot(self.now);
+        }
+        while self.now < Time(0) + TROUBLE {
+            let pause = Duration::from_micros(self.rng.spread(1_000, 60_000_000));
+            self.run_for(pause);
+            self.strike();
+        }
+        // What is broken, unfit, drained, stopped or off stays so.
+        self.judge();
+    }
+
+    fn strike(&mut self) {
+        let (now, at) = (
+            self.now,
+            self.rng.below(self.machines.len() as u64) as usize,
+        );
+        let (machine, mends) = (&mut self.machines[at], self.rng.chance(0.6));
+        let name = machine.candidacy.machine.clone();
+        let what = match self.rng.below(8) {
+            0 if mends => machine.boot(now),
+            0 => machine.power_off(),
+            1 => machine.cut_off(
+                now,
+                Duration::from_micros(self.rng.spread(100_000, 20_000_000)),
+            ),
+            2 | 3 => machine.set_broken(
+                (!mends).then(|| Duration::from_micros(self.rng.spread(1_000, 20_000_000))),
+            ),
+            4 => machine.set_unfit(!mends),
+            5 => machine.step_down(now),
+            6 if !machine.is_old => {
+                machine.is_drained = !mends;
+                match mends {
+                    true => self.cluster.delete(&ServiceKey::drain(&name), now),
+                    false => drop(self.cluster.put(
+                        ServiceKey::drain(&name),
+                        "".into(),
+                        LeaseId::NONE,
+                        now,
+                    )),
+                }
+                "is drained or not"
+            }
+            _ => {
+                self.order.stopped = self.rng.chance(0.15);
+                self.order.target = mends.then(|| name.clone());
+                self.cluster
+                    .put_json(ServiceKey::Order, &self.order, LeaseId::NONE, now);
+                "is named in an order"
+            }
+        };
+        self.trace(|plant| format!("{name} {what} (mends: {mends}; {:?})", plant.order));
+    }
+
+    fn run_for(&mut self, span: Duration) {
+        let end = self.now + span;
+        for _ in 0..1_000_000 {
+            self.turn();
+            let wakes = self
+                .machines
+                .iter()
+                .filter_map(|machine| machine.next_turn(&self.cluster, self.now));
+            let next = wakes
+                .chain(self.cluster.next_expiry())
+                .min()
+                .map_or(end, |at| at.clamp(self.now, end));
+            if self.machines.iter().any(Machine::works) {
+                self.worked += next.since(self.now);
+            }
+            self.now = next;
+            if next == end {
+                return;
+            }
+        }
+        panic!(
+            "{}: the candidates never come to rest",
+            Checker::Convergence
+        );
+    }
+
+    fn turn(&mut self) {
+        self.cluster.expire(self.now);
+        for at in 0..self.machines.len() {
+            let Some(token) = self.machines[at].turn(&mut self.cluster, self.now) else {
+                continue;
+            };
+            self.trace(|_| format!("gw-{at} starts with token {token}"));
+            self.starts.push((self.now, at));
+            let claims = self
+                .machines
+                .iter()
+                .filter(|machine| machine.runs_under_claim());
+            assert!(
+                claims.count() == 1,
+                "{}: gw-{at} starts beside another",
+                Checker::LockExclusion
+            );
+            assert!(
+                token > self.token,
+                "{}: gw-{at} starts with the old token {token}",
+                Checker::LockTokens
+            );
+            self.token = token;
+        }
+    }
+
+    fn trace(&self, what: impl FnOnce(&Plant) -> String) {
+        if self.traces {
+            println!("{:10.3} {}", self.now.0 as f64 / 1e6, what(self));
+        }
+    }
+}
+
+#[test]
+fn fifty_seeds_hold() {
+    assert_eq!(run(0..50, false), [0; 0]);
+}
