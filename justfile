@@ -60,6 +60,10 @@ upgrade:
 singleton faults="100":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_SINGLETON_FAULTS={{faults}} cargo test --release -p mqraft --test singleton -- --nocapture
 
+# Three services on three machines under random faults and operator's commands: never twice, and working again.
+services faults="500" seed="1" lanes="4":
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_SERVICE_FAULTS={{faults}} MQRAFT_SERVICE_SEED={{seed}} MQRAFT_SERVICE_LANES={{lanes}} cargo test -p mqraft --test services -- --nocapture
+
 # Ten JSON clients while the leader is paused and cut off: no request done twice, no answer that is not so.
 requests faults="50" seed="1":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_REQUEST_FAULTS={{faults}} MQRAFT_REQUEST_SEED={{seed}} cargo test --release -p mqraft --test requests -- --nocapture

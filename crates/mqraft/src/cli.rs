@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::output::{self, Format};
 #[cfg(target_os = "linux")]
-use crate::run::watchdog;
+use crate::run::{check, watchdog};
 use crate::settings::LogFlags;
 
 /// The sources of settings, for `--help`.
@@ -115,6 +115,9 @@ pub(crate) enum Command {
     #[cfg(target_os = "linux")]
     #[command(name = watchdog::EXEC, hide = true)]
     Exec(watchdog::ExecArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = check::CHECK, hide = true)]
+    Check(check::HelperArgs),
     #[cfg(feature = "demo")]
     #[command(name = bench::OBSERVERS, hide = true)]
     Observers(bench::Observers),
@@ -178,7 +181,7 @@ impl Command {
             #[cfg(target_os = "linux")]
             Command::Lock(args) => return args.run(&context).await,
             #[cfg(target_os = "linux")]
-            Command::Watchdog(_) | Command::Exec(_) => {
+            Command::Watchdog(_) | Command::Exec(_) | Command::Check(_) => {
                 unreachable!("`main` runs these without a runtime")
             }
             #[cfg(not(target_os = "linux"))]

@@ -63,11 +63,13 @@ pub fn main() -> ExitCode {
     };
     let format = general.output;
     let command = match command {
-        // These two stand between mqraft and its program, and need no log and no runtime.
+        // These stand between mqraft and its program or a check, and need no log and no settings.
         #[cfg(target_os = "linux")]
         Command::Watchdog(args) => return run::watchdog::run(args),
         #[cfg(target_os = "linux")]
         Command::Exec(args) => return run::watchdog::exec(args),
+        #[cfg(target_os = "linux")]
+        Command::Check(args) => return args.run(),
         command => command,
     };
     let _flush = log::FlushAtEnd;

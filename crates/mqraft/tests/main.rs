@@ -27,6 +27,7 @@ mod operations;
 mod quiet;
 mod released;
 mod run;
+mod run_checks;
 mod run_demotion;
 mod run_family;
 mod run_node;

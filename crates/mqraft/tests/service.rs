@@ -123,7 +123,7 @@ fn each_kind_of_service_is_up_before_its_broker() {
     }
 }
 
-/// The program must neither answer in the place of `mqraft run` nor be taken for a service of its own.
+/// The program must not answer in the place of `mqraft run`: it has a socket of its own.
 #[test]
 fn systemd_sees_whether_the_program_runs_and_the_program_does_not_see_systemd() {
     let bench = bench_or_skip!();
@@ -141,8 +141,12 @@ fn systemd_sees_whether_the_program_runs_and_the_program_does_not_see_systemd() 
     eventually!(|| bench.path("seen").exists());
     let seen = fs::read_to_string(bench.path("seen")).unwrap();
     seen.assert_contains("MQRAFT_FENCING_TOKEN=");
-    seen.assert_lacks("NOTIFY_SOCKET");
-    seen.assert_lacks("WATCHDOG_");
+    seen.assert_lacks(&format!(
+        "NOTIFY_SOCKET={}\n",
+        bench.path("notify").display()
+    ));
+    seen.assert_contains("/mqraft-notify-");
+    seen.assert_lacks("WATCHDOG_PID");
     site.signal(Signal::TERM);
     manager.await_line(|line| line == "STOPPING=1");
     site.expect_exit(128 + 15);

@@ -13,6 +13,8 @@ use super::run_service::ServiceArgs;
 use crate::context::Context;
 use crate::exit::Failure;
 #[cfg(target_os = "linux")]
+use crate::run::check::{CheckArgs, Checks};
+#[cfg(target_os = "linux")]
 use crate::run::{self, Orphaned, Repeat, Settings, Wanted};
 use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
 
@@ -50,6 +52,9 @@ pub(crate) struct RunArgs {
     command: Vec<OsString>,
     #[command(flatten)]
     service: ServiceArgs,
+    #[cfg(target_os = "linux")]
+    #[command(flatten)]
+    checks: CheckArgs,
     #[command(flatten)]
     node_args: NodeArgs,
 }
@@ -103,7 +108,8 @@ impl RunArgs {
             .failover
             .as_ref()
             .map(|time| raft_over_mqtt::Failover::new(time.0));
-        let settings = Settings {
+        candidacy.has_check = self.checks.checks_program();
+        let mut settings = Settings {
             claim: Wanted::Election,
             name: self.name,
             node: machine,
@@ -111,6 +117,7 @@ impl RunArgs {
             on_demote: self.on_demote,
             blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(),
             candidacy: Some(candidacy),
+            checks: Checks::default(),
             failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
             grace: self.grace.map(|grace| grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),
@@ -128,6 +135,7 @@ impl RunArgs {
                 .await?;
             return Ok(ExitCode::SUCCESS);
         }
+        settings.checks = self.checks.resolve(&layer)?;
         match is_node {
             true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
             false => run::as_client(settings, Connection::resolve(&layer)?).await,
@@ -152,6 +160,7 @@ impl LockArgs {
             on_demote: None,
             blocks_on_failed_demotion: false,
             candidacy: None,
+            checks: Checks::default(),
             failover: None,
             grace: Some(self.grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),

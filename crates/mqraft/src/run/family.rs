@@ -98,6 +98,12 @@ pub(crate) fn with_descendants(roots: &[Process]) -> io::Result<Vec<Process>> {
     Ok(found)
 }
 
+/// Whether a living process stands below this one.
+pub(crate) fn is_descendant(pid: Pid) -> bool {
+    let parent = |pid: &Pid| Process::read(*pid).ok()??.parent;
+    std::iter::successors(parent(&pid), parent).any(|ancestor| ancestor == getpid())
+}
+
 /// This process.
 pub(crate) fn own() -> Option<Process> {
     Process::read(getpid()).ok()?

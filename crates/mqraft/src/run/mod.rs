@@ -11,10 +11,11 @@
 //! ```
 //!
 //! `contact.rs` reaches the cluster, through a client or through the node in this process. `timing.rs` has the
-//! deadlines, `family.rs` finds the processes. This file connects them:
+//! deadlines, `family.rs` finds the processes, `check` checks the program and the machine. This file connects them:
 //! it waits for whatever comes first, asks the supervisor and carries out what it says.
 
 mod attachment;
+pub(crate) mod check;
 mod claim;
 mod contact;
 mod family;
@@ -44,6 +45,7 @@ use crate::node::Running;
 use crate::service;
 use crate::settings::{Connection, NodeSettings};
 use attachment::Attachment;
+use check::{Monitor, Verdict};
 use claim::{Claim, Farewell};
 use contact::Contact;
 use guarded::Event;
@@ -115,6 +117,10 @@ async fn supervise(
         signals.catch_ctrl_z().map_err(deaf)?;
     }
     let candidate = settings.candidacy.clone().map(Candidate::new);
+    let monitor = Monitor::start(settings.checks.clone(), &settings.environment());
+    if let Some(candidate) = &candidate {
+        candidate.set_unfit(settings.checks.unfit_at_first());
+    }
     let claim = Claim::contend(Arc::clone(&contact), &settings, timing, candidate.clone());
     tracing::info!("waiting for {}", settings.claim_in_words());
     let rules = Rules {
@@ -134,6 +140,7 @@ async fn supervise(
         terminal,
         claim: Some(claim),
         candidate,
+        monitor,
         farewell: Farewell::default(),
         promotion: None,
         pending: VecDeque::new(),
@@ -157,6 +164,7 @@ struct Runner {
     claim: Option<Claim>,
     /// `None` for a lock.
     candidate: Option<Candidate>,
+    monitor: Monitor,
     farewell: Farewell,
     promotion: Option<Promotion>,
     /// Inputs that resulted from carrying out an output.
@@ -178,6 +186,9 @@ impl Runner {
                 promotion.close().await;
             }
             let outputs = self.supervisor.step(input, Moment::now());
+            if self.supervisor.stops_program() {
+                self.monitor.program_ending();
+            }
             self.tell();
             for output in outputs {
                 if let Output::Exit(code) = output {
@@ -214,6 +225,7 @@ impl Runner {
                 Input::Tick
             }
             () = timer => Input::Tick,
+            verdict = self.monitor.next() => self.on_verdict(verdict),
         })
     }
 
@@ -316,6 +328,13 @@ impl Runner {
         let is_stopping = self.supervisor.stops_program();
         let promotion = self.promotion.as_mut();
         let input = promotion.and_then(|promotion| promotion.on_event(event, is_stopping));
+        match (event, input, &self.promotion) {
+            (Event::Started(_), _, Some(promotion)) => {
+                self.monitor.program_started(&promotion.environment());
+            }
+            (_, Some(Input::Gone | Input::NotStarted), _) => self.monitor.program_gone(),
+            _ => {}
+        }
         let crash = match (event, input) {
             (Event::Exited { code, .. }, _) if code != 0 => Some(format!("exit code {code}")),
             (_, Some(Input::NotStarted)) => Some("the program could not be started".to_owned()),
@@ -341,6 +360,16 @@ impl Runner {
             candidate.unhealthy(why);
         }
         Input::Unhealthy
+    }
+
+    fn on_verdict(&self, verdict: Verdict) -> Input {
+        self.candidate
+            .iter()
+            .for_each(|candidate| verdict.tell(candidate));
+        match verdict {
+            Verdict::Unhealthy(_) => Input::Unhealthy,
+            _ => Input::Tick,
+        }
     }
 
     async fn carry_out(&mut self, output: Output) {
@@ -376,7 +405,8 @@ impl Runner {
     fn spawn(&mut self, grant: Grant, limits: Limits) {
         self.farewell.block = None;
         self.candidate.iter().for_each(Candidate::restarted);
-        let new = || Promotion::new(&self.settings, self.attachment, grant, limits);
+        let notify = self.monitor.variables();
+        let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
         let failed = self.promotion.get_or_insert_with(new).start();
         self.pending.extend(failed);
     }

@@ -35,9 +35,8 @@ pub(super) fn shell_line_fault(line: &OsStr) -> Option<String> {
     if let Some(why) = missing("sh") {
         return Some(why);
     }
-    let parsed = shell(&["-n".as_ref(), "-c".as_ref(), line])?;
-    if !parsed.status.success() {
-        return Some(String::from_utf8_lossy(&parsed.stderr).trim().to_owned());
+    if let Some(why) = shell_syntax_fault(line) {
+        return Some(why);
     }
     let word = first_word(line.to_str()?)?;
     let is_builtin = || {
@@ -45,6 +44,13 @@ pub(super) fn shell_line_fault(line: &OsStr) -> Option<String> {
         found.is_none_or(|found| found.status.success())
     };
     missing(word).filter(|_| word.contains('/') || !is_builtin())
+}
+
+/// The shell's message, if it cannot read the line.
+pub(super) fn shell_syntax_fault(line: &OsStr) -> Option<String> {
+    let parsed = shell(&["-n".as_ref(), "-c".as_ref(), line])?;
+    let message = String::from_utf8_lossy(&parsed.stderr);
+    (!parsed.status.success()).then(|| message.trim().to_owned())
 }
 
 fn shell(arguments: &[&OsStr]) -> Option<Output> {

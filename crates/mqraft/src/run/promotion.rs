@@ -7,6 +7,7 @@
 use std::io;
 
 use super::attachment::Attachment;
+use super::check::Environment;
 use super::family;
 use super::guarded::{Event, Guarded};
 use super::order::Order;
@@ -20,6 +21,8 @@ pub(super) struct Promotion {
     attachment: Attachment,
     grant: Grant,
     limits: Limits,
+    /// The variables for the program's `sd_notify`.
+    notify: Environment,
     watchdog: Option<Guarded>,
     stage: Stage,
     /// Whether a lost watchdog gets a successor at once. One for each start of the program, so that
@@ -47,12 +50,14 @@ impl Promotion {
         attachment: Attachment,
         grant: Grant,
         limits: Limits,
+        notify: Environment,
     ) -> Promotion {
         Promotion {
             settings: settings.clone(),
             attachment,
             grant,
             limits,
+            notify,
             watchdog: None,
             stage: Stage::Idle,
             may_replace: false,
@@ -243,7 +248,7 @@ impl Promotion {
             let watchdog = Guarded::spawn(
                 &self.settings,
                 self.attachment,
-                &self.environment(),
+                &[self.environment(), self.notify.clone()].concat(),
                 self.limits,
                 self.grant.token,
             )?;
@@ -252,12 +257,12 @@ impl Promotion {
         Ok(())
     }
 
-    fn environment(&self) -> [(&'static str, String); 4] {
-        [
-            ("MQRAFT_NAME", self.settings.name.clone()),
-            ("MQRAFT_NODE", self.settings.node.clone()),
+    /// The variables of the program, its checks and its demotion.
+    pub(super) fn environment(&self) -> Environment {
+        let of_grant = vec![
             ("MQRAFT_TERM", self.grant.term.to_string()),
             ("MQRAFT_FENCING_TOKEN", self.grant.token.to_string()),
-        ]
+        ];
+        [self.settings.environment(), of_grant].concat()
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::{Candidacy, Claim};
 
+use super::check::{Checks, Environment};
 use super::program::shell_line_fault;
 use super::supervisor::Repeat;
 use super::timing::{GRACE, Timing};
@@ -28,6 +29,7 @@ pub(crate) struct Settings {
     pub(crate) blocks_on_failed_demotion: bool,
     /// The place of an election's program; `None` for a lock.
     pub(crate) candidacy: Option<Candidacy>,
+    pub(crate) checks: Checks,
     pub(crate) failover: Option<Duration>,
     /// `None`: the default, or what follows from `failover`.
     pub(crate) grace: Option<Duration>,
@@ -46,6 +48,14 @@ impl Settings {
             Wanted::Election => Claim::Election { name, value },
             Wanted::Lock { permits, .. } => Claim::Lock { name, permits },
         }
+    }
+
+    /// The variables that a standby has too.
+    pub(super) fn environment(&self) -> Environment {
+        vec![
+            ("MQRAFT_NAME", self.name.clone()),
+            ("MQRAFT_NODE", self.node.clone()),
+        ]
     }
 
     /// The claim as messages name it.
