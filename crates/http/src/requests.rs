@@ -37,7 +37,9 @@ const EVENT_BYTES: usize = 96 << 10;
 const EVENTS: usize = 8;
 
 /// The operations that GET can ask for, with their fields in the query.
-const READS: [&str; 6] = ["get", "list", "watch", "elected", "leader", "members"];
+const READS: [&str; 7] = [
+    "get", "list", "watch", "elected", "leader", "members", "services",
+];
 
 /// The description of `/api`.
 const OPENAPI: &str = include_str!("../openapi.json");
@@ -72,7 +74,7 @@ impl Requests {
             (&Method::GET, op) if READS.contains(&op) => from_query(op, head),
             (&Method::POST, "") => read(body).await,
             _ => {
-                let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, elected, leader or members; /api/openapi.json describes them";
+                let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, elected, leader, members or services; /api/openapi.json describes them";
                 Err(refusal(StatusCode::NOT_FOUND, "not_found", message))
             }
         };

@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::bench;
 use crate::commands::{
     cluster_settings, doctor, homeassistant, init, key, keygen, leader, member, node, nodes, run,
-    snapshot, state, status, transfer,
+    service, snapshot, state, status, transfer,
 };
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
@@ -85,6 +85,8 @@ pub(crate) enum Command {
     #[cfg(feature = "http")]
     Ui(crate::commands::ui::Ui),
     Status(status::Status),
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
     Leader(leader::Leader),
     #[command(alias = "members")]
     Nodes(nodes::Nodes),
@@ -157,6 +159,7 @@ impl Command {
             #[cfg(feature = "http")]
             Command::Ui(args) => args.run(&context).await,
             Command::Status(args) => args.run(&context).await,
+            Command::Service(args) => args.run(&context).await,
             Command::Leader(args) => args.run(&context).await,
             Command::Nodes(args) => args.run(&context).await,
             Command::Member(args) => args.run(&context).await,

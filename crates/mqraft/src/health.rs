@@ -18,6 +18,8 @@ pub(crate) struct Answers<'a> {
     pub(crate) leader: Option<&'a str>,
     /// The voters that nodes wait for at the first start, by node.
     pub(crate) not_formed: &'a BTreeMap<String, Vec<String>>,
+    /// The faults of services, each with its remedy.
+    pub(crate) service_problems: &'a [String],
 }
 
 impl Answers<'_> {
@@ -33,7 +35,14 @@ impl Answers<'_> {
             has_problems: self.statuses.iter().any(|status| status.trouble.is_some()),
             nodes: self.statuses.len(),
         };
-        health.verdict()
+        let verdict = health.verdict();
+        if self.service_problems.is_empty() || verdict.condition == Condition::Down {
+            return verdict;
+        }
+        Verdict {
+            condition: Condition::Degraded,
+            reason: format!("{}; {}", self.service_problems.join("; "), verdict.reason),
+        }
     }
 }
 
@@ -141,7 +150,7 @@ pub(crate) fn problems(statuses: &[NodeStatus]) -> Vec<String> {
 /// How well a cluster is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
-    /// All voters are online, and no node reports a problem.
+    /// All voters are online, no node reports a problem, and no service has a fault.
     Ok,
     /// The cluster works, and something needs attention.
     Degraded,

@@ -30,6 +30,7 @@ mod run;
 mod screen;
 mod secret_file;
 mod service;
+mod service_table;
 mod settings;
 mod statuses;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{AgreedMembers, Client, NodeStatus};
+use raft_over_mqtt::{AgreedMembers, Client, NodeStatus, Services};
 
 use crate::exit::{Exit, Failure};
 
@@ -79,4 +79,17 @@ pub(crate) async fn agreed(client: &Client) -> Option<AgreedMembers> {
     let kv = client.kv().with_timeout(wait);
     let agreed = AgreedMembers::watch(&kv).await.ok();
     agreed.map(|(members, _)| members)
+}
+
+/// The services; `None` if no majority vouches for them. Only a leader that has answered is asked.
+pub(crate) async fn services(client: &Client, statuses: &[NodeStatus]) -> Option<Services> {
+    let (leader, _) = leader_of(statuses)?;
+    let leader = statuses.iter().find(|status| status.node == leader)?;
+    let wait = if leader.is_leader {
+        FIRST_WAIT
+    } else {
+        AGREED_WAIT
+    };
+    let kv = client.kv().with_timeout(client.status_wait(wait));
+    kv.watch_services().await.ok()
 }

@@ -34,6 +34,7 @@ mod run_node;
 mod run_service;
 mod run_stdin;
 mod service;
+mod service_commands;
 mod sessions;
 mod slow_disk;
 mod slow_link;

@@ -58,6 +58,8 @@ fn the_verdict_is_told_to_people_and_scripts() {
     eventually!(down, "{}", page(&bench));
     let lost = bench.run(&check).expect_exit(1);
     assert_eq!(lost.json()["verdict"], "down");
+    assert_eq!(lost.json().get("services"), Some(&Value::Null));
+    page(&bench).assert_contains("services: unknown");
     assert!(lost.stderr.is_empty(), "{lost:?}");
     let advice = "Start or reconnect a, with its own data directory.";
     eventually!(|| page(&bench).contains(advice), "{}", page(&bench));

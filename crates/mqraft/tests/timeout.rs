@@ -13,7 +13,7 @@ use testkit::{
 const SLACK: Duration = Duration::from_millis(1_500);
 
 /// Every command that asks a cluster.
-const COMMANDS: [&str; 26] = [
+const COMMANDS: [&str; 28] = [
     "status",
     "leader",
     "leader --watch",
@@ -23,6 +23,8 @@ const COMMANDS: [&str; 26] = [
     "member add gw-2",
     "transfer",
     "settings",
+    "service list",
+    "service stop pump",
     "put door open",
     "put door open --lease 1",
     "get door",

@@ -112,6 +112,7 @@ pub use recipes::contender::{Claim, Contender, Progress};
 pub use recipes::lock::{Held, LockToken};
 pub use recipes::service::candidate::Candidate;
 pub use recipes::service::operator::Services;
+pub use recipes::service::order::GivenOrder;
 pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::{
@@ -131,6 +132,7 @@ pub use replica::{CheckRules, Finding, Pulse, Tally, short_line};
 pub use replica::{
     Data, MAX_LOCK_NAME, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument,
 };
+pub use replica::{Order, OrderReport, Outcome};
 pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
 pub use state::kv::{Granted, Kv, Watch};
 pub use store::{OpenError, WriteError, leave_to_owner};

@@ -84,6 +84,7 @@ pub use service::{
     ServiceStatus, ServiceView, Standby, StandbyState, StartRecord,
 };
 pub use service::{CheckRules, Finding, Pulse, Tally, short_line};
+pub use service::{FollowUp, Order, OrderReport, Outcome};
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };

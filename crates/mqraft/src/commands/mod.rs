@@ -14,6 +14,7 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod run;
 mod run_service;
+pub(crate) mod service;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -3,22 +3,23 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use raft_over_mqtt::NodeStatus;
+use raft_over_mqtt::{NodeStatus, Services};
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::health::{self, Answers, Condition};
 use crate::output::{self, Format};
+use crate::service_table;
 use crate::settings::ConnectionArgs;
-use crate::statuses::{agreed, ask_all, leader_of};
+use crate::statuses::{agreed, ask_all, leader_of, services};
 
-/// Shows all nodes and whether the cluster is healthy.
+/// Shows the services, all nodes, and whether the cluster is healthy.
 #[derive(Args)]
 pub(crate) struct Status {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Ends with exit code 1 if the cluster is degraded or down, for scripts and monitoring.
+    /// Ends with exit code 1 if the cluster is degraded or down, or a service is down, failing or blocked.
     #[arg(long)]
     check: bool,
 }
@@ -36,20 +37,37 @@ impl Status {
             false => None,
         };
         let not_formed = client.not_formed();
-        let answers = Answers {
+        let mut answers = Answers {
             statuses: &statuses,
             leader: leader.as_deref(),
             not_formed: &not_formed,
+            service_problems: &[],
         };
+        let services = match answers.verdict().condition {
+            Condition::Down => None,
+            _ => services(&client, &statuses).await,
+        };
+        let listed = services.as_ref().map(Services::list);
+        let problems: Vec<String> = match &listed {
+            Some(listed) => listed.iter().filter_map(service_table::problem).collect(),
+            None => vec!["the services are unknown, since the leader did not answer".to_owned()],
+        };
+        answers.service_problems = &problems;
+        let is_formed = statuses.iter().any(|status| !status.voters.is_empty());
         let verdict = answers.verdict();
         output::answer(
             format,
-            || health::page(&answers, agreed.as_ref()),
+            || {
+                services_part(services.as_ref(), is_formed)
+                    + &health::page(&answers, agreed.as_ref())
+            },
             || {
                 json!({
                     "verdict": verdict.condition.as_str(),
                     "reason": verdict.reason,
                     "leader": leader,
+                    "services": listed,
+                    "drained": services.as_ref().map(Services::drained),
                     "nodes": statuses.iter().map(status_json).collect::<Vec<_>>(),
                 })
             },
@@ -58,6 +76,16 @@ impl Status {
             Condition::Degraded | Condition::Down if self.check => Err(Failure::negative()),
             _ => Ok(()),
         }
+    }
+}
+
+/// The top of the page; nothing for a cluster without services.
+fn services_part(services: Option<&Services>, is_formed: bool) -> String {
+    match services.map(|services| (services.list(), services.drained())) {
+        Some((listed, _)) if listed.is_empty() => String::new(),
+        Some((listed, drained)) => service_table::table(&listed, &drained) + "\n\n",
+        None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
+        None => String::new(),
     }
 }
 

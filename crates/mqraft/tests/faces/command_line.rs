@@ -47,12 +47,28 @@ pub(super) fn face(bench: &Bench) -> Face<'_> {
             },
             "elected" => format!("election {name}"),
             "members" => "member list".to_owned(),
+            "services" => "service list".to_owned(),
+            "remove" => format!("service remove {name}"),
+            op @ ("move" | "stop" | "start" | "drain" | "undrain") => {
+                let to = request["to"].as_str().map(|to| format!("--to {to}"));
+                let clear = if request["clear"] == true {
+                    "--clear"
+                } else {
+                    ""
+                };
+                let (machine, to) = (field("machine"), to.unwrap_or_default());
+                format!("service {op} {name} {machine} {to} {clear} --no-wait")
+            }
             "leases" => "lease list".to_owned(),
             "revoke" => format!("lease revoke {}", request["lease"]),
             op => format!("{op} {key} {value} {} {}", field("prefix"), field("to")),
         };
         let answer = bench.run(&format!("{words} -o json {}", bench.insecure()));
-        translated(&answer)
+        let mut answer = translated(&answer);
+        if let Some(services) = answer.get_mut("services").and_then(Value::as_array_mut) {
+            services.retain(|service| service["name"] == name);
+        }
+        answer
     })
 }
 

@@ -77,7 +77,15 @@ fn node(bench: &Bench, rights: &str) -> (Process, u16) {
     (node, port)
 }
 
-const OPERATOR: &str = "--request-write _/lease/ --request-write _/leader/";
+const OPERATOR: &str =
+    "--request-write _/lease/ --request-write _/leader/ --request-write _/service/";
+
+/// The service of the table, `pump`, once it runs on its only machine, `site-a`.
+fn service(bench: &Bench) -> Process {
+    let site = bench.launch("run --name pump --id site-a -- sleep 600");
+    site.expect_soon(|| bench.ask("service list").stdout.contains("running"));
+    site
+}
 
 fn over_http(port: u16, request: &Value) -> Value {
     let reply = http::ask(port, "", &request.to_string());
@@ -121,6 +129,7 @@ fn every_face_answers_the_table_alike() {
         return;
     };
     let (_node, port) = node(&bench, OPERATOR);
+    let _site = service(&bench);
     let mut faces: [(&str, Face); 5] = [
         ("the command line", command_line::face(&bench)),
         ("MQTT", Box::new(|request| over_mqtt(&bench, request))),

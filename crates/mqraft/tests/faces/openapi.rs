@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use testkit::{Bench, http};
 
-use super::{OPERATOR, node, over_http, table};
+use super::{OPERATOR, node, over_http, service, table};
 
 struct Description(Value);
 
@@ -97,6 +97,7 @@ fn is_of_type(value: &Value, name: &Value) -> bool {
 fn the_description_fits_the_server() {
     let bench = Bench::start();
     let (_node, port) = node(&bench, OPERATOR);
+    let _site = service(&bench);
     let description = Description(http::get(port, "/api/openapi.json").json());
     let (paths, post) = (
         &description.0["paths"],
@@ -143,6 +144,7 @@ fn the_description_fits_the_server() {
         "elected?name=pass",
         "leader?",
         "members?",
+        "services?name=pump",
     ];
     assert_eq!(paths.as_object().expect("paths").len(), 1 + queries.len());
     for query in queries {

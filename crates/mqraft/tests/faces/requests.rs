@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::{Bench, PATIENCE, wait_for};
 
-use super::{OPERATOR, has, node, over_http, over_mqtt};
+use super::{OPERATOR, has, node, over_http, over_mqtt, service};
 
 /// Runs the story over each way, on a cluster of its own.
 fn over_both(rights: &str, story: impl Fn(&Bench, &dyn Fn(Value) -> Value)) {
@@ -38,10 +38,32 @@ fn rights_end_with_the_listed_prefixes() {
             json!({ "op": "txn", "then": [{ "delete": "pass/", "prefix": true }] }),
             json!({ "op": "transfer" }),
             json!({ "op": "leases" }),
+            json!({ "op": "stop", "name": "pass" }),
+            json!({ "op": "move", "name": "pass" }),
+            json!({ "op": "drain", "machine": "gw-1" }),
         ] {
             assert_eq!(ask(request.clone())["error"], "forbidden", "{request}");
         }
         assert_eq!(run("get pass/leased").stdout.trim_end(), "x");
+    });
+}
+
+#[test]
+fn the_right_for_one_service_allows_no_other_and_no_drain() {
+    over_both("--request-write _/service/pump/", |bench, ask| {
+        let _site = service(bench);
+        assert_eq!(
+            ask(json!({ "op": "stop", "name": "pump" }))["ordered"],
+            true
+        );
+        let state = || ask(json!({ "op": "services" }))["services"][0]["state"].clone();
+        assert!(wait_for(PATIENCE, || state() == "stopped"));
+        for request in [
+            json!({ "op": "stop", "name": "pumps" }),
+            json!({ "op": "drain", "machine": "site-a" }),
+        ] {
+            assert_eq!(ask(request.clone())["error"], "forbidden", "{request}");
+        }
     });
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::{ApiAnswer, ApiError, Call, LeaseId};
+use replica::{ApiAnswer, ApiError, Call, LeaseId, Order};
 use serde_json::json;
 
 use crate::error::{Error, ErrorKind, Result};
@@ -41,6 +41,18 @@ pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
             answer.with("leases", listed).with("count", leases.len())
         }
         Call::Revoke(lease) => answer.with("revision", kv.revoke(*lease).await?.revision),
+        Call::Services(name) => {
+            let services = kv.watch_services().await?;
+            let mut listed = services.list();
+            listed.retain(|service| name.as_ref().is_none_or(|name| *name == service.name));
+            answer
+                .with("services", json!(listed))
+                .with("drained", json!(services.drained()))
+        }
+        Call::Order(order) => match kv.store_order(order.clone()).await? {
+            Order::Move { to, .. } => answer.with("ordered", true).with("target", to),
+            _ => answer.with("ordered", true),
+        },
     })
 }
 

@@ -9,16 +9,20 @@
 //! - `health`: when the results of checks make a program unhealthy;
 //! - `fitness`: how failures of a program count against a machine, and when they are forgiven;
 //! - `placement`: one candidate's decisions;
-//! - `status`: a service as operators see it.
+//! - `status`, `fault`: a service as operators see it;
+//! - `order`: an operator's orders, and whether one has been carried out.
 
+mod fault;
 mod fitness;
 mod health;
+mod order;
 mod placement;
 mod record;
 mod status;
 mod view;
 
 pub use health::{CheckRules, Finding, Pulse, Tally, short_line};
+pub use order::{FollowUp, Order, OrderReport, Outcome};
 pub use placement::{Candidacy, Decision, Placement, Seat};
 pub use record::{
     CandidateRecord, DEFAULT_PRIORITY, DRAINS, Fitness, Health, MoveReason, SERVICES, ServiceKey,

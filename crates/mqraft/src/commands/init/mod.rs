@@ -6,7 +6,7 @@
 
 mod cluster_key;
 mod config_file;
-mod paths;
+pub(crate) mod paths;
 mod service;
 
 use std::fs;

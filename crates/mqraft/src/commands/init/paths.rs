@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::exit::{Exit, Failure};
 
 /// Quotes a word for a shell, if it needs quotes.
-pub(super) fn for_shell(word: &str) -> String {
+pub(crate) fn for_shell(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

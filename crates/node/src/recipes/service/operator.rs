@@ -1,7 +1,7 @@
 //! What an operator does with services: read, move, stop and start them, and drain machines.
 //!
 //! An order is a key that outlasts every restart. The candidates carry it out, so each call returns before the
-//! service has moved: [`Kv::watch_services`] shows when it has.
+//! service has moved: [`Kv::order`] can wait for that.
 
 use std::collections::BTreeSet;
 
@@ -230,17 +230,16 @@ impl Kv {
 /// The machine for a move, or why there is none.
 fn choose_target(status: &ServiceStatus, to: Option<&str>) -> std::result::Result<String, String> {
     let name = &status.name;
-    let can_take = |state| matches!(state, StandbyState::Ready | StandbyState::Failed);
     let mut standbys = status.standbys.iter();
     let Some(to) = to else {
         let next =
-            standbys.find(|it| can_take(it.state) && Some(&it.machine) != status.machine.as_ref());
+            standbys.find(|it| it.can_take_over() && Some(&it.machine) != status.machine.as_ref());
         let none = || format!("service {name:?} has no standby that could take it");
         return next.map(|next| next.machine.clone()).ok_or_else(none);
     };
     match standbys.find(|standby| standby.machine == to) {
         _ if status.machine.as_deref() == Some(to) => Ok(to.to_owned()),
-        Some(standby) if can_take(standby.state) => Ok(to.to_owned()),
+        Some(standby) if standby.can_take_over() => Ok(to.to_owned()),
         Some(standby) => {
             let why = standby.why.as_ref().map(|why| format!(" ({why})"));
             let (state, why) = (standby.state, why.unwrap_or_default());

@@ -10,7 +10,7 @@ use crate::state::queue::Queue;
 ///
 /// A listed prefix allows the keys that begin with it, and each lock and election `NAME` where `NAME/` does. A prefix that
 /// begins with `_/` allows no key. It stands for locks (`_/lock/NAME/`), elections (`_/election/NAME/`), listing and
-/// revoking leases (`_/lease/`), or transfers of leadership (`_/leader/`).
+/// revoking leases (`_/lease/`), transfers of leadership (`_/leader/`), or orders for services (`_/service/NAME/`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteAccess {
     prefixes: Vec<Bytes>,

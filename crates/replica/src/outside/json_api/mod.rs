@@ -1,14 +1,15 @@
 //! The JSON vocabulary of docs/mqtt-api.md, for MQTT and HTTP alike.
 //!
-//! Any client that the broker lets publish may send anything here, without the cluster key. `request.rs` and `access.rs`
-//! are the whole of what such a client can do. There is no clock and no state in here; the caller bounds how often a
-//! client may ask.
+//! Any client that the broker lets publish may send anything here, without the cluster key. `request.rs`, `service.rs`
+//! and `access.rs` are the whole of what such a client can do. There is no clock and no state in here; the caller
+//! bounds how often a client may ask.
 
 mod access;
 mod answer;
 mod document;
 mod fitting;
 mod request;
+mod service;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -11,6 +11,8 @@ use serde_json::{Map, Value as Json};
 use super::access::WriteAccess;
 use super::answer::{Answer, ApiError};
 use super::document::{TransactionDocument, text_or_base64};
+use super::service::{MachineForm, MoveForm, ServiceForm, ServicesForm};
+use crate::service::Order;
 use crate::state::queue::Queue;
 use crate::state::{
     Action, Comparison, Condition, Cursor, KeyRange, LeaseId, MAX_ACTIONS, RESERVED, RangeRequest,
@@ -94,7 +96,34 @@ const OPERATIONS: &[(&str, Parser)] = &[
         access.check_right(LEASES)?;
         form(fields).map(|RevokeForm { lease }| Question::Call(Call::Revoke(LeaseId(lease))))
     }),
+    ("services", |fields, _| {
+        form(fields).map(|ServicesForm { name }| Question::Call(Call::Services(name)))
+    }),
+    ("move", |fields, access| {
+        order(form::<MoveForm>(fields)?.order(access)?)
+    }),
+    ("stop", |fields, access| {
+        order(Order::Stop(form::<ServiceForm>(fields)?.allowed(access)?))
+    }),
+    ("start", |fields, access| {
+        order(Order::Start(form::<ServiceForm>(fields)?.allowed(access)?))
+    }),
+    ("remove", |fields, access| {
+        order(Order::Remove(form::<ServiceForm>(fields)?.allowed(access)?))
+    }),
+    ("drain", |fields, access| {
+        order(Order::Drain(form::<MachineForm>(fields)?.allowed(access)?))
+    }),
+    ("undrain", |fields, access| {
+        order(Order::Undrain(
+            form::<MachineForm>(fields)?.allowed(access)?,
+        ))
+    }),
 ];
+
+fn order(order: Order) -> Result<Question, ApiError> {
+    Ok(Question::Call(Call::Order(order)))
+}
 
 /// A parsed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,6 +182,10 @@ pub enum Call {
     Leases,
     /// Ends a lease.
     Revoke(LeaseId),
+    /// Lists the services, or the one of this name.
+    Services(Option<String>),
+    /// Stores an operator's order.
+    Order(Order),
 }
 
 /// A place in a lock or an election that belongs to a named owner.

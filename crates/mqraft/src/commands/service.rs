@@ -1,0 +1,199 @@
+//! `mqraft service`.
+
+use clap::{Args, Subcommand};
+use raft_over_mqtt::{GivenOrder, Order, OrderReport, Outcome, ServiceState};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, printable};
+use crate::service_table;
+use crate::settings::{ConnectionArgs, Span};
+
+/// Lists, moves, stops and starts the programs of `mqraft run`, and drains machines.
+#[derive(Subcommand)]
+pub(crate) enum ServiceCommand {
+    /// Shows each service: its health, where it runs and since when, its standbys, and why it last moved.
+    List {
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Moves a service to another machine: stop, demote, release, start. From then on it runs there whenever that
+    /// machine is fit.
+    Move {
+        /// The service.
+        name: String,
+        /// The machine [default: the next standby]
+        #[arg(long, value_name = "MACHINE")]
+        to: Option<String>,
+        /// Forgets the last move instead, so that priorities count again.
+        #[arg(long, conflicts_with = "to")]
+        clear: bool,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Stops a service on all machines until `start`, also across restarts.
+    Stop {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Starts a stopped or blocked service, and lets machines on which it has failed try again.
+    Start {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Forgets a service that no machine offers any more.
+    Remove {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Moves all services off a machine, and keeps them off until `undrain`. A service without another machine stops.
+    Drain {
+        /// The machine.
+        machine: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Lets a drained machine take services again.
+    Undrain {
+        /// The machine.
+        machine: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+}
+
+/// The flags of a command that gives an order.
+#[derive(Args)]
+pub(crate) struct Giving {
+    /// How long to wait until the order has been carried out. After that it still stands, and the exit code is 5.
+    #[arg(long, value_name = "TIME", default_value = "5m")]
+    wait: Span,
+    /// Ends as soon as the cluster has stored the order.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl ServiceCommand {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let (order, giving) = match self {
+            ServiceCommand::List { connection } => return list(context, connection).await,
+            ServiceCommand::Remove { name, connection } => {
+                return give(context, Order::Remove(name), connection, None).await;
+            }
+            ServiceCommand::Move {
+                name,
+                clear: true,
+                giving,
+                ..
+            } => (Order::ClearMove(name), giving),
+            ServiceCommand::Move {
+                name, to, giving, ..
+            } => (Order::Move { service: name, to }, giving),
+            ServiceCommand::Stop { name, giving } => (Order::Stop(name), giving),
+            ServiceCommand::Start { name, giving } => (Order::Start(name), giving),
+            ServiceCommand::Drain { machine, giving } => (Order::Drain(machine), giving),
+            ServiceCommand::Undrain { machine, giving } => (Order::Undrain(machine), giving),
+        };
+        let wait = (!giving.no_wait).then_some(giving.wait);
+        give(context, order, giving.connection, wait).await
+    }
+}
+
+async fn list(context: &Context, connection: ConnectionArgs) -> Result<(), Failure> {
+    let found = context.kv(connection).await?.watch_services().await?;
+    let (all, drained) = (found.list(), found.drained());
+    let text = || {
+        if all.is_empty() && drained.is_empty() {
+            return "no services; `mqraft run` offers one".to_owned();
+        }
+        let problems = all.iter().filter_map(service_table::problem);
+        problems.fold(service_table::table(&all, &drained), |page, line| {
+            page + "\n" + &line
+        })
+    };
+    output::answer(
+        context.format,
+        text,
+        || json!({ "services": all, "drained": drained }),
+    )
+}
+
+async fn give(
+    context: &Context,
+    order: Order,
+    connection: ConnectionArgs,
+    wait: Option<Span>,
+) -> Result<(), Failure> {
+    let mut given = context.kv(connection).await?.order(order).await?;
+    if let Some(Span(limit)) = wait {
+        let Ok(settled) = tokio::time::timeout(limit, given.settled()).await else {
+            let lead_in = format!("the order stands, but was not carried out within {limit:?}");
+            let message = [lead_in]
+                .into_iter()
+                .chain(given.reports().iter().map(line));
+            return Err(Failure::new(Exit::OutcomeUnknown, joined(message, "; ")));
+        };
+        settled?;
+    }
+    let lines = given.reports().iter().map(line);
+    if given
+        .reports()
+        .iter()
+        .any(|it| it.outcome == Outcome::Failed)
+    {
+        return Err(Failure::new(Exit::Negative, joined(lines, "; ")));
+    }
+    let heading = heading(given.order(), wait.is_some()).map(|it| printable(&it));
+    let text = || joined(heading.into_iter().chain(lines), "\n");
+    output::answer(context.format, text, || answer_json(&given))
+}
+
+fn joined(parts: impl Iterator<Item = String>, separator: &str) -> String {
+    parts.collect::<Vec<_>>().join(separator)
+}
+
+/// What has become of one service.
+fn line(report: &OrderReport) -> String {
+    let OrderReport { service, text, .. } = report;
+    let needs_operator = matches!(service.state, ServiceState::Blocked | ServiceState::Down);
+    let remedy = match needs_operator && report.outcome != Outcome::Pending {
+        true => format!(" ({})", service_table::remedy(service)),
+        false => String::new(),
+    };
+    printable(&format!("service {:?} {text}{remedy}", service.name))
+}
+
+/// The line for the order itself, unless the report of its service says the same.
+fn heading(order: &Order, has_waited: bool) -> Option<String> {
+    Some(match order {
+        Order::Move { .. } | Order::Stop(_) | Order::Start(_) if has_waited => return None,
+        Order::Move { service, to } => {
+            format!("service {service:?} is to move to {}", to.as_deref()?)
+        }
+        Order::Stop(service) => format!("service {service:?} is to stop"),
+        Order::Start(service) => format!("service {service:?} is to start"),
+        Order::ClearMove(service) => format!("service {service:?} follows its priorities again"),
+        Order::Remove(service) => format!("service {service:?} is removed"),
+        Order::Drain(machine) if has_waited => format!("{machine} is drained"),
+        Order::Drain(machine) => format!("{machine} is to be drained"),
+        Order::Undrain(machine) => format!("{machine} takes services again"),
+    })
+}
+
+fn answer_json(given: &GivenOrder) -> Value {
+    let services: Vec<_> = given.reports().iter().map(|it| &it.service).collect();
+    let mut answer = json!({ "ordered": true, "services": services });
+    if let Order::Move { to, .. } = given.order() {
+        answer["target"] = json!(to);
+    }
+    answer
+}

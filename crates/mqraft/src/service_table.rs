@@ -1,0 +1,146 @@
+//! Services as `mqraft status` and `mqraft service list` print them: the table, and each fault with its remedy.
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use raft_over_mqtt::{ServiceState, ServiceStatus, Standby, StandbyState};
+
+use crate::commands::init::paths::for_shell;
+use crate::output::{self, printable};
+
+/// A row for each service, and below it why it last moved and what is wrong with its standbys.
+pub(crate) fn table(services: &[ServiceStatus], drained: &BTreeSet<String>) -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now_ms = u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+    let head = ["service", "state", "machine", "since", "standbys"];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    rows.extend(services.iter().map(|service| row(service, now_ms)));
+    let table = output::table(&rows);
+    let mut rows = table.lines().map(str::to_owned);
+    let mut lines: Vec<String> = rows.next().into_iter().collect();
+    for (row, service) in rows.zip(services) {
+        lines.push(row);
+        let notes = notes(service, now_ms).into_iter();
+        lines.extend(notes.map(|note| format!("  {}", printable(&note))));
+    }
+    if !drained.is_empty() {
+        let machines: Vec<String> = drained.iter().map(|machine| printable(machine)).collect();
+        lines.push(format!("drained: {}", machines.join(", ")));
+    }
+    lines.join("\n")
+}
+
+fn row(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
+    let standby = |standby: &Standby| match standby.state {
+        StandbyState::Ready => standby.machine.clone(),
+        state => format!("{} ({state})", standby.machine),
+    };
+    let standbys: Vec<String> = service.standbys.iter().map(standby).collect();
+    let since = match (service.since_ms, &service.machine) {
+        (Some(since_ms), _) => ago(since_ms, now_ms),
+        (None, Some(_)) => "unknown".to_owned(),
+        (None, None) => "-".to_owned(),
+    };
+    let cells = [
+        &service.name,
+        &service.state.to_string(),
+        service.machine.as_deref().unwrap_or("-"),
+        &since,
+        &match standbys.is_empty() {
+            true => "none".to_owned(),
+            false => standbys.join(", "),
+        },
+    ];
+    cells.map(printable).to_vec()
+}
+
+fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
+    let last_move = service.last_move.iter().map(|last| {
+        let verb = if last.from == last.to {
+            "started again on"
+        } else {
+            "moved to"
+        };
+        format!(
+            "{verb} {} {}: {}",
+            last.to,
+            ago(last.at_ms, now_ms),
+            last.text
+        )
+    });
+    let target = service.target.iter();
+    let target = target.map(|target| format!("prefers {target}, by an operator's move"));
+    let standbys = service
+        .standbys
+        .iter()
+        .filter(|standby| standby.why.is_some());
+    last_move
+        .chain(target)
+        .chain(standbys.map(Standby::in_words))
+        .collect()
+}
+
+/// An age in its two largest units. A time that is ahead of this machine's clock is now.
+fn ago(then_ms: u64, now_ms: u64) -> String {
+    let seconds = now_ms.saturating_sub(then_ms) / 1_000;
+    let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds}s ago"),
+        (0, 0, _) => format!("{minutes}m {}s ago", seconds % 60),
+        (0, ..) => format!("{hours}h {}m ago", minutes % 60),
+        _ => format!("{days}d {}h ago", hours % 24),
+    }
+}
+
+/// The fault of a service with its remedy, as one line.
+pub(crate) fn problem(service: &ServiceStatus) -> Option<String> {
+    let (fault, remedy) = (service.fault()?, remedy(service));
+    Some(printable(&format!(
+        "service {:?} {fault} ({remedy})",
+        service.name
+    )))
+}
+
+/// What an operator can do about the state of a service.
+pub(crate) fn remedy(service: &ServiceStatus) -> String {
+    let name = for_shell(&service.name);
+    let with_state = |state| {
+        service
+            .standbys
+            .iter()
+            .find(|standby| standby.state == state)
+    };
+    match service.state {
+        ServiceState::Blocked => {
+            format!("make sure that it has ended, then run `mqraft service start {name}`")
+        }
+        ServiceState::Down => match with_state(StandbyState::Drained) {
+            Some(drained) => format!(
+                "run `mqraft service undrain {}`",
+                for_shell(&drained.machine)
+            ),
+            None if with_state(StandbyState::Unfit).is_some() => {
+                "give a machine what the service requires".to_owned()
+            }
+            None => format!(
+                "start it on a machine, or if it is gone for good run `mqraft service remove {name}`"
+            ),
+        },
+        _ => "see the log of that machine".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_age_has_two_units_at_most() {
+        let ages = [0, 59, 61, 3_725, 93_600].map(|seconds| ago(0, seconds * 1_000));
+        assert_eq!(
+            ages,
+            ["0s ago", "59s ago", "1m 1s ago", "1h 2m ago", "1d 2h ago"]
+        );
+        assert_eq!(ago(5_000, 0), "0s ago");
+    }
+}
