@@ -4,7 +4,7 @@ const { isUtf8 } = require('node:buffer');
 const { once } = require('node:events');
 const { hostname } = require('node:os');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { RaftNode } = require('node-raft-over-mqtt');
+const { RaftError, RaftNode } = require('node-raft-over-mqtt');
 
 // Flows name this instance by it. Shells have it for themselves, and services not at all.
 process.env.HOSTNAME ||= hostname();
@@ -21,6 +21,23 @@ const list = (text) =>
     .split(',')
     .map((word) => word.trim())
     .filter(Boolean);
+
+/** How long the messages of a flow have to end before another instance takes over, in milliseconds. */
+const GRACE = 1_000;
+
+/** A field with a number that is not negative; `undefined` if it is empty. */
+function number(config, field) {
+  const text = String(config[field] ?? '').trim();
+  if (text === '') return undefined;
+  if (Number.isFinite(Number(text)) && Number(text) >= 0) return Number(text);
+  throw new RaftError({ code: 'OPTION', message: `${field} is a number, not ${JSON.stringify(text)}` });
+}
+
+/** A field with seconds. */
+function milliseconds(config, field) {
+  const seconds = number(config, field);
+  return seconds && seconds * 1_000;
+}
 
 /** A value as a payload: text, or the bytes of what is none. */
 const payloadOf = (value) => (value && isUtf8(value) ? String(value) : value);
@@ -73,6 +90,7 @@ module.exports = (RED) => {
     const options = Object.fromEntries(
       Object.entries(given).filter(([, value]) => value !== '' && value !== undefined),
     );
+    this.member = config.member;
     this.raft = new RaftNode(options);
     this.raft.setMaxListeners(0);
     // It is told below; without a listener it would end Node-RED.
@@ -151,6 +169,81 @@ module.exports = (RED) => {
     });
   }
   RED.nodes.registerType('raft-leader', Leader);
+
+  /** As {@link Leader}, for the winner of a named election. `msg.unfit` and `msg.stepDown` make it give way. */
+  function Election(config) {
+    RED.nodes.createNode(this, config);
+    const cluster = clusterOf(this, config);
+    if (!cluster) return;
+    const stop = new AbortController();
+    const { signal } = stop;
+    let [claim, unfit, standing] = [];
+    const show = () => {
+      if (claim) return this.status({ fill: 'green', shape: 'dot', text: 'elected' });
+      if (unfit) return this.status({ fill: 'red', shape: 'ring', text: `unfit: ${unfit}` });
+      return this.status({ fill: 'grey', shape: 'ring', text: 'standby' });
+    };
+    const tell = (held) => {
+      claim = held;
+      show();
+      this.send([null, { topic: config.election, payload: Boolean(held), token: held?.token }]);
+    };
+    const made = (async () => {
+      const grace = milliseconds(config, 'grace') ?? GRACE;
+      const options = { priority: number(config, 'priority'), failback: milliseconds(config, 'failback') };
+      return { grace, candidate: await cluster.raft.candidate(config.election ?? '', cluster.member, options) };
+    })();
+    // `stand` reports it.
+    made.catch(() => {});
+    const stand = async (begun) => {
+      const { grace, candidate } = await made;
+      await cluster.started;
+      begun();
+      show();
+      const work = async (held) => {
+        const lost = AbortSignal.any([signal, held.signal]);
+        if (lost.aborted) return;
+        tell(held);
+        if (!lost.aborted) await once(lost, 'abort');
+        tell(undefined);
+        // A flow cannot say when its messages have ended.
+        await sleep(grace, undefined, { signal }).catch(() => {});
+      };
+      for (;;) {
+        const held = await candidate._stand({ signal });
+        await work(held).finally(() => held.release().catch(() => {}));
+      }
+    };
+    const begin = () => {
+      tell(undefined);
+      standing = persist(this, signal, stand, (error) => !['OPTION', 'REFUSED'].includes(error.code));
+    };
+    waiting.add(begin);
+    this.on('input', async (message, send, done) => {
+      if (message.unfit === undefined && message.stepDown === undefined) {
+        if (claim?.isHeld) send([message, null]);
+        return done();
+      }
+      try {
+        const { candidate } = await made;
+        if (message.unfit !== undefined) {
+          unfit = message.unfit === true ? 'the flow says so' : message.unfit;
+          show();
+          await (unfit ? candidate.setUnfit(unfit) : candidate.setFit());
+        }
+        if (message.stepDown) await candidate.stepDown();
+        done();
+      } catch (error) {
+        done(error);
+      }
+    });
+    this.on('close', (done) => {
+      waiting.delete(begin);
+      stop.abort();
+      Promise.resolve(standing).finally(done);
+    });
+  }
+  RED.nodes.registerType('raft-election', Election);
 
   /** A node that does something with each message; failures go to `catch` nodes. */
   function register(type, act) {

@@ -3,13 +3,19 @@
 //! A task holds it until it is released. So a hand-over of the lead waits for the work that it protects, even
 //! though the language that does the work never holds the claim itself.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use raft_over_mqtt::{Error, Held, Leadership};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
+use crate::candidate::Turn;
 use crate::node::RELINQUISH;
+
+/// How long a release waits until the other candidates have been told its reason.
+const FAREWELL: Duration = Duration::from_millis(500);
 
 type Released = oneshot::Sender<Result<(), Error>>;
 
@@ -19,6 +25,7 @@ pub(crate) struct Claim {
     lost: watch::Receiver<bool>,
     release: oneshot::Sender<Released>,
     holding: Weak<dyn Holding>,
+    will_release: Arc<AtomicBool>,
 }
 
 /// The leadership or place that the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
@@ -45,20 +52,34 @@ impl Claim {
         let holding = Arc::downgrade(&leadership);
         let (claim, lost, release) = Claim::new(token, holding);
         tokio::spawn(async move {
-            let asked = until_released(leadership.lost(), &lost, release).await;
+            let asked = until_released(leadership.lost(), async {}, &lost, release).await;
             drop(taken(leadership).await);
             answer(asked, Ok(()));
         });
         claim
     }
 
-    pub(crate) fn on_place(held: Held) -> Claim {
+    pub(crate) fn on_place(held: Held, mut turn: Option<Turn>) -> Claim {
         let token = held.token().value();
         let held = Arc::new(held);
         let holding = Arc::downgrade(&held);
         let (claim, lost, release) = Claim::new(token, holding);
+        let will_release = Arc::clone(&claim.will_release);
         tokio::spawn(async move {
-            let asked = until_released(held.lost(), &lost, release).await;
+            let losing = async {
+                held.lost().await;
+                // After a loss the candidate may stand again at once; after a dismissal only once it has released.
+                turn.take_if(|_| !held.is_held());
+            };
+            let overtime = async {
+                if will_release.load(Ordering::Relaxed) {
+                    held.ended().await;
+                }
+            };
+            let asked = until_released(losing, overtime, &lost, release).await;
+            if let Some(turn) = &turn {
+                let _ = timeout(FAREWELL, turn.candidate.shut_down()).await;
+            }
             // Its session has nothing else: dropped with it, it ends.
             let held = taken(held).await;
             // A lost claim has nothing to release: no request is sent, which an outage would delay.
@@ -83,6 +104,7 @@ impl Claim {
             lost,
             release,
             holding,
+            will_release: Arc::default(),
         };
         (claim, is_lost, released)
     }
@@ -95,6 +117,11 @@ impl Claim {
     pub(crate) fn is_held(&self) -> bool {
         let is_held = |holding: Arc<dyn Holding>| holding.is_held();
         !*self.lost.borrow() && self.holding.upgrade().is_some_and(is_held)
+    }
+
+    /// The program releases it after its work, so a candidate that has to give way waits for that, however long.
+    pub(crate) fn will_release(&self) {
+        self.will_release.store(true, Ordering::Relaxed);
     }
 
     /// Tells when it is lost or given back.
@@ -123,16 +150,24 @@ async fn taken<T>(mut holding: Arc<T>) -> T {
 }
 
 /// Waits until the claim is to be released, and tells of its loss meanwhile. A program may well forget what is lost:
-/// after the time that it has to stop its work it holds nothing any more.
+/// after the time that it has to stop its work, and after `overtime`, it holds nothing any more.
 async fn until_released(
     losing: impl Future<Output = ()>,
+    overtime: impl Future<Output = ()>,
     is_lost: &watch::Sender<bool>,
     mut release: oneshot::Receiver<Released>,
 ) -> Option<Released> {
     let asked = tokio::select! {
         () = losing => {
             is_lost.send_replace(true);
-            timeout(RELINQUISH, release).await.ok()?
+            let forgotten = async {
+                tokio::time::sleep(RELINQUISH).await;
+                overtime.await;
+            };
+            tokio::select! {
+                asked = release => asked,
+                () = forgotten => return None,
+            }
         }
         asked = &mut release => asked,
     };
@@ -149,8 +184,6 @@ fn answer(asked: Option<Released>, released: Result<(), Error>) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
     use super::*;
 
     struct Expires(AtomicBool);

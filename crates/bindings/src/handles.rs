@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use raft_over_mqtt::{Cluster, Error, JsonApi, Watch};
 
+use crate::candidate::Entrant;
 use crate::claim::Claim;
 use crate::failure::Failure;
 use crate::lock;
@@ -19,6 +20,7 @@ pub(crate) enum Handle {
     Watch(Arc<tokio::sync::Mutex<Watch>>, u64),
     /// Taken out when it is released.
     Claim(Arc<Mutex<Option<Claim>>>),
+    Candidate(Entrant),
     Session(Arc<Session>),
 }
 
@@ -40,7 +42,7 @@ impl Handle {
                     claim.release().await?;
                 }
             }
-            Handle::Watch(..) => {}
+            Handle::Watch(..) | Handle::Candidate(_) => {}
         }
         Ok(())
     }
@@ -71,6 +73,13 @@ impl Handles {
             Some(Handle::Cluster(_, Some(node))) => Ok(node),
             Some(Handle::Watch(_, owner)) => self.node(owner),
             _ => Err(Failure::closed("the node")),
+        }
+    }
+
+    pub(crate) fn entrant(&self, number: u64) -> Result<Entrant, Failure> {
+        match self.get(number) {
+            Some(Handle::Candidate(entrant)) => Ok(entrant),
+            _ => Err(Failure::closed("the candidate")),
         }
     }
 

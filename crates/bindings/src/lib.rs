@@ -11,6 +11,7 @@
 //! ```
 
 mod answer;
+mod candidate;
 mod claim;
 mod data;
 mod engine;

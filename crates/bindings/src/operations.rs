@@ -11,6 +11,7 @@ use raft_over_mqtt::{
 };
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
+use crate::candidate::Entrant;
 use crate::claim::Claim;
 use crate::data::{Millis, Sum};
 use crate::failure::Failure;
@@ -181,20 +182,41 @@ pub(crate) async fn carry_out(
                     },
                 }
             };
-            return Ok(claimed(Claim::on_place(held), number));
+            return Ok(claimed(Claim::on_place(held, None), number));
         }
         Operation::Campaign {
             name,
             value: Data(value),
             ttl,
             patient,
+            candidate,
         } => {
             let mut contender =
                 contend(&kv()?, raft_over_mqtt::Claim::Election { name, value }, ttl);
             if !patient {
                 contender = contender.failing_at_first();
             }
-            return Ok(claimed(Claim::on_place(contender.next().await?), number));
+            let mut turn = None;
+            if let Some(candidate) = candidate {
+                let turn = turn.insert(handles.entrant(candidate)?.turn().await);
+                contender = contender.as_candidate(&turn.candidate);
+            }
+            return Ok(claimed(Claim::on_place(contender.next().await?, turn), number));
+        }
+        Operation::Candidate(options) => return made(Handle::Candidate(Entrant::new(options)?)),
+        Operation::SetUnfit { why } => {
+            handles.entrant(on)?.candidate.set_unfit(why.as_deref());
+            Answer::Nothing
+        }
+        Operation::StepDown => {
+            handles.entrant(on)?.candidate.step_down();
+            Answer::Nothing
+        }
+        Operation::WillRelease => {
+            if let Some(Handle::Claim(claim)) = handles.get(on) {
+                lock(&claim).iter().for_each(Claim::will_release);
+            }
+            Answer::Nothing
         }
         Operation::Lost => {
             if let Some(Handle::Claim(claim)) = handles.get(on) {

@@ -3,6 +3,7 @@
 use raft_over_mqtt::{Data, TransactionDocument};
 use serde::Deserialize;
 
+use crate::candidate::CandidateOptions;
 use crate::data::{Millis, Range};
 use crate::options::Options;
 
@@ -108,7 +109,17 @@ pub(crate) enum Operation {
         ttl: Option<Millis>,
         #[serde(default)]
         patient: bool,
+        /// The handle of a candidate, which makes the election a service.
+        candidate: Option<u64>,
     },
+    Candidate(CandidateOptions),
+    /// Declares a candidate unfit, or without a reason fit again.
+    SetUnfit {
+        why: Option<String>,
+    },
+    StepDown,
+    /// Promises that a claim will be released. A candidate that has to give way then keeps it until that release.
+    WillRelease,
     /// Waits until a claim is lost.
     Lost,
     Release,

@@ -106,6 +106,8 @@ lock/mod.rs   term                - the token alone decides
 lock/mod.rs   until               - as `remaining`
 lock/mod.rs   is_held             isHeld
 lock/mod.rs   lost                signal
+lock/mod.rs   dismissed           signal
+lock/mod.rs   ended               signal
 lock/mod.rs   session             - each lock has a session of its own
 lock/mod.rs   release             release
 lock/mod.rs   lock                lock
@@ -117,6 +119,9 @@ lock/mod.rs   elected             elected
 lock/mod.rs   lock_holder         - of use to operators alone
 lock/mod.rs   watch_election      - whileElected and elected answer what it was wanted for
 contender.rs  while_elected       whileElected
+contender.rs  while_elected_as    whileElected
+contender.rs  as_candidate        candidate
+contender.rs  with_renewals       - for `mqraft run --failover`
 contender.rs  contend             lock
 contender.rs  next                lock
 contender.rs  or_longer           - the default of `ttl`
@@ -124,6 +129,33 @@ contender.rs  failing_at_first    - lock and campaign do so
 contender.rs  set_ttl             - for `mqraft run`
 contender.rs  step                - as `set_ttl`
 contender.rs  try_step            tryLock
+service/candidate.rs new          candidate
+service/candidate.rs set_unfit    setUnfit
+service/candidate.rs step_down    stepDown
+service/candidate.rs shut_down    release
+service/candidate.rs healthy      - for the checks of `mqraft run`; a program judges itself, and calls setUnfit
+service/candidate.rs unhealthy    - as `healthy`
+service/candidate.rs crashed      - as `healthy`
+service/candidate.rs restarted    - as `healthy`
+service/candidate.rs set_kept     - for `mqraft run --on-outage keep`
+service/candidate.rs superseded   - as `set_kept`
+service/operator.rs  services     request
+service/operator.rs  service      request
+service/operator.rs  list         request
+service/operator.rs  drained      request
+service/operator.rs  move_service request
+service/operator.rs  clear_move   request
+service/operator.rs  stop_service request
+service/operator.rs  start_service request
+service/operator.rs  remove_service request
+service/operator.rs  drain        request
+service/operator.rs  undrain      request
+service/operator.rs  block_service - for `mqraft run --on-demote-failure`
+service/operator.rs  watch_services - for dashboards; any MQTT client has the retained topics
+service/operator.rs  changed      - as `watch_services`
+service/order.rs     order        - for operators: `mqraft service` waits for an order
+service/order.rs     settled      - as `order`
+service/order.rs     reports      - as `order`
 session.rs    begin               grant
 session.rs    lease               lease
 session.rs    ttl                 ttl

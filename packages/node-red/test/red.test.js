@@ -102,7 +102,7 @@ function closed(listener) {
 }
 
 /** Makes nodes of the package as Node-RED does, and notes what they tell. */
-function standIn() {
+function standIn(events = new EventEmitter()) {
   const [types, nodes] = [{}, {}];
   const createNode = (node, { id }) => {
     nodes[id] = node;
@@ -119,7 +119,7 @@ function standIn() {
   };
   const registerType = (name, type) => Object.assign(types, { [name]: type });
   require('node-red-contrib-raft-over-mqtt/raft.js')({
-    events: new EventEmitter(),
+    events,
     nodes: { createNode, registerType, getNode: (id) => nodes[id] },
   });
   return (type, config) => new types[type](config);
@@ -173,4 +173,37 @@ test('a member that cannot start yet starts later, and a watch that fails reads 
   await watch.close();
   await cluster.close();
   assert.deepEqual([...cluster.errors.slice(1), ...watch.errors], ['changes are no longer kept']);
+});
+
+test('an election passes messages where it is won, and gives way when the flow says so', async () => {
+  const [broker, events] = [await mosquitto(), new EventEmitter()];
+  const create = standIn(events);
+  const options = { broker: broker.url, cluster: 'one', dataDir: temporary() };
+  const cluster = create('raft-cluster', { id: 'cluster', member: 'x', voters: 'x', ...options });
+  const config = { cluster: 'cluster', election: 'pump', priority: '150', failback: '0', grace: '0.1' };
+  const election = create('raft-election', { id: 'election', ...config });
+  const wrong = create('raft-election', { id: 'wrong', ...config, priority: 'high' });
+  events.emit('flows:started');
+  const isTold = (what) => until(`it is told ${what}`, () => election.sent.at(-1)[1].payload === what);
+  const passed = async () => (await election.take({ payload: 7 }))?.[0].payload;
+  await isTold(true);
+  assert.equal(await passed(), 7);
+  assert.deepEqual(wrong.errors, ['priority is a number, not "high"']);
+
+  const other = cluster.raft.campaign('pump', 'other', { priority: 100 });
+  await election.take({ unfit: 'no adapter' });
+  const claim = await other;
+  assert.equal(await passed(), undefined);
+  assert.equal(election.shown.text, 'unfit: no adapter');
+  await election.take({ unfit: false });
+  await until('the other has to give way', () => claim.signal.aborted);
+  await claim.release();
+  await isTold(true);
+  await election.take({ stepDown: true });
+  await until('it has won again', () => election.sent.length === 6);
+  assert.equal(election.sent.map(([, told]) => told.payload).join(), 'false,true,false,true,false,true');
+  await election.close();
+  assert.equal(await cluster.raft.elected('pump'), null);
+  await cluster.close();
+  assert.deepEqual(election.errors, []);
 });

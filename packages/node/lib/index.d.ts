@@ -216,6 +216,29 @@ export interface LockOptions extends Cancel {
   permits?: number;
 }
 
+/** With `priority`, `failback` or `permanent` an election is a service, which `mqraft service` lists and moves. */
+export interface ElectionOptions extends Omit<LockOptions, 'permits'> {
+  /** Of the fit standbys the one with the highest wins; 100 by default. */
+  priority?: number;
+  /** The service moves to a higher priority once that has been fit for so many milliseconds. By default it stays. */
+  failback?: number;
+  /** The service stays listed, as down, when its last candidate has gone, until `mqraft service remove`. */
+  permanent?: boolean;
+}
+
+/** A candidate of a service. It stands once at a time. */
+export interface Candidate {
+  /** Waits until it has won. If it has to give way, release the claim within 10 s; after that it is released for you. */
+  campaign(options?: Cancel): Promise<Claim>;
+  /** As {@link State.whileElected}. If it has to give way, the next one starts only after `work` has ended. */
+  whileElected<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
+  /** Gives way, and wins no more until {@link setFit}. Operators see the reason. */
+  setUnfit(why: string): Promise<void>;
+  setFit(): Promise<void>;
+  /** Gives way, and lets others come first for a minute. If there is no other, it wins again. */
+  stepDown(): Promise<void>;
+}
+
 export interface Member {
   name: string;
   voter: boolean;
@@ -255,14 +278,16 @@ declare class State<Events extends Record<keyof Events, unknown[]>> extends Even
   /** Takes it if it is free. */
   tryLock(name: string, options?: LockOptions): Promise<Claim | null>;
   /** Stands in a named election until it is won, as in {@link lock}; `value` is what others see of the winner. */
-  campaign(name: string, value: Data, options?: Omit<LockOptions, 'permits'>): Promise<Claim>;
+  campaign(name: string, value: Data, options?: ElectionOptions): Promise<Claim>;
+  /** Makes a candidate of the service `name`, which can declare itself unfit or step down. It does not stand yet. */
+  candidate(name: string, machine: string, options?: ElectionOptions): Promise<Candidate>;
   elected(name: string, options?: RequestOptions): Promise<{ value: Buffer; token: number } | null>;
   /** As {@link RaftNode.whileLeader}, for the winner of a named election. While no leader answers it goes on trying. */
   whileElected<T>(
     name: string,
     value: Data,
     work: (signal: AbortSignal, token: number) => T | Promise<T>,
-    options?: Omit<LockOptions, 'permits'>,
+    options?: ElectionOptions,
   ): Promise<T>;
   members(options?: Cancel): Promise<{ leader: string; members: Member[] }>;
   /** Any JSON request of docs/mqtt-api.md but `watch`, as in `{ op: 'leases' }`. An answer with `error` rejects. */

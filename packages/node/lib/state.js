@@ -57,6 +57,11 @@ class Claim {
     return !this.#lost.signal.aborted && native().isHeld(this.#handle);
   }
 
+  /** Promises a call of `release()`, so that a candidate that has to give way is not released by itself. */
+  _willRelease() {
+    native().ask({ op: 'willRelease', on: this.#handle });
+  }
+
   /** Leaves it to the next. */
   async release() {
     await ask({ op: 'release', on: this.#handle });
@@ -64,6 +69,61 @@ class Claim {
 
   async [asyncDispose]() {
     await this.release();
+  }
+}
+
+/** The options that make an election a service. */
+const CANDIDACY = ['priority', 'failback', 'permanent'];
+
+const isService = (options) => CANDIDACY.some((name) => options[name] !== undefined);
+
+const forgotten = new FinalizationRegistry((handle) => native().close(handle));
+
+/** A candidate of a service: an election with priorities, fitness and an operator's orders. */
+class Candidate {
+  #state;
+  #request;
+  /** Settled once the last declaration is: they take effect in the order of the calls. */
+  #last = Promise.resolve();
+
+  constructor(state, request) {
+    this.#state = state;
+    this.#request = request;
+    forgotten.register(this, request.candidate);
+  }
+
+  async campaign(options) {
+    return new Claim(await this.#state._ask(this.#request, options));
+  }
+
+  async whileElected(work, options) {
+    const given = known(options, []);
+    return whileHeld(() => this._stand(given), work, given.signal);
+  }
+
+  /** Stands until it has won, also while no leader answers. The caller has to release the claim. */
+  async _stand(options) {
+    const claim = await this.#state._stand(this.#request, options);
+    claim._willRelease();
+    return claim;
+  }
+
+  async setUnfit(why) {
+    await this.#declare({ op: 'setUnfit', why: String(why ?? 'the program says so') });
+  }
+
+  async setFit() {
+    await this.#declare({ op: 'setUnfit' });
+  }
+
+  async stepDown() {
+    await this.#declare({ op: 'stepDown' });
+  }
+
+  #declare(request) {
+    const done = this.#last.then(() => ask({ ...request, on: this.#request.candidate }));
+    this.#last = done.catch(() => {});
+    return done;
   }
 }
 
@@ -205,7 +265,15 @@ class State extends EventEmitter {
   }
 
   async campaign(name, value, options) {
-    return new Claim(await this._ask({ op: 'campaign', name, value }, options, ['ttl']));
+    const { signal, ...given } = known(options, ['ttl', ...CANDIDACY]);
+    if (isService(given)) return (await this.candidate(name, value, given)).campaign({ signal });
+    return new Claim(await this._ask({ op: 'campaign', name, value, ttl: given.ttl }, { signal }));
+  }
+
+  async candidate(name, machine, options) {
+    const { signal, ttl, ...candidacy } = known(options, ['ttl', ...CANDIDACY]);
+    const { handle } = await ask({ op: 'candidate', machine, ...candidacy }, { signal });
+    return new Candidate(this, { op: 'campaign', name, value: machine, ttl, candidate: handle });
   }
 
   async elected(name, options) {
@@ -213,12 +281,16 @@ class State extends EventEmitter {
   }
 
   async whileElected(name, value, work, options) {
-    const given = known(options, ['ttl']);
-    const campaign = () => this._ask({ op: 'campaign', name, value, patient: true }, given, ['ttl']);
+    const { signal, ...given } = known(options, ['ttl', ...CANDIDACY]);
+    if (isService(given)) return (await this.candidate(name, value, given)).whileElected(work, { signal });
+    return whileHeld(() => this._stand({ op: 'campaign', name, value, ttl: given.ttl }, { signal }), work, signal);
+  }
+
+  /** Stands in an election until it is won, also while no leader answers. */
+  async _stand(request, options) {
     // A node keeps the process alive, or is told not to. For a client its work does, and a lock that is just taken not.
     const background = this.keepsAlive !== undefined;
-    const claiming = async () => new Claim(await campaign(), { background, closed: this._closed });
-    return whileHeld(claiming, work, given.signal);
+    return new Claim(await this._ask({ ...request, patient: true }, options), { background, closed: this._closed });
   }
 
   async members(options) {

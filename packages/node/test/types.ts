@@ -19,6 +19,11 @@ export async function modern(signal: AbortSignal): Promise<void> {
   const sum: number = await node.add('sum', 2n ** 60n);
   const count: number = await node.whileLeader(async (until, token) => (until.aborted ? 0 : token));
   await using lock = await node.lock('press-7', { signal });
+  const candidate = await node.candidate('pump', 'gw-1', { priority: 150, failback: 30_000 });
+  await candidate.whileElected(() => candidate.setUnfit('no adapter'), { signal });
+  await node.whileElected('fan', 'gw-1', () => candidate.stepDown(), { priority: 150 });
+  // @ts-expect-error: a lock has no priority.
+  await node.lock('press-7', { priority: 150 });
   await node.txn({
     if: [{ key: 'a', absent: true }],
     then: [{ put: 'a', value: `${door}${bytes}${count}${sum}${lock.token}` }, { add: 'b' }, { add: 'c', delta: -1 }],

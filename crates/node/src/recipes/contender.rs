@@ -257,22 +257,64 @@ impl Kv {
         name: &str,
         value: impl Into<Bytes>,
         ttl: Duration,
-        mut work: F,
+        work: F,
     ) -> Result<T>
     where
         F: FnMut(Arc<Held>) -> W,
         W: Future<Output = T>,
     {
         let (name, value) = (name.to_owned(), value.into());
-        let mut contender = self.contend(Claim::Election { name, value }, ttl);
+        self.contend(Claim::Election { name, value }, ttl).while_held(work).await
+    }
+
+    /// [`Kv::while_elected`] for a [`Candidate`] of a service, whose machine is what others see of the winner. The
+    /// future of `work` is also dropped when the candidate has to give way, and the next one starts after that.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    /// use raft_over_mqtt::{Candidacy, Candidate};
+    ///
+    /// # async fn collect() {}
+    /// # async fn example(kv: raft_over_mqtt::Kv) -> raft_over_mqtt::Result<()> {
+    /// let mut candidacy = Candidacy::new("gw-1");
+    /// candidacy.priority = 150;
+    /// let candidate = Candidate::new(candidacy); // a clone can call `set_unfit` or `step_down`
+    /// kv.while_elected_as("collector", &candidate, Duration::from_secs(5), |_| collect()).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Kv::while_elected`].
+    pub async fn while_elected_as<F, W, T>(
+        &self,
+        name: &str,
+        candidate: &Candidate,
+        ttl: Duration,
+        work: F,
+    ) -> Result<T>
+    where
+        F: FnMut(Arc<Held>) -> W,
+        W: Future<Output = T>,
+    {
+        let (name, value) = (name.to_owned(), candidate.machine().into());
+        let contender = self.contend(Claim::Election { name, value }, ttl);
+        contender.as_candidate(candidate).while_held(work).await
+    }
+}
+
+impl Contender {
+    async fn while_held<W: Future>(mut self, mut work: impl FnMut(Arc<Held>) -> W) -> Result<W::Output> {
         loop {
-            let held = Arc::new(contender.next().await?);
+            let held = Arc::new(self.next().await?);
             let working = work(Arc::clone(&held));
             let done = tokio::select! {
                 biased;
                 () = held.lost() => None,
                 done = working => Some(done),
             };
+            if let (Some(candidate), Some(_)) = (&self.candidate, &done) {
+                candidate.shut_down().await;
+            }
             // A lease that cannot be revoked now expires.
             let _ = held.session().end().await;
             if let Some(done) = done {

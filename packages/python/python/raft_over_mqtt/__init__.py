@@ -5,7 +5,7 @@ Everything here is for `asyncio`; :mod:`raft_over_mqtt.sync` has the same for pr
 
 from ._native import generate_key
 from ._node import ActiveNode, RaftClient, RaftNode, Status
-from ._state import Change, Claim, Claiming, Data, Entry, Member, Prefix, Transacted, Watch, Written
+from ._state import Candidate, Change, Claim, Claiming, Data, Entry, Member, Prefix, Transacted, Watch, Written
 from .errors import (
     BrokerError,
     Busy,
@@ -30,6 +30,7 @@ __all__ = [
     "ActiveNode",
     "BrokerError",
     "Busy",
+    "Candidate",
     "Change",
     "Claim",
     "Claiming",

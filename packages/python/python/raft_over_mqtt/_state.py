@@ -115,6 +115,7 @@ class Claim:
         self._way = way
         self._handle = claim["handle"]
         self._is_released = False
+        self._is_candidate = False
         #: The fencing token: it only ever grows from holder to holder.
         self.token = claim["token"]
 
@@ -138,6 +139,11 @@ class Claim:
     def _leave(self) -> None:
         """Releases it and does not wait for that."""
         self._way.release(self._handle)
+
+    def _will_release(self) -> None:
+        """Promises a release, so that a candidate that has to give way is not released by itself."""
+        if self._is_candidate:
+            self._way.engine.ask({"op": "willRelease", "on": self._handle})
 
 
 if sys.version_info >= (3, 11):
@@ -189,6 +195,7 @@ class Claiming(Awaitable[Claim]):
         """Waits for it, and watches over it."""
         self._claim, self._is_lost = None, False
         claim = self._claim = await self._make()
+        claim._will_release()
         task = asyncio.current_task()
         if task is not None:
             self._cancelling = _cancelling(task)
@@ -223,6 +230,55 @@ class Claiming(Awaitable[Claim]):
             return
         with hiding_nothing(kind):
             await claim.release()
+
+
+class Candidate:
+    """A candidate of a service: an election with priorities, fitness and an operator's orders.
+
+    It stands once at a time. When it has to give way, the next one starts only after its work or its `async with` block
+    has ended. A claim that was merely awaited passes on when it is released, or after 10 s.
+    """
+
+    def __init__(self, state: State, handle: int, request: dict[str, Any]) -> None:
+        """For an answer of the native part, and the request by which it stands."""
+        self._state = state
+        self._way, _ = state._running()
+        self._handle = handle
+        self._request = {**request, "candidate": handle}
+
+    def campaign(self) -> Claiming:
+        """Stand until it has won."""
+        return self._campaign(patient=False)
+
+    def _campaign(self, *, patient: bool) -> Claiming:
+        async def stand() -> Claim:
+            claim = await self._state._claim("campaign", **self._request, patient=patient)
+            claim._is_candidate = True
+            return claim
+
+        return Claiming(stand)
+
+    async def while_elected(self, work: Callable[[Claim], Awaitable[T]]) -> T:
+        """Run `work` while it is the winner, as `while_elected` of a node."""
+        return await while_held(lambda: self._campaign(patient=True), work)
+
+    async def set_unfit(self, why: str) -> None:
+        """Give way, and win no more until `set_fit`. Operators see the reason."""
+        await self._way.ask("setUnfit", on=self._handle, why=str(why))
+
+    async def set_fit(self) -> None:
+        """Take part again."""
+        await self._way.ask("setUnfit", on=self._handle)
+
+    async def step_down(self) -> None:
+        """Give way, and let others come first for a minute. If there is no other, it wins again."""
+        await self._way.ask("stepDown", on=self._handle)
+
+    def __del__(self) -> None:
+        """Frees its native part."""
+        # A process that was forked off has none.
+        with contextlib.suppress(RuntimeError):
+            self._way.engine.close(self._handle)
 
 
 class Watch(AsyncIterator[Change]):
@@ -395,21 +451,69 @@ class State:
         claim = await self._ask("lock", **request)
         return claim and Claim(way, claim)
 
-    def campaign(self, name: str, value: Data, *, ttl: float | None = None) -> Claiming:
-        """Stand in a named election until it is won; `value` is what others see of the winner."""
-        return self._campaign(name, value, ttl, patient=False)
+    async def candidate(
+        self,
+        name: str,
+        machine: Data,
+        *,
+        priority: int | None = None,
+        failback: float | None = None,
+        permanent: bool = False,
+        ttl: float | None = None,
+    ) -> Candidate:
+        """Make a candidate of the service `name`, which `mqraft service` lists and moves. It does not stand yet.
+
+        Of the fit standbys the one with the highest `priority` wins, 100 by default. With `failback` the service moves
+        to a higher priority once that has been fit for so many seconds. A `permanent` service stays listed, as down,
+        when its last candidate has gone.
+        """
+        candidacy = {"priority": priority, "failback": milliseconds(failback), "permanent": permanent}
+        made = await self._ask("candidate", machine=machine, **candidacy)
+        return Candidate(self, made["handle"], {"name": name, "value": machine, "ttl": milliseconds(ttl)})
+
+    def campaign(
+        self,
+        name: str,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> Claiming:
+        """Stand in a named election until it is won; `value` is what others see of the winner.
+
+        With `priority` or `failback` it stands as a :meth:`candidate`.
+        """
+        if priority is None and failback is None:
+            return self._campaign(name, value, ttl, patient=False)
+
+        async def stand() -> Claim:
+            candidate = await self.candidate(name, value, priority=priority, failback=failback, ttl=ttl)
+            return await candidate.campaign()
+
+        return Claiming(stand)
 
     def _campaign(self, name: str, value: Data, ttl: float | None, *, patient: bool) -> Claiming:
         request = {"name": name, "value": value, "ttl": milliseconds(ttl), "patient": patient}
         return Claiming(lambda: self._claim("campaign", **request))
 
     async def while_elected(
-        self, name: str, value: Data, work: Callable[[Claim], Awaitable[T]], *, ttl: float | None = None
+        self,
+        name: str,
+        value: Data,
+        work: Callable[[Claim], Awaitable[T]],
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
     ) -> T:
         """Run `work` while this process is the winner of a named election, as `while_leader` of a node.
 
-        While no leader answers, it goes on trying.
+        While no leader answers, it goes on trying. With `priority` or `failback` it stands as a :meth:`candidate`.
         """
+        if priority is not None or failback is not None:
+            candidate = await self.candidate(name, value, priority=priority, failback=failback, ttl=ttl)
+            return await candidate.while_elected(work)
         return await while_held(lambda: self._campaign(name, value, ttl, patient=True), work)
 
     async def elected(self, name: str) -> tuple[bytes, int] | None:

@@ -122,6 +122,7 @@ class Claim:
 
     def __enter__(self) -> Claim:
         """Hold it for a block."""
+        self._claim._will_release()
         return self
 
     def __exit__(
@@ -140,6 +141,7 @@ def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T]) -> T:
     """Does work when a claim is held, and begins anew if it was lost meanwhile."""
     while True:
         claim = claiming()
+        claim._claim._will_release()
         try:
             done = work(claim)
             if claim.is_held:
@@ -155,6 +157,34 @@ def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T]) -> T:
             # What cannot be released now ends with its lease.
             with contextlib.suppress(RaftError):
                 claim.release()
+
+
+class Candidate:
+    """A candidate of a service, as :class:`raft_over_mqtt.Candidate`. Its work has to look at `is_held`."""
+
+    def __init__(self, candidate: _state.Candidate) -> None:
+        """For one of the event loop's."""
+        self._candidate = candidate
+
+    def campaign(self) -> Claim:
+        """Stand until it has won."""
+        return _claim(self._candidate.campaign())[0]
+
+    def while_elected(self, work: Callable[[Claim], T]) -> T:
+        """Run `work` when it is the winner, and anew if it has lost or given way meanwhile."""
+        return _while_held(lambda: _claim(self._candidate._campaign(patient=True))[0], work)
+
+    def set_unfit(self, why: str) -> None:
+        """Give way, and win no more until `set_fit`. Operators see the reason."""
+        _wait(self._candidate.set_unfit(why))
+
+    def set_fit(self) -> None:
+        """Take part again."""
+        _wait(self._candidate.set_fit())
+
+    def step_down(self) -> None:
+        """Give way, and let others come first for a minute. If there is no other, it wins again."""
+        _wait(self._candidate.step_down())
 
 
 class _Changes(Iterator[Change]):
@@ -255,15 +285,48 @@ class _State(Generic[Of]):
         """Take a lock if it is free."""
         return next(iter(_claim(self._inner.try_lock(name, permits=permits, ttl=ttl))), None)
 
-    def campaign(self, name: str, value: Data, *, ttl: float | None = None) -> Claim:
-        """Stand in a named election until it is won."""
-        return _claim(self._inner.campaign(name, value, ttl=ttl))[0]
+    def candidate(
+        self,
+        name: str,
+        machine: Data,
+        *,
+        priority: int | None = None,
+        failback: float | None = None,
+        permanent: bool = False,
+        ttl: float | None = None,
+    ) -> Candidate:
+        """Make a candidate of a service, as :meth:`raft_over_mqtt.RaftNode.candidate`."""
+        making = self._inner.candidate(name, machine, priority=priority, failback=failback, permanent=permanent, ttl=ttl)
+        return Candidate(_wait(making))
 
-    def while_elected(self, name: str, value: Data, work: Callable[[Claim], T], *, ttl: float | None = None) -> T:
+    def campaign(
+        self,
+        name: str,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> Claim:
+        """Stand in a named election until it is won; with `priority` or `failback` as a :meth:`candidate`."""
+        return _claim(self._inner.campaign(name, value, ttl=ttl, priority=priority, failback=failback))[0]
+
+    def while_elected(
+        self,
+        name: str,
+        value: Data,
+        work: Callable[[Claim], T],
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> T:
         """Run `work` when this process is the winner of a named election, as `while_leader` of a node.
 
-        While no leader answers, it goes on trying.
+        While no leader answers, it goes on trying. With `priority` or `failback` it stands as a :meth:`candidate`.
         """
+        if priority is not None or failback is not None:
+            return self.candidate(name, value, priority=priority, failback=failback, ttl=ttl).while_elected(work)
         return _while_held(lambda: _claim(self._inner._campaign(name, value, ttl, patient=True))[0], work)
 
     def elected(self, name: str) -> tuple[bytes, int] | None:

@@ -117,6 +117,10 @@ impl Candidate {
         let _ = superseded.wait_for(|superseded| *superseded).await;
     }
 
+    pub(crate) fn machine(&self) -> String {
+        self.shared.placement().candidacy().machine.clone()
+    }
+
     fn tell(&self, change: impl FnOnce(&mut Placement, Time)) {
         change(&mut self.shared.placement(), clock::now());
         self.shared.changed.notify_one();

@@ -1,0 +1,58 @@
+//! A candidate of a service, as another language makes and holds it.
+
+use std::sync::Arc;
+
+use raft_over_mqtt::{Candidacy, Candidate, DEFAULT_PRIORITY, Data, Queue};
+use serde::Deserialize;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::data::Millis;
+use crate::failure::Failure;
+
+/// The options of a candidate, as in [`Candidacy`].
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct CandidateOptions {
+    machine: Data,
+    priority: Option<u32>,
+    failback: Option<Millis>,
+    permanent: Option<bool>,
+}
+
+/// A candidate. Its state is that of one session, so its campaigns take turns.
+#[derive(Clone)]
+pub(crate) struct Entrant {
+    pub(crate) candidate: Candidate,
+    turns: Arc<Mutex<()>>,
+}
+
+/// A candidate from the start of a campaign until its claim has ended.
+pub(crate) struct Turn {
+    pub(crate) candidate: Candidate,
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl Entrant {
+    pub(crate) fn new(options: CandidateOptions) -> Result<Entrant, Failure> {
+        let machine = std::str::from_utf8(&options.machine.0).ok();
+        let Some(machine) = machine.filter(|machine| Queue::check_name(machine).is_ok()) else {
+            let why = "a candidate's value names its machine: 1 to 256 bytes of text, without a slash";
+            return Err(Failure::option(why));
+        };
+        let mut candidacy = Candidacy::new(machine);
+        candidacy.priority = options.priority.unwrap_or(DEFAULT_PRIORITY);
+        candidacy.failback = options.failback.map(|time| time.0);
+        candidacy.is_permanent = options.permanent.unwrap_or_default();
+        Ok(Entrant {
+            candidate: Candidate::new(candidacy),
+            turns: Arc::default(),
+        })
+    }
+
+    /// Waits until no other campaign or claim has this candidate.
+    pub(crate) async fn turn(self) -> Turn {
+        Turn {
+            candidate: self.candidate,
+            _guard: self.turns.lock_owned().await,
+        }
+    }
+}
