@@ -32,6 +32,7 @@ fn properties(how: u8, reader: &mut Reader<'_>) -> Properties {
     Properties {
         response_topic: response_topic.map(|topic| topic.into_owned()),
         correlation_data: (how & 8 != 0).then(|| Bytes::copy_from_slice(reader.sized())),
+        ..Properties::default()
     }
 }
 

@@ -35,7 +35,8 @@ impl Entrant {
     pub(crate) fn new(options: CandidateOptions) -> Result<Entrant, Failure> {
         let machine = std::str::from_utf8(&options.machine.0).ok();
         let Some(machine) = machine.filter(|machine| Queue::check_name(machine).is_ok()) else {
-            let why = "a candidate's value names its machine: 1 to 256 bytes of text, without a slash";
+            let why =
+                "a candidate's value names its machine: 1 to 256 bytes of text, without a slash";
             return Err(Failure::option(why));
         };
         let mut candidacy = Candidacy::new(machine);

@@ -201,7 +201,10 @@ pub(crate) async fn carry_out(
                 let turn = turn.insert(handles.entrant(candidate)?.turn().await);
                 contender = contender.as_candidate(&turn.candidate);
             }
-            return Ok(claimed(Claim::on_place(contender.next().await?, turn), number));
+            return Ok(claimed(
+                Claim::on_place(contender.next().await?, turn),
+                number,
+            ));
         }
         Operation::Candidate(options) => return made(Handle::Candidate(Entrant::new(options)?)),
         Operation::SetUnfit { why } => {

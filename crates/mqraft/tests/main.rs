@@ -35,6 +35,7 @@ mod run_service;
 mod run_stdin;
 mod service;
 mod service_commands;
+mod service_topics;
 mod sessions;
 mod slow_disk;
 mod slow_link;

@@ -61,14 +61,16 @@ pub(crate) struct Publish {
     pub(crate) properties: Properties,
 }
 
-/// What makes a message a request or the answer to one [MQTT 5, 4.10]. MQTT 3.1.1 has none of it:
-/// there it is not sent, and what comes has none.
+/// What makes a message a request or the answer to one [MQTT 5, 4.10], and how long it lives. MQTT 3.1.1
+/// has none of it: there it is not sent, and what comes has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties {
     /// Where the answer is to go. A claim of the sender: check it before you publish there.
     pub response_topic: Option<String>,
     /// By which the sender of a request knows its answer.
     pub correlation_data: Option<Bytes>,
+    /// After so many seconds the broker drops the message, also a retained one.
+    pub expiry_seconds: Option<u32>,
 }
 
 impl Properties {
@@ -82,7 +84,7 @@ impl Properties {
             .correlation_data
             .as_ref()
             .map_or(0, |data| data.len() + 3);
-        topic + data
+        topic + data + self.expiry_seconds.map_or(0, |_| 5)
     }
 
     fn of_v5(properties: Option<v5::PublishProperties>) -> Properties {
@@ -90,6 +92,7 @@ impl Properties {
         Properties {
             response_topic: properties.response_topic,
             correlation_data: properties.correlation_data,
+            expiry_seconds: properties.message_expiry_interval,
         }
     }
 
@@ -100,6 +103,7 @@ impl Properties {
         Some(v5::PublishProperties {
             response_topic: self.response_topic.clone(),
             correlation_data: self.correlation_data.clone(),
+            message_expiry_interval: self.expiry_seconds,
             ..v5::PublishProperties::default()
         })
     }
@@ -795,6 +799,7 @@ mod tests {
             properties: Properties {
                 response_topic: Some("req/panel/answer".to_owned()),
                 correlation_data: Some(Bytes::from_static(&[0, 0xFF])),
+                expiry_seconds: Some(90),
             },
         };
         for (protocol, expected) in [

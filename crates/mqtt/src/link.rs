@@ -194,6 +194,7 @@ impl Link {
     }
 
     /// Hands the event back if there is no room. Once the receiver is gone, it is dropped.
+    #[allow(clippy::result_large_err, reason = "the event itself comes back")]
     pub(crate) fn offer(&self, event: Event) -> Result<(), Event> {
         match self.inbound.try_push(event) {
             Ok(()) | Err(Refused::Closed) => Ok(()),

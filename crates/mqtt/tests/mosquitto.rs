@@ -38,6 +38,7 @@ async fn a_request_carries_where_its_answer_goes() {
     let asked = Properties {
         response_topic: Some("panel/answers".to_owned()),
         correlation_data: Some(Bytes::from_static(&[0, 1, 0xFF])),
+        ..Properties::default()
     };
     for (version, expected) in [
         (Version::V5, asked.clone()),
@@ -54,13 +55,13 @@ async fn a_request_carries_where_its_answer_goes() {
         };
         publish(asked.clone()).unwrap();
         let too_long = Properties {
-            response_topic: None,
             correlation_data: Some(vec![0; 65_536].into()),
+            ..Properties::default()
         };
         assert_matches!(publish(too_long), Err(PublishError::TooLarge { .. }));
         let no_topic = Properties {
             response_topic: Some("panel/#".to_owned()),
-            correlation_data: None,
+            ..Properties::default()
         };
         assert_matches!(publish(no_topic), Err(PublishError::InvalidTopic { .. }));
         assert_eq!(client.message().await.properties, expected, "{version:?}");

@@ -41,6 +41,7 @@ impl Panel {
         let properties = Properties {
             response_topic: Some(topic.clone()),
             correlation_data: Some(number.to_string().into()),
+            ..Properties::default()
         };
         let (payload, qos) = (request.to_owned().into(), Qos::AtLeastOnce);
         let publisher = &self.publisher;

@@ -70,6 +70,7 @@ pub use outside::legacy::{
 };
 pub use outside::mirror::{Mirror, MirrorRecord, Retain};
 pub use outside::rate_limit::{Admission, Allowance, Bucket, Senders};
+pub use outside::service_topics::{Knowledge, ServiceMessage, ServiceTopics};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;

@@ -243,6 +243,16 @@ impl Topics {
         format!("{}/health", self.root)
     }
 
+    /// The branch of the services' retained topics.
+    pub fn services(&self) -> String {
+        format!("{}/services", self.root)
+    }
+
+    /// Where the node `me` tries its right to publish in that branch. Readers of `services/+` do not get it.
+    pub fn services_probe(&self, me: &Name) -> String {
+        format!("{}/_probe/{me}", self.services())
+    }
+
     /// What the node `me` subscribes to.
     pub fn subscriptions(&self, me: &Name) -> [String; 5] {
         let root = &self.root;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{HomeAssistant, HomeView, Name, Publish, Topics, Withdrawal};
+use replica::{HomeAssistant, HomeView, Name, Publish, ServiceView, Topics, Withdrawal};
 use serde_json::{Value, json};
 
 const ID: &str = "raft-plant-a-9284c52d";
@@ -42,6 +42,7 @@ fn well() -> HomeView {
         voters_online: 3,
         trouble: None,
         encodes_dots: false,
+        services: Some(Vec::new()),
     }
 }
 
@@ -310,6 +311,58 @@ fn each_cluster_is_a_device_of_its_own() {
     for bad in ["", "a/+", "#", "$SYS", "a/b/c/d/e/f"] {
         assert!(Withdrawal::of(bad, &topics("a")).is_err(), "{bad}");
     }
+}
+
+/// The entities of a service are removed by an announcement that names only their platform, also by a later leader.
+#[test]
+fn entities_come_and_go_with_their_service() {
+    let with = |names: &[&str]| HomeView {
+        services: Some(
+            names
+                .iter()
+                .map(|name| ServiceView::default().status(name))
+                .collect(),
+        ),
+        ..leading()
+    };
+    let said = node(1).step(with(&["pump", "it's {{ 7 }}"]), at(0));
+    let (device, health) = (on(&said, DEVICE)[0], parsed(on(&said, HEALTH)[0]));
+    let announcement = parsed(device);
+    assert_eq!(check_device(&announcement), Ok(()));
+    let services = health["services"].as_object().expect("services");
+    assert_eq!(services.len(), 2);
+    for (id, service) in services {
+        assert_eq!(
+            (&service["state"], &service["problem"]),
+            (&json!("down"), &json!(true))
+        );
+        let template = &announcement["components"][format!("service-{id}-state")]["value_template"];
+        let reads =
+            format!("value_json.get('services', {{}}).get('{id}', {{}}).get('state', 'None')");
+        assert_eq!(*template, format!("{{{{ {reads} }}}}"));
+        assert!(!id.contains(['\'', '{']), "{id}");
+    }
+
+    let mut next = node(2);
+    next.on_message(DEVICE, &device.payload, true, at(0));
+    let witness = HomeView {
+        services: None,
+        ..leading()
+    };
+    assert!(on(&next.step(witness, at(0)), DEVICE).is_empty());
+    let mut counts = Vec::new();
+    for second in [1, 10, 20] {
+        for device in on(&next.step(with(&["pump"]), at(1_000 * second)), DEVICE) {
+            next.on_message(DEVICE, &device.payload, false, at(1_000 * second));
+            let components = parsed(device)["components"].take();
+            let components = components.as_object().expect("components");
+            let removed = components
+                .values()
+                .filter(|it| it.get("unique_id").is_none());
+            counts.push((components.len(), removed.count()));
+        }
+    }
+    assert_eq!(counts, [(9, 3), (6, 0)]);
 }
 
 // The schema.

@@ -48,6 +48,7 @@ fn a_good_broker_is_fit() {
         "roll/gw-1/gw-1",
         "nodes/gw-1/status",
         "leader",
+        "services/_probe/gw-1",
         "rpc/gw-2/gw-1",
         "rpc/gw-3/gw-1",
         "req/gw-1",

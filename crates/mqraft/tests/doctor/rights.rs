@@ -35,6 +35,7 @@ fn each_missing_right_is_named() {
             (Access::Read, "nodes/+/status") => vec![(Purpose::Status, Outcome::NotReadable)],
             (Access::Write, "nodes/gw-1/status") => vec![(Purpose::Status, refused())],
             (Access::ReadWrite, "leader") => vec![(Purpose::Leader, refused())],
+            (Access::Write, "services/#") => vec![(Purpose::Services, refused())],
             (Access::Read, "req/+") => vec![(Purpose::Requests, Outcome::NotReadable)],
             // Whether requests can be read is told by one's own.
             (Access::Write, "req/+/#") => {

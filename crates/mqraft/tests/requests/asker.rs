@@ -174,6 +174,7 @@ impl Asker {
         let properties = Properties {
             response_topic: Some(self.answers.clone()),
             correlation_data: Some(number.to_string().into()),
+            ..Properties::default()
         };
         let payload = payload.to_owned().into();
         let (topic, qos) = (self.topic.clone(), Qos::AtLeastOnce);

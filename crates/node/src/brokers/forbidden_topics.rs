@@ -215,7 +215,8 @@ impl ForbiddenTopics {
     }
 }
 
-fn gives_no_reason(reason: &DisconnectReason) -> bool {
+/// Whether the broker may have closed the connection for something that it forbids, without saying so.
+pub(crate) fn gives_no_reason(reason: &DisconnectReason) -> bool {
     match reason.kind() {
         DisconnectReason::ClosedByBroker { detail } => detail.is_none(),
         // A connection that is closed while something is under way breaks.

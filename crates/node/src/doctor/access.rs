@@ -53,6 +53,12 @@ impl Examination {
         if !self.doctor.auto {
             filters.push((self.messages.topics.leader(), Purpose::Leader));
         }
+        if self.version != "5" {
+            filters.push((
+                self.messages.topics.services_probe(&self.me),
+                Purpose::Services,
+            ));
+        }
         if self.doctor.requests {
             filters.push((
                 format!("{}/+", self.below(&["req", self.me.as_str()])),
@@ -218,6 +224,8 @@ impl Examination {
             true => leader,
             false => leader.write_only(),
         });
+        let services = Trial::new(topics.services_probe(&me), Purpose::Services, Bytes::new());
+        trials.push(services.write_only());
         for voter in self.doctor.voters.clone() {
             let Ok(voter) = Name::new(&voter) else {
                 continue;

@@ -155,6 +155,8 @@ pub enum Purpose {
     Answers,
     /// Mirrored keys.
     Mirror,
+    /// The retained topics of services.
+    Services,
 }
 
 /// The outcome of a message on a topic, or of a subscription.
@@ -229,9 +231,13 @@ impl Finding {
             Finding::NoTime(_) | Finding::Interrupted | Finding::NotLoggedIn => Warning,
             Finding::NotConnected(_) | Finding::WillRefused(_) => Fault,
             Finding::Heard(_) => Fine,
-            Finding::Topic { outcome, .. } => match outcome {
+            Finding::Topic {
+                outcome, purpose, ..
+            } => match outcome {
                 Outcome::Works | Outcome::Untried => Fine,
                 Outcome::NotTold => Advice,
+                // Services run without their topics.
+                _ if *purpose == Purpose::Services => Warning,
                 _ => Fault,
             },
             // Retained messages and wills are hints: without them a cluster is slower, and others see less.

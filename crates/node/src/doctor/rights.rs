@@ -112,6 +112,7 @@ impl Rights {
         rights.push(read(self.statuses()));
         rights.push(write(format!("{root}/nodes/{me}/status")));
         rights.push(both(self.topics.leader()));
+        rights.push(write(format!("{}/#", self.topics.services())));
         if self.requests {
             rights.push(read(request_filter(root)));
             rights.push(write(format!("{root}/req/+/#")));
@@ -140,10 +141,11 @@ impl Rights {
         ]
     }
 
-    /// The rights of any MQTT client that only reads: the leader, the nodes that are there, and the
-    /// mirror.
+    /// The rights of any MQTT client that only reads: the leader, the nodes that are there, the
+    /// services and the mirror.
     pub fn reader(&self) -> Vec<Right> {
         let mut rights = vec![read(self.topics.leader()), read(self.statuses())];
+        rights.push(read(format!("{}/+", self.topics.services())));
         if self.mirror {
             rights.push(read(format!("{}/kv/#", self.topics.root())));
         }

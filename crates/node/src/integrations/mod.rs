@@ -1,10 +1,12 @@
-//! Services for MQTT clients that know nothing of the cluster: the legacy fleet and Home Assistant.
+//! Services for MQTT clients that know nothing of the cluster: the legacy fleet, Home Assistant, and the topics of
+//! services.
 //!
 //! They see the leader and little else of the cluster, and consensus sees nothing of them: whatever goes wrong out
 //! there does not disturb the node.
 
 pub(crate) mod leader_topic;
 pub(crate) mod mqtt_api;
+pub(crate) mod service_topics;
 pub(crate) mod withdraw;
 
 use std::time::{Duration, SystemTime};
@@ -14,7 +16,7 @@ use mqtt::Qos;
 use raft::{Role, Time};
 use replica::{
     ActiveNode, HomeAssistant, HomeView, Legacy, LegacyEffect, LegacyEvent, LegacyView,
-    PresenceEvent, Publish, Replica,
+    PresenceEvent, Publish, Replica, ServiceStatus, ServiceTopics,
 };
 
 use crate::brokers::links::Links;
@@ -22,13 +24,14 @@ use crate::clock;
 use crate::handle::shared::Shared;
 use crate::handle::status::{LegacyLed, LegacyStatus};
 use crate::log::Log;
+use service_topics::ServicePublisher;
 
 /// How often the active nodes are counted, at most: observers come and go by the thousand.
 const LOOK_GAP: Duration = Duration::from_millis(500);
 
 /// A node's services for MQTT clients outside its cluster.
-#[derive(Default)]
 pub(crate) struct Integrations {
+    pub(crate) services: ServicePublisher,
     legacy: Option<Legacy>,
     home: Option<HomeAssistant>,
     /// Something happened that it has not seen yet.
@@ -40,11 +43,19 @@ pub(crate) struct Integrations {
 }
 
 impl Integrations {
-    pub(crate) fn new(legacy: Option<Legacy>, home: Option<HomeAssistant>) -> Integrations {
+    pub(crate) fn new(
+        services: ServiceTopics,
+        legacy: Option<Legacy>,
+        home: Option<HomeAssistant>,
+    ) -> Integrations {
         Integrations {
+            services: ServicePublisher::new(services),
             legacy,
             home,
-            ..Integrations::default()
+            stale: false,
+            look: false,
+            looked_at: Time(0),
+            told_withdrawn: false,
         }
     }
 
@@ -58,6 +69,7 @@ impl Integrations {
 
     pub(crate) fn on_connected(&mut self) {
         self.stale = true;
+        self.services.on_connected();
         if let Some(legacy) = &mut self.legacy {
             legacy.on_connected(clock::now());
         }
@@ -103,6 +115,11 @@ impl Integrations {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Time> {
+        let services = self.services.next_deadline();
+        self.own_deadline().into_iter().chain(services).min()
+    }
+
+    fn own_deadline(&self) -> Option<Time> {
         let legacy = self.legacy.as_ref().and_then(Legacy::next_deadline);
         let home = self.home.as_ref().and_then(HomeAssistant::next_deadline);
         let look = self.look.then(|| self.looked_at + LOOK_GAP);
@@ -116,9 +133,11 @@ impl Integrations {
         links: &Links,
         shared: &Shared,
         log: &Log,
+        is_stopping: bool,
     ) -> bool {
         let now = clock::now();
-        let due = self.next_deadline().is_some_and(|at| at <= now);
+        self.stale |= self.services.step(replica, links, is_stopping, now);
+        let due = self.own_deadline().is_some_and(|at| at <= now);
         if !std::mem::take(&mut self.stale) && !due {
             return false;
         }
@@ -133,7 +152,7 @@ impl Integrations {
                 topic,
                 payload,
                 retain,
-            } in home.step(home_view(replica, links), now)
+            } in home.step(home_view(replica, links, self.services.services()), now)
             {
                 publish(topic, payload, retain);
             }
@@ -178,7 +197,7 @@ impl Integrations {
 }
 
 /// The cluster as Home Assistant is told of it.
-fn home_view(replica: &Replica, links: &Links) -> HomeView {
+fn home_view(replica: &Replica, links: &Links, services: Vec<ServiceStatus>) -> HomeView {
     let status = replica.status();
     let nodes = replica.active_nodes();
     let there = |voter: &&String| {
@@ -196,6 +215,7 @@ fn home_view(replica: &Replica, links: &Links) -> HomeView {
         voters_online,
         voters: status.voters,
         trouble: status.trouble,
+        services: (!replica.is_witness()).then_some(services),
         encodes_dots: links
             .publishers()
             .any(|(_, publisher)| publisher.encodes_in_topics('.')),

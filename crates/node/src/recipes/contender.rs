@@ -264,7 +264,9 @@ impl Kv {
         W: Future<Output = T>,
     {
         let (name, value) = (name.to_owned(), value.into());
-        self.contend(Claim::Election { name, value }, ttl).while_held(work).await
+        self.contend(Claim::Election { name, value }, ttl)
+            .while_held(work)
+            .await
     }
 
     /// [`Kv::while_elected`] for a [`Candidate`] of a service, whose machine is what others see of the winner. The
@@ -303,7 +305,10 @@ impl Kv {
 }
 
 impl Contender {
-    async fn while_held<W: Future>(mut self, mut work: impl FnMut(Arc<Held>) -> W) -> Result<W::Output> {
+    async fn while_held<W: Future>(
+        mut self,
+        mut work: impl FnMut(Arc<Held>) -> W,
+    ) -> Result<W::Output> {
         loop {
             let held = Arc::new(self.next().await?);
             let working = work(Arc::clone(&held));

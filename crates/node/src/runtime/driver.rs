@@ -199,9 +199,13 @@ impl Driver {
             self.log.info("cluster keys changed");
         }
         self.carry_out(effects).await?;
-        let integrations =
-            self.integrations
-                .step(&self.replica, &self.links, &self.shared, &self.log);
+        let integrations = self.integrations.step(
+            &self.replica,
+            &self.links,
+            &self.shared,
+            &self.log,
+            self.state.stopping,
+        );
         self.state.changed |= integrations;
         self.relinquish();
         self.show();
@@ -393,6 +397,13 @@ impl Driver {
             self.tell_once(format!(
                 "{broker} ends the session of this node for a message on {topic}: it publishes there no more, and other \
                  MQTT clients do not see that it leads. Let this user write {topic}, then restart the node"
+            ));
+        }
+        if let Some(topic) = self.integrations.services.on_disconnected(link, &reason) {
+            let broker = self.broker(link);
+            self.tell_once(format!(
+                "{broker} ends the session of this node for a message on {topic}: it publishes there no more, and other \
+                 MQTT clients do not see where services run. Let this user write {topic}, then restart the node"
             ));
         }
         let mut meaning = "";

@@ -436,7 +436,12 @@ impl NodeBuilder {
             let home = HomeAssistant::new(prefix, &topics, version, seed, now);
             home.map_err(wrong(HOME_ASSISTANT, prefix))
         });
-        Ok(Integrations::new(legacy.transpose()?, home.transpose()?))
+        let services = replica::ServiceTopics::new(&topics, names.id.clone());
+        Ok(Integrations::new(
+            services,
+            legacy.transpose()?,
+            home.transpose()?,
+        ))
     }
 
     fn checked_ring(&self) -> Result<KeyRing> {

@@ -1,7 +1,7 @@
 //! The cluster as one device in Home Assistant: MQTT discovery.
 //!
 //! ```text
-//! <prefix>/device/<id>/config   retained: the device, its three entities and where they read; by the leader
+//! <prefix>/device/<id>/config   retained: the device, its entities and where they read; by the leader
 //! <prefix>/status               `online` when Home Assistant starts: the device is announced again
 //! <root>/health                 retained: what the entities read
 //! <root>/nodes/<voter>/status   retained, births and wills: the device is available while one is online
@@ -14,16 +14,17 @@
 //! device's topic: every node that hears it publishes nothing of this any more until it is started again.
 //! Nothing here is authentic, and nothing of ours rests on it. Pure, as [`crate::Replica`].
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Rng, Time};
 use serde_json::{Value, json};
 
+use super::homeassistant_services::{self as services, id_of};
 use crate::channel::endpoint::Publish;
-use crate::channel::keys::hex;
-use crate::hash::sha256;
 use crate::name::Name;
+use crate::service::ServiceStatus;
 use crate::topic::{OtherPrefixError, Topics, check_other_prefix};
 
 /// How often the health is published although it has not changed.
@@ -47,6 +48,9 @@ const LEADERLESS_SPREAD: Duration = Duration::from_secs(2);
 /// The longest health that is read.
 const MAX_HEALTH: usize = 4_096;
 
+/// The longest announcement that is read.
+const MAX_ANNOUNCEMENT: usize = 1 << 20;
+
 /// What Home Assistant is told of the cluster, by one of its nodes.
 pub struct HomeAssistant {
     device: Device,
@@ -57,13 +61,17 @@ pub struct HomeAssistant {
     view: HomeView,
     /// The device was removed.
     withdrawn: bool,
-    /// The voters that the device was announced with in this leadership and session.
-    announced: Option<Vec<String>>,
+    /// What the device was announced with in this leadership and session.
+    announced: Option<Parts>,
+    /// The ids of the services that the broker's announcement has entities for.
+    known_services: BTreeSet<String>,
     announce_at: Time,
     /// What this node last published as the cluster's health.
     shown: Option<Bytes>,
     health_at: Time,
     refresh_at: Time,
+    /// When the leader has to publish next, as of its last step.
+    leader_due: Option<Time>,
     /// When to say that there is no leader.
     leaderless_at: Option<Time>,
     effects: Vec<Publish>,
@@ -90,6 +98,18 @@ pub struct HomeView {
     pub trouble: Option<String>,
     /// The broker carries no dots in topics: they are encoded, also where Home Assistant is to read.
     pub encodes_dots: bool,
+    /// The services; `None` on a witness, which has no state.
+    pub services: Option<Vec<ServiceStatus>>,
+}
+
+/// The parts of an announcement that change.
+#[derive(PartialEq)]
+struct Parts {
+    voters: Vec<String>,
+    /// The names of the services.
+    services: Vec<String>,
+    /// The ids of the services whose entities are to be removed.
+    removed: Vec<String>,
 }
 
 /// What removes a cluster from Home Assistant: empty retained messages.
@@ -138,10 +158,12 @@ impl HomeAssistant {
             view: HomeView::default(),
             withdrawn: false,
             announced: None,
+            known_services: BTreeSet::new(),
             announce_at: now,
             shown: None,
             health_at: now,
             refresh_at: now,
+            leader_due: None,
             leaderless_at: None,
             effects: Vec::new(),
         })
@@ -177,6 +199,9 @@ impl HomeAssistant {
             if payload.is_empty() && !retained {
                 self.withdraw();
             }
+            if payload.len() <= MAX_ANNOUNCEMENT {
+                self.known_services = services::announced_in(payload);
+            }
         } else if topic == self.device.health {
             self.on_health(payload, now);
         } else {
@@ -207,7 +232,7 @@ impl HomeAssistant {
         std::mem::take(&mut self.effects)
     }
 
-    /// When to step if nothing happens before.
+    /// When to step if nothing happens before. A message or a new session needs a step at once.
     pub fn next_deadline(&self) -> Option<Time> {
         if !self.connected || self.withdrawn {
             return None;
@@ -215,15 +240,7 @@ impl HomeAssistant {
         if !self.view.leads {
             return self.leaderless_at;
         }
-        let due = self.announced.as_ref() != Some(&self.view.voters);
-        let announce = due.then_some(self.announce_at);
-        let changed = self.shown.as_ref() != Some(&health(&self.view));
-        let health = if changed {
-            self.health_at
-        } else {
-            self.refresh_at
-        };
-        announce.into_iter().chain([health]).min()
+        self.leader_due
     }
 
     /// Whether the device was removed.
@@ -231,18 +248,41 @@ impl HomeAssistant {
         self.withdrawn
     }
 
+    /// The announcement that is due, if any. A witness leaves one with services as it is.
+    fn unannounced(&self) -> Option<Parts> {
+        if self.view.services.is_none() && !self.known_services.is_empty() {
+            return None;
+        }
+        let services = self.view.services.iter().flatten();
+        let services: Vec<String> = services.map(|service| service.name.clone()).collect();
+        let ids = services.iter().map(|name| id_of(name)).collect();
+        let removed = self.known_services.difference(&ids).cloned().collect();
+        let parts = Parts {
+            voters: self.view.voters.clone(),
+            services,
+            removed,
+        };
+        (self.announced.as_ref() != Some(&parts)).then_some(parts)
+    }
+
     fn lead(&mut self, now: Time) {
-        if self.announced.as_ref() != Some(&self.view.voters) && self.announce_at <= now {
-            self.announced = Some(self.view.voters.clone());
+        if let Some(parts) = self.unannounced().filter(|_| self.announce_at <= now) {
+            let payload = self.device.announcement(&self.view, &parts);
+            self.announced = Some(parts);
             self.announce_at = now + ANNOUNCE_GAP;
-            let payload = self.device.announcement(&self.view);
             self.publish(self.device.topic.clone(), payload);
         }
         let health = health(&self.view);
         let changed = self.shown.as_ref() != Some(&health) && self.health_at <= now;
         if changed || self.refresh_at <= now {
-            self.show(health, now);
+            self.show(health.clone(), now);
         }
+        let announce = self.unannounced().map(|_| self.announce_at);
+        let show = match self.shown == Some(health) {
+            true => self.refresh_at,
+            false => self.health_at,
+        };
+        self.leader_due = announce.into_iter().chain([show]).min();
     }
 
     /// There is no leader to say it, so that a voter does.
@@ -294,14 +334,7 @@ impl HomeAssistant {
 impl Device {
     fn of(prefix: &str, topics: &Topics, version: &str) -> Result<Device, OtherPrefixError> {
         check_other_prefix(prefix, 3)?;
-        let root = topics.root();
-        let allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let near: String = root
-            .chars()
-            .map(|c| if allowed(c) { c } else { '-' })
-            .collect();
-        // The names that are near are not all different.
-        let id = format!("{near}-{}", &hex(&sha256(root.as_bytes()))[..8]);
+        let id = id_of(topics.root());
         Ok(Device {
             topic: format!("{prefix}/device/{id}/config"),
             id,
@@ -312,7 +345,7 @@ impl Device {
     }
 
     /// What Home Assistant makes a device of.
-    fn announcement(&self, view: &HomeView) -> Bytes {
+    fn announcement(&self, view: &HomeView, parts: &Parts) -> Bytes {
         let Device {
             id,
             topics,
@@ -364,6 +397,20 @@ impl Device {
         );
         problem["device_class"] = "problem".into();
         problem["json_attributes_topic"] = health.as_str().into();
+        let own = [
+            ("leader", leader),
+            ("members", members),
+            ("health", problem),
+        ];
+        let own = own
+            .into_iter()
+            .map(|(key, entity)| (key.to_owned(), entity));
+        let present = parts
+            .services
+            .iter()
+            .flat_map(|name| services::components(name, entity));
+        let removed = parts.removed.iter().flat_map(|id| services::removals(id));
+        let components = Value::Object(own.chain(present).chain(removed).collect());
         let device = json!({
             "device": {
                 "identifiers": [id],
@@ -375,7 +422,7 @@ impl Device {
             "origin": { "name": "raft-over-mqtt", "sw_version": version },
             "availability": availability.collect::<Value>(),
             "availability_mode": "any",
-            "components": { "leader": leader, "members": members, "health": problem },
+            "components": components,
         });
         device.to_string().into_bytes().into()
     }
@@ -390,7 +437,7 @@ fn health(view: &HomeView) -> Bytes {
         (Some(trouble), None) => Some(format!("no leader; also, {trouble}")),
         (None, None) => Some("no leader".to_owned()),
     };
-    let health = json!({
+    let mut health = json!({
         "v": 1,
         "leader": leader,
         "term": view.term,
@@ -400,6 +447,14 @@ fn health(view: &HomeView) -> Bytes {
         "problem": missing > 0 || trouble.is_some(),
         "trouble": trouble,
     });
+    // Only the leader knows them.
+    if let Some(known) = view
+        .services
+        .as_ref()
+        .filter(|it| view.leads && !it.is_empty())
+    {
+        health["services"] = services::health(known);
+    }
     health.to_string().into_bytes().into()
 }
 

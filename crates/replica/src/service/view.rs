@@ -9,7 +9,8 @@ use super::record::{
 };
 use super::status::ServiceStatus;
 use crate::state::queue::Queue;
-use crate::state::{KeyEvent, KeyValue, LeaseId};
+use crate::state::store::Store;
+use crate::state::{KeyEvent, KeyRange, KeyValue, LeaseId};
 
 /// A copy of the keys below some prefixes, kept current from lists and watches.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +25,31 @@ impl ServiceKeys {
         let queue = Queue::Election.root();
         let (queue, records) = (format!("{queue}{name}"), format!("{SERVICES}{name}"));
         [queue.into(), records.into(), DRAINS.into()]
+    }
+
+    /// The keys of all services in a node's copy of the state.
+    pub fn of(store: &Store) -> ServiceKeys {
+        let mut keys = ServiceKeys::default();
+        keys.copy(store, SERVICES.into());
+        keys.copy(store, DRAINS.into());
+        // Other elections may be long.
+        let queue = |name| Queue::Election.prefix(name).ok();
+        let queues: Vec<Bytes> = keys.names().into_iter().filter_map(queue).collect();
+        queues.into_iter().for_each(|queue| keys.copy(store, queue));
+        keys
+    }
+
+    fn copy(&mut self, store: &Store, prefix: Bytes) {
+        let range = KeyRange::Prefix(prefix);
+        let pairs = store.pairs_of(&range);
+        self.pairs
+            .extend(pairs.map(|(key, pair)| (key.clone(), pair.called(key))));
+    }
+
+    fn names(&self) -> BTreeSet<&str> {
+        let keys = self.below(SERVICES.as_bytes());
+        keys.filter_map(|(rest, _)| Some(rest.split_once('/')?.0))
+            .collect()
     }
 
     /// Replaces the keys below a prefix.
@@ -43,11 +69,7 @@ impl ServiceKeys {
 
     /// All services, in the order of their names.
     pub fn statuses(&self) -> Vec<ServiceStatus> {
-        let keys = self.below(SERVICES.as_bytes());
-        let names: BTreeSet<&str> = keys
-            .filter_map(|(rest, _)| Some(rest.split_once('/')?.0))
-            .collect();
-        let views = names.into_iter().map(|name| (name, self.view(name)));
+        let views = self.names().into_iter().map(|name| (name, self.view(name)));
         let views = views.filter(|(_, view)| view.exists());
         views.map(|(name, view)| view.status(name)).collect()
     }

@@ -175,6 +175,7 @@ impl Words {
             Purpose::Requests => "requests",
             Purpose::Answers => "answers to requests",
             Purpose::Mirror => "mirrored keys",
+            Purpose::Services => "where services run",
             _ => "a node's topic",
         };
         let (read, write) = (self.read_filter(purpose), self.write_filter(purpose));
@@ -252,6 +253,7 @@ impl Words {
             Purpose::Status => format!("{root}/nodes/{id}/status"),
             Purpose::Leader => format!("{root}/leader"),
             Purpose::Requests | Purpose::Answers => format!("{root}/req/+/#"),
+            Purpose::Services => format!("{root}/services/#"),
             _ => format!("{root}/kv/#"),
         }
     }
