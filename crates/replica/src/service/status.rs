@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::placement::rank;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
-use super::view::{Queued, ServiceView};
+use super::view::{Queued, ServiceKeys, ServiceView};
 
 /// Where a service runs, how it is, and which machines could take it over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -124,6 +124,15 @@ pub struct Move {
     pub reason: Option<MoveReason>,
     /// The reason and its cause, as a clause for people.
     pub text: String,
+}
+
+impl ServiceKeys {
+    /// All services, in the order of their names.
+    pub fn statuses(&self) -> Vec<ServiceStatus> {
+        let views = self.names().into_iter().map(|name| (name, self.view(name)));
+        let views = views.filter(|(_, view)| view.exists());
+        views.map(|(name, view)| view.status(name)).collect()
+    }
 }
 
 impl ServiceView {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::record::{
     CandidateRecord, DEFAULT_PRIORITY, DRAINS, SERVICES, ServiceKey, ServiceOrder, StartRecord,
 };
-use super::status::ServiceStatus;
 use crate::state::queue::Queue;
 use crate::state::store::Store;
 use crate::state::{KeyEvent, KeyRange, KeyValue, LeaseId};
@@ -46,7 +45,8 @@ impl ServiceKeys {
             .extend(pairs.map(|(key, pair)| (key.clone(), pair.called(key))));
     }
 
-    fn names(&self) -> BTreeSet<&str> {
+    /// The names that have a key below [`SERVICES`].
+    pub(super) fn names(&self) -> BTreeSet<&str> {
         let keys = self.below(SERVICES.as_bytes());
         keys.filter_map(|(rest, _)| Some(rest.split_once('/')?.0))
             .collect()
@@ -65,13 +65,6 @@ impl ServiceKeys {
             KeyEvent::Put(pair) => self.pairs.insert(pair.key.clone(), pair),
             KeyEvent::Delete { key, .. } => self.pairs.remove(&key),
         };
-    }
-
-    /// All services, in the order of their names.
-    pub fn statuses(&self) -> Vec<ServiceStatus> {
-        let views = self.names().into_iter().map(|name| (name, self.view(name)));
-        let views = views.filter(|(_, view)| view.exists());
-        views.map(|(name, view)| view.status(name)).collect()
     }
 
     /// The machines that an operator has drained.

@@ -95,6 +95,7 @@ pub struct Placement {
     /// Until when a better machine is waited for.
     settles_at: Time,
     order_revision: Option<u64>,
+    was_stopped: bool,
     /// An order has come since this machine started.
     has_new_order: bool,
     /// Since when each candidate has been seen fit.
@@ -131,6 +132,7 @@ impl Placement {
             kept_token: None,
             settles_at: Time(0),
             order_revision: None,
+            was_stopped: false,
             has_new_order: false,
             fit_since: BTreeMap::new(),
             holder: None,
@@ -358,6 +360,10 @@ impl Placement {
     }
 
     fn observe(&mut self, view: &ServiceView, now: Time) {
+        if std::mem::replace(&mut self.was_stopped, view.order.stopped) && !view.order.stopped {
+            // All machines join the queue at once.
+            self.settles_at = now + SETTLE;
+        }
         let before = self.order_revision.replace(view.order_revision);
         if before.is_some_and(|before| before != view.order_revision) {
             // An operator who gives an order has seen to the machines.

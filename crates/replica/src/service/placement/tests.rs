@@ -353,6 +353,18 @@ fn a_stopped_service_runs_nowhere_and_an_order_forgives_failures() {
 }
 
 #[test]
+fn a_service_that_is_started_again_waits_for_its_best_machine() {
+    let mut plant = Plant::of(&["a", "b"]);
+    plant.order(true, Some("b"));
+    plant.run(SETTLE);
+    let late = plant.machines.remove("b").unwrap();
+    plant.order(false, Some("b"));
+    plant.machines.insert("b", late);
+    plant.settle();
+    assert_eq!(plant.starts, "ab");
+}
+
+#[test]
 fn a_program_that_steps_down_lets_even_a_lower_priority_come_first() {
     let mut plant = Plant::of(&["b"]);
     plant.boot("a", preferred(None));
