@@ -7,6 +7,7 @@ use std::fs;
 
 use raft_over_mqtt::{Kv, MoveReason, ServiceState, ServiceStatus, StandbyState};
 use rustix::process::Signal;
+use testkit::recorded::released_program;
 use testkit::{Bench, Process, Text, eventually, require_mosquitto, runtime};
 
 const NAME: &str = "collector";
@@ -267,4 +268,30 @@ fn a_service_stays_listed_after_a_shutdown_but_not_after_ctrl_c() {
     plant.expect_on(&a, "a");
     a.expect_exit_on(Signal::INT, 130);
     assert_eq!(plant.order(plant.kv.services()), []);
+}
+
+/// A machine of a release has priority 100, and neither gives way nor is passed over.
+#[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
+fn a_released_machine_takes_part_in_a_service() {
+    require_mosquitto!();
+    let plant = Plant::start();
+    let a = plant.machine("a", PATIENT);
+    plant.expect_on(&a, "a");
+    let _low = plant.machine("low", "--ttl 10m --priority 50");
+    let words = format!(
+        "run --name {NAME} --id old {PATIENT} {}",
+        plant.bench.insecure()
+    );
+    let mut old = plant.bench.command_of(&released_program("4ff7981"), &words);
+    old.args(["--", "sh", "-c", PROGRAM]);
+    let mut old = Process::start(old, &plant.bench);
+    plant.expect(&old, |it| it.standbys[0].machine == "old");
+    plant.bench.write("broken-a", "");
+    old.expect_soon(|| plant.notes().ends_with("a demoted, old started"));
+    plant.expect(&old, |it| {
+        it.machine.as_deref() == Some("old") && it.state.works()
+    });
+    old.expect_exit_on(Signal::TERM, 143);
+    old.expect_soon(|| plant.notes().ends_with("old started, low started"));
 }

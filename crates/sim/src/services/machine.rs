@@ -135,6 +135,10 @@ impl Machine {
     pub(super) fn set_broken(&mut self, fails_after: Option<Duration>) -> &'static str {
         // An earlier version never gives way, so its program has to work.
         self.fails_after = fails_after.filter(|_| !self.is_old);
+        if let (None, Some(Program::Running { since })) = (self.fails_after, self.program) {
+            // It passes its next check.
+            self.program = Some(Program::Starting { until: since });
+        }
         "has its program broken or mended"
     }
 

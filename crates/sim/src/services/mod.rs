@@ -82,14 +82,25 @@ impl Plant {
             self.run_for(pause);
             self.strike();
         }
+        let holder = self
+            .machines
+            .iter_mut()
+            .find(|machine| machine.has_program());
+        match (holder, self.rng.below(3)) {
+            (Some(holder), 0) => holder.set_broken(Some(Duration::ZERO)),
+            (Some(holder), 1) => holder.cut_off(self.now, Duration::from_secs(10)),
+            _ => "",
+        };
         // What is broken, unfit, drained, stopped or off stays so.
         self.judge();
     }
 
     fn strike(&mut self) {
+        let holder = self.machines.iter().position(Machine::has_program);
+        let any = self.rng.below(self.machines.len() as u64) as usize;
         let (now, at) = (
             self.now,
-            self.rng.below(self.machines.len() as u64) as usize,
+            holder.filter(|_| self.rng.chance(0.4)).unwrap_or(any),
         );
         let (machine, mends) = (&mut self.machines[at], self.rng.chance(0.6));
         let name = machine.candidacy.machine.clone();

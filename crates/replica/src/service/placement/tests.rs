@@ -341,6 +341,16 @@ fn a_move_outranks_priorities_and_outlasts_a_restart_of_its_target() {
 }
 
 #[test]
+fn a_higher_priority_comes_after_the_target_of_a_move_and_after_a_machine_that_has_not_failed() {
+    let mut plant = Plant::of(&["a", "b"]);
+    plant.boot("c", preferred(None));
+    plant.order(false, Some("b"));
+    plant.power_off("b");
+    plant.crash("c", 3, Duration::ZERO);
+    assert_eq!(plant.starts, "abca");
+}
+
+#[test]
 fn a_stopped_service_runs_nowhere_and_an_order_forgives_failures() {
     let mut plant = Plant::of(&["a", "b"]);
     plant.crash("a", 3, Duration::ZERO);
