@@ -22,6 +22,8 @@ pub(crate) struct Context {
     pub(crate) format: Format,
     /// The file of `--config`.
     pub(crate) config: Option<PathBuf>,
+    /// The filter of `--log`.
+    pub(crate) log: Option<String>,
     connected: OnceCell<Connected>,
 }
 
@@ -34,11 +36,12 @@ struct Connected {
 }
 
 impl Context {
-    pub(crate) fn new(format: Format, config: Option<PathBuf>) -> Context {
+    pub(crate) fn new(format: Format, config: Option<PathBuf>, log: Option<String>) -> Context {
         let connected = OnceCell::new();
         Context {
             format,
             config,
+            log,
             connected,
         }
     }

@@ -23,6 +23,7 @@ mod key_file;
 mod local;
 mod log;
 mod node;
+mod node_services;
 mod output;
 #[cfg(target_os = "linux")]
 mod run;
@@ -102,7 +103,8 @@ fn execute(general: General, command: Command) -> Result<ExitCode, Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::new(Exit::Stopped, format!("cannot start: {error}")))?;
-    let done = runtime.block_on(command.run(Context::new(general.output, general.config)));
+    let context = Context::new(general.output, general.config, general.log);
+    let done = runtime.block_on(command.run(context));
     // Not `drop`, which would wait for a name server that does not answer.
     runtime.shutdown_background();
     done

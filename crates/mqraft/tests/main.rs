@@ -23,6 +23,7 @@ mod memory;
 mod mobile_links;
 mod mqtt_api;
 mod new_disks;
+mod node_services;
 mod operations;
 mod quiet;
 mod released;

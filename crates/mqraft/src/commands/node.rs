@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::exit::Failure;
 use crate::interrupt::{Terminal, listen, watch_stdin};
 use crate::node::{Running, reads_files};
+use crate::node_services::Services;
 use crate::output::{self, Format};
 use crate::service;
 use crate::settings::{NodeFlags, NodeSettings, Reader};
@@ -22,15 +23,18 @@ pub(crate) struct NodeArgs {
     pub(crate) flags: NodeFlags,
     /// Shuts down when stdin ends, so that a child process never outlives its parent.
     #[arg(long, hide = true)]
-    pub(crate) until_stdin_closes: bool,
+    until_stdin_closes: bool,
 }
 
 impl NodeArgs {
     /// Runs a node until it is interrupted or must stop. With JSON output, each change of its status is a line on
     /// stdout.
     pub(crate) async fn run(self, context: &Context, witness: bool) -> Result<(), Failure> {
-        let settings = NodeSettings::resolve(context.settings(self.flags.layer(), Reader::Node)?)?;
-        let mut ending = Ending::new(self.until_stdin_closes, reads_files(&settings))?;
+        let layer = context.settings(self.flags.layer(), Reader::Node)?;
+        let settings = NodeSettings::resolve(layer.clone())?;
+        let mut services = Services::read(&layer, context.log.clone())?;
+        let reloads = reads_files(&settings) || services.is_some();
+        let mut ending = Ending::new(self.until_stdin_closes, reloads)?;
         let cluster = settings.connection.cluster.clone();
         let running = Running::start(settings, witness).await?;
         service::ready(Some(running.node.clone()));
@@ -38,9 +42,20 @@ impl NodeArgs {
         if context.format == Format::Json {
             tokio::spawn(report(running.node.clone()));
         }
-        tokio::select! {
-            stopped = running.node.stopped() => Ok(stopped?),
-            why = ending.wait() => running.end(why).await,
+        services.iter_mut().for_each(Services::start);
+        let reload = || services.iter_mut().for_each(Services::reload);
+        let ended = tokio::select! {
+            stopped = running.node.stopped() => Err(stopped),
+            why = ending.wait(reload) => Ok(why),
+        };
+        // The services first: the cluster may need this node to release their claims.
+        if let Some(services) = services {
+            service::stopping();
+            services.stop().await;
+        }
+        match ended {
+            Ok(why) => running.end(why).await,
+            Err(stopped) => Ok(stopped?),
         }
     }
 }
@@ -69,7 +84,8 @@ impl Ending {
         })
     }
 
-    async fn wait(&mut self) -> &'static str {
+    /// Calls `reload` at each SIGHUP that does not end the node.
+    async fn wait(&mut self, mut reload: impl FnMut()) -> &'static str {
         let stdin_closed = async {
             match &mut self.stdin_closed {
                 Some(closed) => drop(closed.await),
@@ -84,6 +100,7 @@ impl Ending {
                 if self.terminal.has_gone().await {
                     return;
                 }
+                reload();
             }
             std::future::pending().await
         };

@@ -5,10 +5,10 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 
-use super::node::NodeArgs;
 use super::run_service::ServiceArgs;
 use crate::context::Context;
 use crate::exit::Failure;
@@ -16,7 +16,9 @@ use crate::exit::Failure;
 use crate::run::check::{CheckArgs, Checks};
 #[cfg(target_os = "linux")]
 use crate::run::{self, Orphaned, Repeat, Settings, Wanted};
-use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
+use crate::settings::{
+    Connection, ConnectionArgs, Layer, NodeFlags, NodeSettings, Reader, Span, places,
+};
 
 /// Runs a program on one machine at a time: starts it once this machine has won the election NAME,
 /// and ends it before another machine may start it. The program's environment has
@@ -56,7 +58,13 @@ pub(crate) struct RunArgs {
     #[command(flatten)]
     checks: CheckArgs,
     #[command(flatten)]
-    node_args: NodeArgs,
+    flags: NodeFlags,
+    /// Shuts down when stdin ends, so that a child process never outlives its parent.
+    #[arg(long, hide = true)]
+    until_stdin_closes: bool,
+    /// The process of the node that runs this service for a section of its configuration.
+    #[arg(long, hide = true)]
+    child_of: Option<i32>,
 }
 
 /// Runs a program once while holding a lock; the lock is released when all its processes have
@@ -88,19 +96,54 @@ pub(crate) struct LockArgs {
 #[cfg(target_os = "linux")]
 impl RunArgs {
     /// The exit code is the program's.
-    pub(crate) async fn run(self, context: &Context) -> Result<ExitCode, Failure> {
-        let NodeArgs {
-            mut flags,
-            until_stdin_closes,
-        } = self.node_args;
+    pub(crate) async fn run(mut self, context: &Context) -> Result<ExitCode, Failure> {
+        let orphaned = Orphaned::from_env();
+        if let Some(node) = self.child_of {
+            crate::log::name_service(&self.name);
+            if orphaned.is_none() {
+                run::end_with(node)?;
+            }
+        }
+        let mut flags = std::mem::take(&mut self.flags);
         // The environment and the file do not count: they may be those of another node on this machine.
-        let is_node = self.node || flags.describes_node() || until_stdin_closes;
+        let is_node = self.node || flags.describes_node() || self.until_stdin_closes;
         let reader = if is_node {
             Reader::Node
         } else {
             Reader::Client
         };
         let layer = context.settings(flags.layer(), reader)?;
+        if is_node && orphaned.is_none() && !layer.services.is_empty() {
+            tracing::warn!(
+                "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
+            );
+        }
+        let settings = self.settings(&layer)?;
+        if let Some(claim) = orphaned {
+            claim
+                .release(&settings, &Connection::resolve(&layer)?)
+                .await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        match is_node {
+            true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
+            false => run::as_client(settings, Connection::resolve(&layer)?).await,
+        }
+    }
+
+    /// Fails if the program is not on this machine.
+    pub(crate) fn find_program(&self) -> Result<(), Failure> {
+        run::must_exist(&self.command)
+    }
+
+    /// How long the program and its demotion may take to end, beside a node with these settings. Fails for times
+    /// that do not fit together.
+    pub(crate) fn stopping_time(mut self, node: &Layer) -> Result<Duration, Failure> {
+        let layer = std::mem::take(&mut self.flags).layer().over(node.clone());
+        self.settings(&layer)?.stopping_time()
+    }
+
+    fn settings(self, layer: &Layer) -> Result<Settings, Failure> {
         let machine = layer.id.clone().unwrap_or_else(places::host_name);
         let mut candidacy = self.service.candidacy(&machine);
         candidacy.is_permanent = !self.once;
@@ -127,19 +170,21 @@ impl RunArgs {
                 Repeat::Always
             },
             key_file: layer.cluster_key_file.clone(),
-            until_stdin_closes,
+            until_stdin_closes: self.until_stdin_closes,
+            is_child_of_node: self.child_of.is_some(),
         };
-        if let Some(claim) = Orphaned::from_env() {
-            claim
-                .release(&settings, &Connection::resolve(&layer)?)
-                .await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        settings.checks = self.checks.resolve(&layer)?;
-        match is_node {
-            true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
-            false => run::as_client(settings, Connection::resolve(&layer)?).await,
-        }
+        Ok(settings)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+impl RunArgs {
+    pub(crate) fn find_program(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    pub(crate) fn stopping_time(self, _: &Layer) -> Result<Duration, Failure> {
+        Err(Failure::usage("services run on Linux only"))
     }
 }
 
@@ -167,6 +212,7 @@ impl LockArgs {
             repeat: Repeat::Never,
             key_file: layer.cluster_key_file,
             until_stdin_closes: false,
+            is_child_of_node: false,
         };
         run::as_client(settings, connection).await
     }

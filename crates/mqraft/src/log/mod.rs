@@ -57,6 +57,9 @@ const LEVELS: &str = "error, warn, info, debug, trace or off";
 /// How lines are written, once that is set.
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
+/// The service that all lines of this process are about.
+static SERVICE: OnceLock<String> = OnceLock::new();
+
 /// Set in a process that must not wait for stderr.
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
@@ -172,18 +175,31 @@ pub(crate) fn use_format(format: Option<LogFormat>) {
     }
 }
 
+/// From now on each line names this service: several of them share their node's log.
+#[cfg(target_os = "linux")]
+pub(crate) fn name_service(name: &str) {
+    let _ = SERVICE.set(name.to_owned());
+}
+
+/// The beginning of a line about the service of this process.
+fn service_label() -> String {
+    let label = SERVICE.get().map(|name| format!("service {name}: "));
+    label.unwrap_or_default()
+}
+
 /// Says on stderr why this process ends: a line of the log where programs read that.
 pub(crate) fn last_words(message: &str) {
     match is_json() && tracing::enabled!(Level::ERROR) {
         true => tracing::error!("{message}"),
         false => {
             let level = if is_journal() { "<3>" } else { "" };
-            raw_line(&format!("{level}mqraft: {message}"));
+            raw_line(&format!("{level}mqraft: {}{message}", service_label()));
         }
     }
 }
 
-fn is_json() -> bool {
+/// Whether lines are written as JSON.
+pub(crate) fn is_json() -> bool {
     FORMAT.get() == Some(&LogFormat::Json)
 }
 
@@ -238,15 +254,25 @@ where
             write!(writer, "<{}>", severity(*metadata.level()))?;
         }
         if is_json() {
-            return self.json.format_event(context, writer, event);
+            let Some(service) = SERVICE.get() else {
+                return self.json.format_event(context, writer, event);
+            };
+            let mut object = String::new();
+            self.json
+                .format_event(context, Writer::new(&mut object), event)?;
+            let fields = r#""fields":{"#;
+            let named = format!(r#"{fields}"service":{},"#, serde_json::json!(service));
+            return writer.write_str(&object.replacen(fields, &named, 1));
         }
         let mut line = Line {
             in_words: metadata.target().starts_with(IN_WORDS),
+            service: service_label(),
             ..Line::default()
         };
         event.record(&mut line);
         let Line {
             node,
+            service,
             message,
             fields,
             ..
@@ -255,7 +281,7 @@ where
             SystemTime.format_time(&mut writer)?;
             write!(writer, " {:>5} ", metadata.level())?;
         }
-        writeln!(writer, "{node}{message}{fields}")
+        writeln!(writer, "{node}{service}{message}{fields}")
     }
 }
 
@@ -264,6 +290,7 @@ where
 struct Line {
     in_words: bool,
     node: String,
+    service: String,
     message: String,
     fields: String,
 }
@@ -278,6 +305,7 @@ impl Visit for Line {
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
             "node" => write!(self.node, "{value:?}: "),
+            "service" if !self.in_words => write!(self.service, "service {value:?}: "),
             _ if self.in_words => Ok(()),
             name => write!(self.fields, " {name}={value:?}"),
         };

@@ -107,7 +107,7 @@ impl Contact {
             if let Some(why) = outage.tell(&failure.message) {
                 let may_need_node = connection.is_some() && failure.exit == Exit::NoAnswer;
                 let hint = match settings.claim {
-                    Wanted::Election if may_need_node => {
+                    Wanted::Election if may_need_node && !settings.is_child_of_node => {
                         "; with --node this process is also one of its nodes"
                     }
                     _ => "",

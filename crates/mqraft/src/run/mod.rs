@@ -22,6 +22,7 @@ mod family;
 mod guarded;
 mod holder;
 mod order;
+mod parent;
 mod program;
 mod promotion;
 mod release;
@@ -50,7 +51,8 @@ use claim::{Claim, Farewell};
 use contact::Contact;
 use guarded::Event;
 use order::Order;
-use program::must_exist;
+pub(crate) use parent::end_with;
+pub(crate) use program::must_exist;
 use promotion::Promotion;
 pub(crate) use release::Orphaned;
 use settings::USUAL_DRIFT_PPM;
@@ -91,7 +93,7 @@ fn prepare(settings: &Settings) -> Result<(Signals, Terminal), Failure> {
     must_exist(&settings.command)?;
     family::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
     let terminal = Terminal::at_start();
-    let signals = Signals::listen(settings.until_stdin_closes).map_err(deaf)?;
+    let signals = Signals::listen(settings).map_err(deaf)?;
     settings.check_demotion(timing);
     settings.log_choices(timing);
     Ok((signals, terminal))

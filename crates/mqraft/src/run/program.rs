@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use crate::exit::Failure;
 
 /// A machine where the program cannot start must not take the claim from one where it can.
-pub(super) fn must_exist(command: &[OsString]) -> Result<(), Failure> {
+pub(crate) fn must_exist(command: &[OsString]) -> Result<(), Failure> {
     let Some(program) = command.first() else {
         return Err(Failure::usage("a program is required: mqraft run … -- CMD"));
     };

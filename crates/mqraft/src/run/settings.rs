@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) key_file: Option<PathBuf>,
     /// The end of stdin is as good as SIGTERM.
     pub(crate) until_stdin_closes: bool,
+    /// A node has started this process, for a section of its configuration.
+    pub(crate) is_child_of_node: bool,
 }
 
 impl Settings {
@@ -110,6 +112,11 @@ impl Settings {
                 "--on-outage keep: the program may run twice while machines cannot hear each other"
             );
         }
+    }
+
+    /// From SIGTERM until the program and its demotion have certainly ended.
+    pub(crate) fn stopping_time(&self) -> Result<Duration, Failure> {
+        Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time())
     }
 
     /// Warns if `--on-demote` cannot run or lacks time. The program can run all the same, so nothing is refused.

@@ -10,6 +10,7 @@ use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 
+use super::settings::Settings;
 use super::supervisor::ends_us;
 use super::timing::Moment;
 use crate::interrupt::{ignores_hang_up, watch_stdin};
@@ -47,7 +48,7 @@ pub(super) struct Signals {
 
 impl Signals {
     /// With `until_stdin_closes`, the end of stdin counts as SIGTERM.
-    pub(super) fn listen(until_stdin_closes: bool) -> io::Result<Signals> {
+    pub(super) fn listen(settings: &Settings) -> io::Result<Signals> {
         // Asked now, because a handler changes the answer.
         ignores_hang_up();
         let (read, write) = UnixStream::pair()?;
@@ -56,8 +57,11 @@ impl Signals {
             delivery: SignalDelivery::with_pipe(read, write.into_std()?, WithRawSiginfo, numbers)?,
             // A child that this process has inherited may have ended before there was a handler.
             arrived: VecDeque::from([Arrival::plain(Signal::CHILD)]),
-            repeats: Repeats::default(),
-            stdin_closed: until_stdin_closes.then(watch_stdin),
+            repeats: Repeats {
+                only_first: settings.is_child_of_node,
+                last_counted: None,
+            },
+            stdin_closed: settings.until_stdin_closes.then(watch_stdin),
         })
     }
 
@@ -111,14 +115,16 @@ impl Arrival {
 /// Tells a second signal to end from the first one sent twice.
 #[derive(Default)]
 struct Repeats {
+    /// The child of a node hears from the node and from the service manager, at any distance in time.
+    only_first: bool,
     last_counted: Option<(Signal, Moment)>,
 }
 
 impl Repeats {
     fn counts(&mut self, signal: Signal, now: Moment) -> bool {
-        let is_repeat = self
-            .last_counted
-            .is_some_and(|(last, at)| last == signal && now.since(at) < REPEAT_WINDOW);
+        let is_repeat = self.last_counted.is_some_and(|(last, at)| {
+            last == signal && (self.only_first || now.since(at) < REPEAT_WINDOW)
+        });
         if ends_us(signal) && !is_repeat {
             self.last_counted = Some((signal, now));
         }

@@ -1,13 +1,16 @@
 //! Settings from the environment: `MQRAFT_*`.
 
 use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
 use raft_over_mqtt::input;
 
+use super::duration::Span;
 use super::layer::Layer;
 use super::spec::SETTINGS;
 use super::spelling;
 use crate::exit::Failure;
+use crate::log;
 
 /// The variable that names the configuration file.
 pub(super) const CONFIG: &str = "CONFIG";
@@ -90,12 +93,11 @@ fn is_of_a_service(variable: &str) -> bool {
 }
 
 /// A layer's broker and login as environment variables, for child processes. Empty if it names no broker.
-#[cfg(feature = "demo")]
 pub(crate) fn broker_variables(layer: &Layer) -> Vec<(&'static str, OsString)> {
     let Some(brokers) = &layer.broker else {
         return Vec::new();
     };
-    let path = |path: &Option<std::path::PathBuf>| path.clone().map(Into::into);
+    let path = |path: &Option<PathBuf>| path.as_deref().map(absolute);
     let text = |text: &Option<String>| text.clone().map(Into::into);
     let version = layer.mqtt_version.map(|version| version.to_string());
     let variables = [
@@ -111,6 +113,40 @@ pub(crate) fn broker_variables(layer: &Layer) -> Vec<(&'static str, OsString)> {
     let set = { variables.into_iter() }.filter_map(|(name, value)| Some((name, value?)));
     set.chain([("MQRAFT_BROKER", brokers.join(",").into())])
         .collect()
+}
+
+/// The variables that make a child process a client of this node's cluster, under the node's name. A client id
+/// from the environment is only the beginning of the client's own, so none collides with the node's.
+pub(crate) fn client_variables(node: &Layer) -> Vec<(&'static str, OsString)> {
+    let text = |text: &Option<String>| text.clone().map(Into::into);
+    let switch = |is_on: Option<bool>| (is_on == Some(true)).then(|| "1".into());
+    let time = |span: Option<Span>| span.map(|span| span.to_string().into());
+    let key_file = node.cluster_key_file.as_deref().map(absolute);
+    let variables = [
+        ("MQRAFT_CLUSTER", text(&node.cluster)),
+        ("MQRAFT_PREFIX", text(&node.prefix)),
+        ("MQRAFT_CLUSTER_KEY_FILE", key_file),
+        ("MQRAFT_CLUSTER_KEY", text(&node.cluster_key)),
+        ("MQRAFT_INSECURE", switch(node.insecure)),
+        ("MQRAFT_TRUST_BROKER", switch(node.trust_broker)),
+        ("MQRAFT_TIMEOUT", time(node.timeout)),
+        ("MQRAFT_CLIENT_ID", text(&node.client_id)),
+        ("MQRAFT_FAILOVER", time(node.failover)),
+        ("MQRAFT_ID", text(&node.id)),
+        ("MQRAFT_LOG_FORMAT", log::is_json().then(|| "json".into())),
+    ];
+    let set = { variables.into_iter() }.filter_map(|(name, value)| Some((name, value?)));
+    set.chain(broker_variables(node)).collect()
+}
+
+/// The names of all variables that hold settings.
+pub(crate) fn setting_variables() -> impl Iterator<Item = String> {
+    variables().map(|name| format!("MQRAFT_{name}"))
+}
+
+/// A child process may have another working directory.
+fn absolute(path: &Path) -> OsString {
+    std::path::absolute(path).map_or_else(|_| path.into(), Into::into)
 }
 
 /// `MQRAFT_<name>` without the spaces and quotes around it. An empty variable counts as not set, since container

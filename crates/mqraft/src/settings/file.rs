@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::layer::{DISCOVERY_PREFIX, Layer};
+use super::section::{self, SERVICE, line_at};
 use super::spec::{InFile, SETTINGS};
 use super::spelling;
 use crate::exit::{Failure, plain_words};
@@ -32,6 +33,7 @@ impl File {
             *named = dir.join(&named);
         }
         file.layer.broker_from = Some(format!("{}, `broker`", path.display()));
+        file.layer.file = Some(path.to_owned());
         file.path = path.to_owned();
         Ok(file)
     }
@@ -83,12 +85,10 @@ impl File {
 
     /// An error has the line's number but not its text, which may hold a secret.
     fn parse(text: &str) -> Result<File, String> {
-        let with_line = |Mistake { offset, message }| {
-            let before = text.bytes().take(offset);
-            let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            format!("line {line}: {message}")
-        };
-        let top = DeTable::parse(text).map_err(|error| with_line(Mistake::of(&error, 0)))?;
+        let with_line =
+            |Mistake { offset, message }| format!("line {}: {message}", line_at(text, offset));
+        let mut top = DeTable::parse(text).map_err(|error| with_line(Mistake::of(&error, 0)))?;
+        let services = top.get_mut().remove(SERVICE);
         let mut file = File {
             doubtful_tags: misplaced(top.get_ref())?,
             ..File::default()
@@ -96,6 +96,9 @@ impl File {
         file.layer
             .read_table(None, top.get_ref())
             .map_err(with_line)?;
+        if let Some(services) = services {
+            file.layer.services = section::read(text, &services)?;
+        }
         Ok(file)
     }
 }
@@ -193,6 +196,7 @@ fn unknown(key: &str, table: Option<&str>) -> String {
     let name = key.to_lowercase().replace('_', "-");
     let setting = SETTINGS.iter().find(|setting| setting.name == name);
     let in_table = setting.and_then(|setting| setting.table_and_key());
+    let service = table.is_none().then_some(SERVICE);
     let remedy = match (name.as_str(), in_table.filter(|(table, _)| *table != name)) {
         ("password", _) => {
             return "the password belongs in a file of its own: name that file in `password-file`"
@@ -207,7 +211,7 @@ fn unknown(key: &str, table: Option<&str>) -> String {
         }
         ("log", _) => "a log filter is set by --log or RUST_LOG".to_owned(),
         (_, Some((table, key))) => format!("write [{table}], and below it `{key}`"),
-        (_, None) => match spelling::nearest(key, keys(table)) {
+        (_, None) => match spelling::nearest(key, keys(table).into_iter().chain(service)) {
             Some(meant) => format!("write `{meant}`"),
             None => "`mqraft node --help` lists the settings".to_owned(),
         },

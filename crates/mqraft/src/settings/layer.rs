@@ -8,6 +8,7 @@ use raft_over_mqtt::{DEFAULT_CLUSTER, DEFAULT_PREFIX, NodeBuilder, WriteAccess, 
 use super::duration::Span as Time;
 use super::mqtt_version::MqttVersion as Version;
 use super::places;
+use super::section::Section;
 use super::spec::{SETTINGS, Setting};
 use super::value::Field;
 use crate::exit::Failure;
@@ -22,7 +23,7 @@ macro_rules! derive_layer {
         $(option $option:ident)? $(=> $apply:expr)?;
     )* })*) => {
         /// The settings of one source, or of several merged. `None`: not set.
-        #[derive(Clone, Debug, Default)]
+        #[derive(Clone, Debug, Default, PartialEq)]
         pub(crate) struct Layer {
             $($(pub(crate) $field: Option<$type>,)*)*
             /// The variable or file that set `broker`, for messages; `None` for the flag.
@@ -31,6 +32,10 @@ macro_rules! derive_layer {
             pub(crate) no_broker: String,
             /// Whether `client_id` is for this process alone, and not shared with a node on this machine.
             pub(crate) is_own_client_id: bool,
+            /// The configuration file that was read.
+            pub(crate) file: Option<PathBuf>,
+            /// Its sections `[service.NAME]`.
+            pub(crate) services: Vec<Section>,
         }
 
         impl Layer {
@@ -45,6 +50,8 @@ macro_rules! derive_layer {
                     broker_from: if self.broker.is_some() { self.broker_from } else { below.broker_from },
                     no_broker: self.no_broker + &below.no_broker,
                     is_own_client_id: self.is_own_client_id || below.is_own_client_id,
+                    file: self.file.or(below.file),
+                    services: [self.services, below.services].concat(),
                     $($($field: self.$field.or(below.$field),)*)*
                 }
             }
@@ -63,7 +70,7 @@ raft_over_mqtt::settings_table!(derive_layer);
 
 impl Layer {
     /// Merges two layers; this one wins. Settings that exclude each other all come from one layer.
-    pub(super) fn over(self, mut below: Layer) -> Layer {
+    pub(crate) fn over(self, mut below: Layer) -> Layer {
         if self.password.is_some() || self.password_file.is_some() {
             (below.password, below.password_file) = (None, None);
         }

@@ -13,11 +13,12 @@ mod layer;
 mod mqtt_version;
 pub(crate) mod places;
 mod resolved;
+mod section;
 mod spec;
 mod spelling;
 mod value;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[cfg(feature = "demo")]
 pub(crate) use broker::mqtt;
@@ -25,7 +26,7 @@ pub(crate) use broker::read_key_file;
 pub(crate) use duration::Span;
 #[cfg(feature = "demo")]
 pub(crate) use environment::broker_variables;
-pub(crate) use environment::cert_key;
+pub(crate) use environment::{cert_key, client_variables, setting_variables};
 #[cfg(feature = "demo")]
 pub(crate) use flags::BrokerArgs;
 #[cfg(feature = "http")]
@@ -35,6 +36,8 @@ pub(crate) use flags::{ConnectionArgs, InitFlags, LogFlags, NodeFlags};
 pub(crate) use http::HttpSettings;
 pub(crate) use layer::{DISCOVERY_PREFIX, Layer};
 pub(crate) use resolved::{Connection, NodeSettings, unlisted};
+pub(crate) use section::{Entry, Section, Written};
+pub(crate) use spelling::nearest;
 
 use crate::exit::Failure;
 use crate::log;
@@ -49,6 +52,11 @@ pub(crate) enum Reader {
     Node,
     /// A command that needs no broker, or starts its own.
     Other,
+}
+
+/// The settings of a configuration file alone.
+pub(crate) fn read_file(path: &Path) -> Result<Layer, Failure> {
+    Ok(File::read(path)?.layer)
 }
 
 /// Merges the flags with the environment and the file.

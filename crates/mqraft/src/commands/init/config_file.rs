@@ -132,7 +132,7 @@ impl Lines {
 }
 
 /// A TOML string: one of JSON is one.
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     json!(text).to_string()
 }
 

@@ -1,12 +1,13 @@
 //! `mqraft init`: a node's configuration with comments, and the cluster key beside it.
 //!
-//! The file has the settings that flags gave; only the broker is asked for, and only at a
+//! The file has the settings that flags gave; only the broker and a service are asked for, and only at a
 //! terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
 //! is there is overwritten.
 
 mod cluster_key;
 mod config_file;
 pub(crate) mod paths;
+mod section;
 mod service;
 
 use std::fs;
@@ -19,16 +20,18 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::node_services::{Definition, Program};
 use crate::output::{self, Format};
 use crate::secret_file;
 use crate::settings::places::{self, CLUSTER_KEY, CONFIG};
 use crate::settings::{InitFlags, Layer, NodeSettings, unlisted};
 use cluster_key::Key;
 use paths::{cannot, for_shell};
+use section::SectionArgs;
 use service::{Copied, how_to_start};
 
 /// Writes a node's configuration with comments, and a cluster key, and prints the same command for
-/// the next machine. At a terminal it asks for the broker if --broker is missing.
+/// the next machine. At a terminal it asks for the broker and a service if --broker is missing.
 #[derive(Args)]
 pub(crate) struct Init {
     /// Directory for mqraft.toml and cluster.key [default: /etc/mqraft for root, else
@@ -37,16 +40,23 @@ pub(crate) struct Init {
     dir: Option<PathBuf>,
     #[command(flatten)]
     flags: InitFlags,
+    #[command(flatten)]
+    section: SectionArgs,
 }
 
 impl Init {
     pub(crate) fn run(self, context: &Context) -> Result<(), Failure> {
-        write_all(self.dir, self.flags.layer(), context.format)
+        write_all(self.dir, self.flags.layer(), self.section, context.format)
     }
 }
 
 /// Writes the configuration and the cluster key to `dir`, or to the platform's default directory.
-fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), Failure> {
+fn write_all(
+    dir: Option<PathBuf>,
+    flags: Layer,
+    mut section: SectionArgs,
+    format: Format,
+) -> Result<(), Failure> {
     let dir = match dir.or_else(places::config_dir) {
         Some(dir) => std::path::absolute(&dir).map_err(cannot("find", &dir))?,
         None => {
@@ -65,14 +75,18 @@ fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), F
             ),
         ));
     }
+    let asks = flags.broker.is_none();
     let mut layer = complete(flags.tidied())?;
+    if asks {
+        section.complete(ask)?;
+    }
     let copies = match service::reads(&config) {
         true => Copied::find(&mut layer, &dir)?,
         false => Vec::new(),
     };
     let key = Key::find(&dir, &layer)?;
-    let text = config_file::text(&layer, &config, &key)?;
-    check(&text, &key, &copies)?;
+    let text = config_file::text(&layer, &config, &key)? + &section.text()?;
+    check(&text, &dir, &key, &copies)?;
 
     fs::create_dir_all(&dir).map_err(cannot("make", &dir))?;
     key.write()?;
@@ -91,7 +105,7 @@ fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), F
     let data_dir = layer.data_dir.clone().unwrap_or_default();
     let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
     let id = layer.id.clone().unwrap_or_default();
-    let next = next_machine(&layer, &key);
+    let next = next_machine(&layer, &key) + &section.for_next_machine()?;
     let doubt = unlisted(&id, layer.voters());
     output::answer(
         format,
@@ -102,6 +116,7 @@ fn write_all(dir: Option<PathBuf>, flags: Layer, format: Format) -> Result<(), F
                 "wrote {config}: node {id}, data directory {}",
                 data_dir.display()
             )];
+            lines.extend(section.told());
             lines.extend(key.told());
             lines.extend(copies.iter().map(Copied::told));
             lines.extend(doubt.as_ref().map(|doubt| format!("warning: {doubt}")));
@@ -177,9 +192,13 @@ fn to_copy(layer: &Layer, key: &Key) -> String {
 }
 
 /// Reads the file as a node does.
-fn check(text: &str, key: &Key, copies: &[Copied]) -> Result<(), Failure> {
+fn check(text: &str, dir: &Path, key: &Key, copies: &[Copied]) -> Result<(), Failure> {
     let mut layer = Layer::from_toml(text)
         .map_err(|why| Failure::usage(format!("the configuration: {why}")))?;
+    for section in &layer.services {
+        Definition::of(section, dir, &layer, Program::MayBeMissing)
+            .map_err(|why| Failure::usage(format!("the configuration, {why}")))?;
+    }
     // The copies are not written yet.
     copies.iter().for_each(|copy| copy.name_source(&mut layer));
     match key {

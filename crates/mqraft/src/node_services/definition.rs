@@ -1,0 +1,291 @@
+//! From a section `[service.NAME]` to the arguments of its `mqraft run`.
+//!
+//! The keys are taken from the definition of that command, so each of its flags is a key without further work.
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgAction, Args, Command, FromArgMatches};
+use raft_over_mqtt::Queue;
+
+use crate::commands::run::RunArgs;
+use crate::exit::plain_words;
+use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
+
+/// The key of the program and its arguments.
+const COMMAND: &str = "command";
+
+/// Flags of `run` that make no sense in a section.
+const NOT_KEYS: [&str; 3] = ["name", "node", "once"];
+
+/// Settings of the node in which a service may differ: its speed, and its login, for brokers that allow each user
+/// one session.
+const OWN_SETTINGS: [&str; 6] = [
+    "failover",
+    "username",
+    "password-file",
+    "cert",
+    "key",
+    "client-id",
+];
+
+/// A service that `mqraft run` would take.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Definition {
+    pub(super) name: String,
+    /// What follows `mqraft run --name NAME`.
+    pub(super) arguments: Vec<OsString>,
+    /// How long its program and its demotion may take to end.
+    pub(super) stopping_time: Duration,
+}
+
+/// Whether a program that is not there is a mistake of the file.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Program {
+    /// It may come later, as with a disk that is yet to be mounted.
+    MayBeMissing,
+    MustExist,
+}
+
+impl Definition {
+    /// Checks a section of the file in `dir`, for a node with these settings. An error begins with the line.
+    pub(crate) fn of(
+        section: &Section,
+        dir: &Path,
+        node: &Layer,
+        program: Program,
+    ) -> Result<Definition, String> {
+        let name = &section.name;
+        let at = |line: usize, why: String| {
+            format!("line {line}: [service.{}]: {why}", name.escape_debug())
+        };
+        Queue::check_name(name).map_err(|why| at(section.line, why))?;
+        if name.contains(char::is_control) {
+            let why = "the name has a control character: remove it".to_owned();
+            return Err(at(section.line, why));
+        }
+        let run = RunArgs::augment_args(Command::new("run").no_binary_name(true));
+        let (mut arguments, mut command, mut command_line) = (Vec::new(), Vec::new(), section.line);
+        for entry in &section.entries {
+            let wrong = |why| at(entry.line, why);
+            if has_nul(&entry.value) {
+                return Err(wrong(format!("`{}` has a NUL: remove it", entry.key)));
+            }
+            match entry.key.as_str() {
+                COMMAND => {
+                    command = words(&entry.value, dir).map_err(wrong)?;
+                    command_line = entry.line;
+                }
+                _ => arguments.extend(flags(&run, entry).map_err(wrong)?),
+            }
+        }
+        if !command.is_empty() {
+            arguments.push("--".into());
+            arguments.extend(command);
+        }
+        let parsed = run.try_get_matches_from(&arguments);
+        let parsed = parsed.and_then(|matches| RunArgs::from_arg_matches(&matches));
+        let parsed = parsed.map_err(|error| at(section.line, of_section(&error)))?;
+        if program == Program::MustExist {
+            let found = parsed.find_program();
+            found.map_err(|failure| at(command_line, failure.message))?;
+        }
+        let stopping_time = parsed.stopping_time(node);
+        Ok(Definition {
+            name: name.clone(),
+            arguments,
+            stopping_time: stopping_time.map_err(|failure| at(section.line, failure.message))?,
+        })
+    }
+}
+
+fn has_nul(value: &Written) -> bool {
+    match value {
+        Written::Text(text) => text.contains('\0'),
+        Written::List(texts) => texts.iter().any(|text| text.contains('\0')),
+        Written::Switch(_) | Written::Number(_) | Written::Other => false,
+    }
+}
+
+/// The program and its arguments.
+fn words(value: &Written, dir: &Path) -> Result<Vec<OsString>, String> {
+    match value {
+        Written::Text(line) if !line.trim().is_empty() => {
+            Ok(["sh", "-c", line].map(OsString::from).into())
+        }
+        Written::List(words) if !words.is_empty() => {
+            let program = match words[0].contains('/') {
+                true => dir.join(&words[0]).into(),
+                false => OsString::from(&words[0]),
+            };
+            let arguments = words[1..].iter().map(OsString::from);
+            Ok([program].into_iter().chain(arguments).collect())
+        }
+        _ => Err(
+            "`command`: write a shell line in quotes, or a list as in [\"/usr/bin/collector\", \"--fast\"]"
+                .to_owned(),
+        ),
+    }
+}
+
+/// The flags of a node.
+fn of_node() -> Vec<String> {
+    let node = NodeFlags::augment_args(Command::new("node"));
+    let names = node.get_arguments().filter_map(Arg::get_long);
+    names.map(str::to_owned).collect()
+}
+
+/// The flags of `run` that are keys, with their names.
+fn keys(run: &Command) -> impl Iterator<Item = (&str, &Arg)> {
+    let of_node = of_node();
+    let flags = run.get_arguments().filter(|flag| !flag.is_hide_set());
+    let flags = flags.filter_map(|flag| Some((flag.get_long()?, flag)));
+    flags.filter(move |(name, _)| {
+        let is_of_node = of_node.iter().any(|other| other == name);
+        OWN_SETTINGS.contains(name) || !(is_of_node || NOT_KEYS.contains(name))
+    })
+}
+
+/// The words that an entry is on a command line.
+fn flags(run: &Command, entry: &Entry) -> Result<Vec<OsString>, String> {
+    let key = entry.key.as_str();
+    let Some((_, flag)) = keys(run).find(|(name, _)| *name == key) else {
+        return Err(unknown(run, key));
+    };
+    let takes_value = flag.get_action().takes_values();
+    let needs_value = takes_value && flag.get_num_args().is_none_or(|n| n.min_values() > 0);
+    let is_repeatable = matches!(flag.get_action(), ArgAction::Append);
+    let with = |value: &String| OsString::from(format!("--{key}={value}"));
+    let words = match &entry.value {
+        Written::Switch(true) if !needs_value => vec![format!("--{key}").into()],
+        Written::Switch(false) if !needs_value => Vec::new(),
+        Written::Text(text) if !takes_value && text == "true" => vec![format!("--{key}").into()],
+        Written::Text(text) if !takes_value && text == "false" => Vec::new(),
+        _ if !takes_value => return Err(format!("`{key}`: write true or false")),
+        Written::Text(value) | Written::Number(value) => vec![with(value)],
+        Written::List(values) if is_repeatable => values.iter().map(with).collect(),
+        _ if is_repeatable => return Err(format!("`{key}`: write a text or a list of texts")),
+        _ => return Err(format!("`{key}`: write one text in quotes, or a number")),
+    };
+    // Alone, so that a wrong value is known by its line. What else is missing shows with the whole section.
+    let error = run.clone().try_get_matches_from(&words).err();
+    match error.as_ref().and_then(of_value) {
+        Some(why) => Err(format!("`{key}`: {why}")),
+        None => Ok(words),
+    }
+}
+
+fn unknown(run: &Command, key: &str) -> String {
+    let known = || keys(run).map(|(name, _)| name).chain([COMMAND]);
+    let remedy = match nearest(key, known()) {
+        _ if key == "name" => "the name of a service stands in its header".to_owned(),
+        _ if of_node().iter().any(|name| name == key) => {
+            "it is a setting of the node: move it above the first table".to_owned()
+        }
+        Some(meant) => format!("write `{meant}`"),
+        None => format!("the keys are {}", known().collect::<Vec<_>>().join(", ")),
+    };
+    format!("unknown field `{}`: {remedy}", key.escape_debug())
+}
+
+/// What is wrong with a value; `None` for other errors.
+fn of_value(error: &clap::Error) -> Option<String> {
+    match (error.kind(), error.get(ContextKind::ValidValue)) {
+        (ErrorKind::ValueValidation, _) => Some(plain_words(&error.source()?.to_string())),
+        (ErrorKind::InvalidValue, Some(valid)) if !valid.to_string().is_empty() => {
+            Some(format!("write one of {valid}"))
+        }
+        (ErrorKind::InvalidValue, _) => Some("it must not be empty".to_owned()),
+        _ => None,
+    }
+}
+
+/// What is wrong with the keys together.
+fn of_section(error: &clap::Error) -> String {
+    let named = |kind| {
+        let flags = error.get(kind).map(ToString::to_string).unwrap_or_default();
+        let keys = flags.split(", ").map(|flag| {
+            let name = flag.strip_prefix("--").unwrap_or(COMMAND);
+            format!("`{}`", name.split([' ', '[', '=']).next().unwrap_or(name))
+        });
+        keys.collect::<Vec<_>>().join(" and ")
+    };
+    match error.kind() {
+        ErrorKind::MissingRequiredArgument => {
+            format!("missing field {}", named(ContextKind::InvalidArg))
+        }
+        ErrorKind::ArgumentConflict => format!(
+            "{} cannot be combined with {}: remove one",
+            named(ContextKind::InvalidArg),
+            named(ContextKind::PriorArg)
+        ),
+        kind => kind.to_string(),
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    fn read(keys: &str) -> Result<Vec<OsString>, String> {
+        let layer = Layer::from_toml(&format!("id = 'gw-1'\n[service.door]\n{keys}"))?;
+        let dir = Path::new("/etc/mqraft");
+        let definition = Definition::of(&layer.services[0], dir, &layer, Program::MayBeMissing);
+        Ok(definition?.arguments)
+    }
+
+    #[test]
+    fn keys_become_flags_and_the_command_comes_last() {
+        assert_eq!(
+            read("command = ['bin/door', '--port', 80]\non-demote = '--x y'\nusername = 'door'")
+                .unwrap(),
+            [
+                "--on-demote=--x y",
+                "--username=door",
+                "--",
+                "/etc/mqraft/bin/door",
+                "--port",
+                "80"
+            ]
+        );
+        let line = read("command = 'door | tee log'").unwrap();
+        assert_eq!(line, ["--", "sh", "-c", "door | tee log"]);
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_line_and_its_remedy() {
+        for (keys, line, words) in [
+            ("command = 'x'\ngrase = '1s'", 4, "write `grace`"),
+            ("on_demote = 'x'", 3, "write `on-demote`"),
+            ("comand = 'x'", 3, "write `command`"),
+            ("once = true", 3, "the keys are "),
+            ("metric = 1", 3, "move it above the first table"),
+            ("command = 'x'\ngrace = 5", 4, "`grace`: 5 has no unit"),
+            ("grace = ['1s']", 3, "`grace`: write one text"),
+            ("grace = true", 3, "`grace`: write one text"),
+            ("command = []", 3, "`command`: write a shell line"),
+            ("command = \"a\\u0000\"", 3, "has a NUL"),
+            ("grace = '1s'", 2, "missing field `command`"),
+            ("command = 'x'\ngrace = '5s'\nttl = '1s'", 2, "too short"),
+        ] {
+            let why = read(keys).unwrap_err();
+            let place = format!("line {line}: [service.door]: ");
+            assert!(why.starts_with(&place) && why.contains(words), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_service_needs_a_name_and_may_have_that_of_a_setting() {
+        for text in ["[service]\ncommand = 'x'", "\nservice = 'x'"] {
+            let why = Layer::from_toml(text).unwrap_err();
+            assert!(why.starts_with("line 2: a service needs a name"), "{why}");
+        }
+        let why = Layer::from_toml("[services.door]").unwrap_err();
+        assert!(why.contains("write `service`"), "{why}");
+        let layer = Layer::from_toml("[service.broker]\ncommand = 'x'").unwrap();
+        assert_eq!(layer.services[0].name, "broker");
+    }
+}

@@ -1,0 +1,177 @@
+//! The services of a node's configuration file, `[service.NAME]`.
+//!
+//! A supervisor adopts and kills all processes below it, so each service needs a process of its own: the node starts
+//! one `mqraft run` for each section, as a client of the cluster. `definition.rs` makes its arguments and `child.rs`
+//! keeps it running. This file keeps the children in step with the file.
+
+mod child;
+mod definition;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::exit::Failure;
+use crate::settings::{Layer, read_file};
+use child::Setup;
+pub(crate) use definition::{Definition, Program};
+
+/// The services that this node runs.
+pub(crate) struct Services {
+    setup: Arc<Setup>,
+    /// The file's other settings when the node started.
+    started_with: Layer,
+    /// As the file had them when it was last valid.
+    wanted: Vec<Definition>,
+    children: BTreeMap<String, Kept>,
+}
+
+/// The task that keeps a child.
+struct Kept {
+    /// `None` once the child was told to stop.
+    running: Option<(Definition, oneshot::Sender<()>)>,
+    task: JoinHandle<()>,
+}
+
+impl Services {
+    /// Checks the sections of the node's file; `None` without a file. Nothing is started yet.
+    pub(crate) fn read(node: &Layer, log: Option<String>) -> Result<Option<Services>, Failure> {
+        let Some(path) = &node.file else {
+            return Ok(None);
+        };
+        let file = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        let setup = Setup {
+            dir: file.parent().unwrap_or(Path::new("/")).to_owned(),
+            node: node.clone(),
+            log,
+        };
+        let mut services = Services {
+            setup: Arc::new(setup),
+            // A pipe cannot be read twice.
+            started_with: path
+                .is_file()
+                .then(|| read_file(path).ok())
+                .flatten()
+                .unwrap_or_default(),
+            wanted: Vec::new(),
+            children: BTreeMap::new(),
+        };
+        services.started_with.services.clear();
+        services.wanted = services.define(node, Program::MayBeMissing)?;
+        Ok(Some(services))
+    }
+
+    /// Starts the services that are wanted, and stops the others. Those that run as they are wanted are not touched.
+    pub(crate) fn start(&mut self) {
+        self.children.retain(|_, kept| !kept.task.is_finished());
+        for (name, kept) in &mut self.children {
+            let is_unwanted = |(service, _): &mut (Definition, _)| !self.wanted.contains(service);
+            if kept.running.take_if(is_unwanted).is_some() {
+                let why = match self.wanted.iter().any(|service| service.name == *name) {
+                    true => "changed in the configuration: restarting it",
+                    false => "removed from the configuration: stopping it",
+                };
+                tracing::info!(service = name, "{why}");
+            }
+        }
+        for service in &self.wanted {
+            let name = service.name.clone();
+            let kept = match self.children.remove(&name) {
+                Some(kept) if kept.running.is_some() => kept,
+                earlier => self.keep(service, earlier),
+            };
+            self.children.insert(name, kept);
+        }
+    }
+
+    /// Reads the file again. A faulty one changes nothing.
+    pub(crate) fn reload(&mut self) {
+        let Some(path) = self.setup.node.file.clone().filter(|path| !is_pipe(path)) else {
+            return;
+        };
+        let read = read_file(&path).and_then(|mut file| {
+            let wanted = self.define(&file, Program::MustExist)?;
+            file.services.clear();
+            Ok((wanted, file))
+        });
+        let (wanted, rest) = match read {
+            Ok(read) => read,
+            Err(Failure { message, .. }) => {
+                return tracing::error!(
+                    "configuration not reloaded, nothing has changed: {message}"
+                );
+            }
+        };
+        let path = path.display();
+        tracing::info!("services of {path} reloaded: {}", wanted.len());
+        if rest != self.started_with {
+            tracing::warn!(
+                "{path} has other changes than those of services: restart the node to use them"
+            );
+        }
+        self.wanted = wanted;
+        self.start();
+    }
+
+    /// Stops all services at once, and waits until each has released its claim.
+    pub(crate) async fn stop(mut self) {
+        for (name, kept) in &mut self.children {
+            if kept.running.take().is_some() {
+                tracing::info!(service = name, "stopping it, since the node ends");
+            }
+        }
+        for kept in self.children.into_values() {
+            let _ = kept.task.await;
+        }
+    }
+
+    /// The services of a file. The program of one that is not changed may always be missing.
+    fn define(&self, file: &Layer, program: Program) -> Result<Vec<Definition>, Failure> {
+        let Setup { dir, node, .. } = &*self.setup;
+        let define = |section| {
+            let service = Definition::of(section, dir, node, Program::MayBeMissing)?;
+            match self.wanted.contains(&service) {
+                true => Ok(service),
+                false => Definition::of(section, dir, node, program),
+            }
+        };
+        let path = node.file.as_deref().unwrap_or(dir).display();
+        let services: Result<_, String> = file.services.iter().map(define).collect();
+        services.map_err(|why| Failure::usage(format!("{path}, {why}")))
+    }
+
+    /// Starts a child as soon as the earlier one of this name has ended.
+    fn keep(&self, service: &Definition, earlier: Option<Kept>) -> Kept {
+        self.check_login(service);
+        let (stop, stopped) = oneshot::channel();
+        let keep = child::keep(service.clone(), Arc::clone(&self.setup), stopped);
+        let task = tokio::spawn(async move {
+            if let Some(earlier) = earlier {
+                let _ = earlier.task.await;
+            }
+            keep.await;
+        });
+        let running = Some((service.clone(), stop));
+        Kept { running, task }
+    }
+
+    fn check_login(&self, service: &Definition) {
+        let mut flags = service.arguments.iter().filter_map(|word| word.to_str());
+        let has_own =
+            flags.any(|flag| flag.starts_with("--username=") || flag.starts_with("--cert="));
+        if self.setup.node.one_session == Some(true) && !has_own {
+            tracing::warn!(
+                service = service.name,
+                "it has a session of its own at the broker, with the node's login: if a login may have only one, give the service its own (`username` and `password-file`, or `cert` and `key`)"
+            );
+        }
+    }
+}
+
+/// Whether reading the path again could wait for ever, or find nothing.
+fn is_pipe(path: &Path) -> bool {
+    path.exists() && !path.is_file()
+}
