@@ -2,7 +2,8 @@
 # What test.sh does on the machine that it has booted. Its output is /mnt/log.
 set -euo pipefail
 exec >/mnt/log 2>&1
-trap 'echo "failed in line $LINENO: $BASH_COMMAND"; journalctl --no-pager -n 100 -u "mqraft*" -u "gw-*"' ERR
+trap 'echo "failed in line $LINENO: $BASH_COMMAND"' ERR
+trap '[ $? = 0 ] || journalctl --no-pager -n 200 -u "mqraft*" -u "gw-*" -u "plant*"' EXIT
 export DEBIAN_FRONTEND=noninteractive MQRAFT_CONFIG=/etc/mqraft/mqraft.toml
 
 # Waits until a command succeeds.
@@ -10,6 +11,7 @@ await() {
   local end=$((SECONDS + 30))
   until "$@" >/dev/null 2>&1; do
     if [ $SECONDS -ge $end ]; then
+      echo "waited in vain for: $*"
       "$@"
       return 1
     fi
@@ -50,6 +52,7 @@ for id in gw-2 gw-3; do
   sed -e "s|^ExecStart=.*|& --id $id --data-dir /var/lib/$id|" -e "s|^StateDirectory=.*|StateDirectory=$id|" \
     /usr/lib/systemd/system/mqraft.service >/etc/systemd/system/$id.service
 done
+install -D -t /etc/systemd/system/gw-3.service.d /usr/share/mqraft/node-only.conf
 systemctl daemon-reload
 systemctl enable --now mqraft gw-2 gw-3
 await says "3 of 3 voters online" mqraft status
@@ -75,6 +78,9 @@ await says "3 of 3 voters online" mqraft status
 [ "$(mqraft get door)" = open ]
 await says "program runs" status_of mqraft-run@collector
 echo "ok: upgraded"
+
+# shellcheck source=packages/deb/services.sh
+. /mnt/services.sh
 
 systemctl stop gw-2 gw-3
 dpkg --remove mqraft

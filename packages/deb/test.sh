@@ -3,7 +3,7 @@
 #
 # Builds the Debian package, and installs, upgrades and removes it on a copy of this machine: an overlay that systemd
 # boots in a container, with a loopback of its own, and of which nothing is left. Needs root, Rust and dpkg-dev,
-# Mosquitto and systemd-container; `--install` installs the last three from Debian's packages. MQRAFT_PROFILE names
+# Mosquitto, Python and systemd-container; `--install` installs what is missing from Debian's packages. MQRAFT_PROFILE names
 # another profile of Cargo than `dist`; with `--no-build` the program is there already.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -12,12 +12,12 @@ trap 'rm -rf "$folder"' EXIT
 
 if [ "${1:-}" = --install ]; then
   shift
-  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev
+  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev
 fi
 
 "$here/build.sh" "$@" --fast --output "$folder/new.deb"
 "$here/build.sh" --no-build --fast --deb-version 0.0.1 --output "$folder/old.deb"
-cp "$here/on-machine.sh" "$folder"
+cp "$here/on-machine.sh" "$here/services.sh" "$folder"
 
 boot() {
   mount -t tmpfs tmpfs /mnt
@@ -28,7 +28,7 @@ boot() {
 }
 export -f boot
 # A machine that shuts down before the last check also ends with 0.
-if ! timeout 150 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2>&1 ||
+if ! timeout 300 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2>&1 ||
   ! grep -q '^ok: purged' "$folder/log"; then
   cat "$folder/boot.log" "$folder/log"
   exit 1

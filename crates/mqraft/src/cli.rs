@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::output::{self, Format};
 #[cfg(target_os = "linux")]
-use crate::run::{check, watchdog};
+use crate::run::{check, kind, watchdog};
 use crate::settings::LogFlags;
 
 /// The sources of settings, for `--help`.
@@ -120,6 +120,12 @@ pub(crate) enum Command {
     #[cfg(target_os = "linux")]
     #[command(name = check::CHECK, hide = true)]
     Check(check::HelperArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = kind::START, hide = true)]
+    StartStage(kind::StageArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = kind::STOP, hide = true)]
+    StopStage(kind::StageArgs),
     #[cfg(feature = "demo")]
     #[command(name = bench::OBSERVERS, hide = true)]
     Observers(bench::Observers),
@@ -184,7 +190,11 @@ impl Command {
             #[cfg(target_os = "linux")]
             Command::Lock(args) => return args.run(&context).await,
             #[cfg(target_os = "linux")]
-            Command::Watchdog(_) | Command::Exec(_) | Command::Check(_) => {
+            Command::Watchdog(_)
+            | Command::Exec(_)
+            | Command::Check(_)
+            | Command::StartStage(_)
+            | Command::StopStage(_) => {
                 unreachable!("`main` runs these without a runtime")
             }
             #[cfg(not(target_os = "linux"))]

@@ -72,6 +72,10 @@ pub fn main() -> ExitCode {
         Command::Exec(args) => return run::watchdog::exec(args),
         #[cfg(target_os = "linux")]
         Command::Check(args) => return args.run(),
+        #[cfg(target_os = "linux")]
+        Command::StartStage(args) => return run::kind::start(args),
+        #[cfg(target_os = "linux")]
+        Command::StopStage(args) => return run::kind::stop(args),
         command => command,
     };
     let _flush = log::FlushAtEnd;

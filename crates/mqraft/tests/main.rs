@@ -31,6 +31,7 @@ mod run;
 mod run_checks;
 mod run_demotion;
 mod run_family;
+mod run_kinds;
 mod run_node;
 mod run_service;
 mod run_stdin;

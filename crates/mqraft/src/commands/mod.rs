@@ -12,6 +12,7 @@ pub(crate) mod leader;
 pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
+pub(crate) mod program_kind;
 pub(crate) mod run;
 mod run_service;
 pub(crate) mod service;

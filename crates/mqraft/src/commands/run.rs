@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::program_kind::KindArgs;
 use super::run_service::ServiceArgs;
 use crate::context::Context;
 use crate::exit::Failure;
@@ -50,8 +51,11 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     once: bool,
     /// The program and its arguments.
-    #[arg(last = true, required = true, value_name = "CMD")]
+    #[arg(last = true, required_unless_present_any = ["on_promote", "unit", "container"], value_name = "CMD")]
+    #[arg(conflicts_with_all = ["unit", "container"])]
     command: Vec<OsString>,
+    #[command(flatten)]
+    kind: KindArgs,
     #[command(flatten)]
     service: ServiceArgs,
     #[cfg(target_os = "linux")]
@@ -118,17 +122,29 @@ impl RunArgs {
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
             );
         }
-        let settings = self.settings(&layer)?;
+        let mut settings = self.settings(&layer)?;
         if let Some(claim) = orphaned {
             claim
                 .release(&settings, &Connection::resolve(&layer)?)
                 .await?;
             return Ok(ExitCode::SUCCESS);
         }
-        match is_node {
-            true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
-            false => run::as_client(settings, Connection::resolve(&layer)?).await,
-        }
+        // The settings first: a mistake in them must not stop a unit or a container.
+        let (taken_over, ended) = if is_node {
+            let node = NodeSettings::resolve(layer)?;
+            (
+                run::take_over(&mut settings).await?,
+                run::as_node(settings, node).await,
+            )
+        } else {
+            let connection = Connection::resolve(&layer)?;
+            (
+                run::take_over(&mut settings).await?,
+                run::as_client(settings, connection).await,
+            )
+        };
+        taken_over.give_back().await;
+        ended
     }
 
     /// Fails if the program is not on this machine.
@@ -152,15 +168,19 @@ impl RunArgs {
             .as_ref()
             .map(|time| raft_over_mqtt::Failover::new(time.0));
         candidacy.has_check = self.checks.checks_program();
-        let mut settings = Settings {
+        Ok(Settings {
             claim: Wanted::Election,
             name: self.name,
             node: machine,
             command: self.command,
-            on_demote: self.on_demote,
-            blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(),
+            // The demotion is what ends a unit or a container.
+            on_demote: self
+                .on_demote
+                .or(self.kind.is_outside().then(OsString::new)),
+            blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(&self.kind),
+            kind: self.kind,
             candidacy: Some(candidacy),
-            checks: Checks::default(),
+            checks: self.checks.resolve(layer)?,
             failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
             grace: self.grace.map(|grace| grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),
@@ -172,8 +192,7 @@ impl RunArgs {
             key_file: layer.cluster_key_file.clone(),
             until_stdin_closes: self.until_stdin_closes,
             is_child_of_node: self.child_of.is_some(),
-        };
-        Ok(settings)
+        })
     }
 }
 
@@ -203,6 +222,7 @@ impl LockArgs {
             node: layer.id.unwrap_or_else(places::host_name),
             command: self.command,
             on_demote: None,
+            kind: KindArgs::default(),
             blocks_on_failed_demotion: false,
             candidacy: None,
             checks: Checks::default(),

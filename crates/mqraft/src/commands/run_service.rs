@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use raft_over_mqtt::{Candidacy, DEFAULT_PRIORITY};
 
+use super::program_kind::KindArgs;
 use crate::settings::Span;
 
 #[derive(Args, Clone, Debug)]
@@ -16,9 +17,10 @@ pub(crate) struct ServiceArgs {
     /// What becomes of the program when this machine loses the broker or the majority of the cluster.
     #[arg(long, value_name = "WHAT", value_enum, default_value_t = OnOutage::Stop)]
     on_outage: OnOutage,
-    /// What becomes of the service when --on-demote fails.
-    #[arg(long, value_name = "WHAT", value_enum, default_value_t = OnDemoteFailure::Continue)]
-    on_demote_failure: OnDemoteFailure,
+    /// What becomes of the service when --on-demote fails, or a container cannot be stopped [default: continue;
+    /// block with --container]
+    #[arg(long, value_name = "WHAT", value_enum)]
+    on_demote_failure: Option<OnDemoteFailure>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -47,7 +49,11 @@ impl ServiceArgs {
         candidacy
     }
 
-    pub(crate) fn blocks_on_failed_demotion(&self) -> bool {
-        self.on_demote_failure == OnDemoteFailure::Block
+    pub(crate) fn blocks_on_failed_demotion(&self, kind: &KindArgs) -> bool {
+        match self.on_demote_failure {
+            Some(choice) => choice == OnDemoteFailure::Block,
+            // Nothing but the demotion ends a container.
+            None => kind.container.is_some(),
+        }
     }
 }

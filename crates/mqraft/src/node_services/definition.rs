@@ -7,9 +7,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use clap::builder::ValueParser;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, Args, Command, FromArgMatches};
 use raft_over_mqtt::Queue;
+use tracing::subscriber::{NoSubscriber, with_default};
 
 use crate::commands::run::RunArgs;
 use crate::exit::plain_words;
@@ -79,7 +81,7 @@ impl Definition {
                     command = words(&entry.value, dir).map_err(wrong)?;
                     command_line = entry.line;
                 }
-                _ => arguments.extend(flags(&run, entry).map_err(wrong)?),
+                _ => arguments.extend(flags(&run, entry, dir).map_err(wrong)?),
             }
         }
         if !command.is_empty() {
@@ -93,7 +95,8 @@ impl Definition {
             let found = parsed.find_program();
             found.map_err(|failure| at(command_line, failure.message))?;
         }
-        let stopping_time = parsed.stopping_time(node);
+        // Warnings are left to the child, which has the right working directory and names its service.
+        let stopping_time = with_default(NoSubscriber::new(), || parsed.stopping_time(node));
         Ok(Definition {
             name: name.clone(),
             arguments,
@@ -150,7 +153,7 @@ fn keys(run: &Command) -> impl Iterator<Item = (&str, &Arg)> {
 }
 
 /// The words that an entry is on a command line.
-fn flags(run: &Command, entry: &Entry) -> Result<Vec<OsString>, String> {
+fn flags(run: &Command, entry: &Entry, dir: &Path) -> Result<Vec<OsString>, String> {
     let key = entry.key.as_str();
     let Some((_, flag)) = keys(run).find(|(name, _)| *name == key) else {
         return Err(unknown(run, key));
@@ -158,7 +161,15 @@ fn flags(run: &Command, entry: &Entry) -> Result<Vec<OsString>, String> {
     let takes_value = flag.get_action().takes_values();
     let needs_value = takes_value && flag.get_num_args().is_none_or(|n| n.min_values() > 0);
     let is_repeatable = matches!(flag.get_action(), ArgAction::Append);
-    let with = |value: &String| OsString::from(format!("--{key}={value}"));
+    let is_path = flag.get_value_parser().type_id() == ValueParser::path_buf().type_id();
+    let with = |value: &String| {
+        let mut word = OsString::from(format!("--{key}="));
+        match is_path {
+            true => word.push(dir.join(value)),
+            false => word.push(value),
+        }
+        word
+    };
     let words = match &entry.value {
         Written::Switch(true) if !needs_value => vec![format!("--{key}").into()],
         Written::Switch(false) if !needs_value => Vec::new(),
@@ -240,15 +251,25 @@ mod tests {
     #[test]
     fn keys_become_flags_and_the_command_comes_last() {
         assert_eq!(
-            read("command = ['bin/door', '--port', 80]\non-demote = '--x y'\nusername = 'door'")
+            read("command = ['bin/door', '--port', 80]\non-demote = '--x y'\ncert = 'door.pem'")
                 .unwrap(),
             [
+                "--cert=/etc/mqraft/door.pem",
                 "--on-demote=--x y",
-                "--username=door",
                 "--",
                 "/etc/mqraft/bin/door",
                 "--port",
                 "80"
+            ]
+        );
+        let checks = read("unit = 'door'\ncheck = ['true', 'notify']\npriority = 7").unwrap();
+        assert_eq!(
+            checks,
+            [
+                "--check=true",
+                "--check=notify",
+                "--priority=7",
+                "--unit=door"
             ]
         );
         let line = read("command = 'door | tee log'").unwrap();
@@ -266,6 +287,8 @@ mod tests {
             ("command = 'x'\ngrace = 5", 4, "`grace`: 5 has no unit"),
             ("grace = ['1s']", 3, "`grace`: write one text"),
             ("grace = true", 3, "`grace`: write one text"),
+            ("on-outage = 'go'", 3, "write one of stop, keep"),
+            ("unit = 'a'\ncommand = 'x'", 2, "cannot be combined with"),
             ("command = []", 3, "`command`: write a shell line"),
             ("command = \"a\\u0000\"", 3, "has a NUL"),
             ("grace = '1s'", 2, "missing field `command`"),

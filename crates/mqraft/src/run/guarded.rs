@@ -95,6 +95,8 @@ impl Guarded {
         if let Some(line) = &settings.on_demote {
             let grace_us = format!("--grace-us={}", settings.grace().as_micros());
             watchdog.arg(grace_us).arg("--on-demote").arg(line);
+            let words = settings.kind.before_demotion().into_iter();
+            watchdog.args(words.map(|word| format!("--before-demotion={word}")));
         }
         if settings.candidacy.is_some() {
             watchdog.arg(format!("--release={token}"));
@@ -110,7 +112,7 @@ impl Guarded {
         );
         let watchdog = watchdog
             .arg("--")
-            .args(&settings.command)
+            .args(settings.kind.command(&settings.command, settings.grace()))
             .envs(env.iter().map(|(name, value)| (name, value)))
             // A group of its own: what the terminal sends is for mqraft to pass on.
             .process_group(0)

@@ -21,6 +21,7 @@ mod contact;
 mod family;
 mod guarded;
 mod holder;
+pub(crate) mod kind;
 mod order;
 mod parent;
 mod program;
@@ -50,6 +51,7 @@ use check::{Monitor, Verdict};
 use claim::{Claim, Farewell};
 use contact::Contact;
 use guarded::Event;
+pub(crate) use kind::take_over;
 use order::Order;
 pub(crate) use parent::end_with;
 pub(crate) use program::must_exist;
@@ -129,6 +131,7 @@ async fn supervise(
         timing,
         repeat: settings.repeat,
         on_demote: settings.on_demote.is_some(),
+        demotes_each_run: settings.kind.demotes_each_run(),
     };
     let runner = Runner {
         supervisor: Supervisor::new(rules),

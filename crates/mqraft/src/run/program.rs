@@ -11,7 +11,8 @@ use crate::exit::Failure;
 /// A machine where the program cannot start must not take the claim from one where it can.
 pub(crate) fn must_exist(command: &[OsString]) -> Result<(), Failure> {
     let Some(program) = command.first() else {
-        return Err(Failure::usage("a program is required: mqraft run … -- CMD"));
+        // A unit, a container or a warm standby.
+        return Ok(());
     };
     let candidates = candidates(program).into_iter();
     let faults = candidates.filter(|path| is_executable(path));

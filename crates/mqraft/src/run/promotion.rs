@@ -165,12 +165,22 @@ impl Promotion {
                 self.program_gone()
             }
             Event::Demoting { kill_at } => {
-                tracing::info!("running the --on-demote command");
+                if self
+                    .settings
+                    .on_demote
+                    .as_ref()
+                    .is_some_and(|line| !line.is_empty())
+                {
+                    tracing::info!("running the --on-demote command");
+                }
                 self.enter_demotion(kill_at);
                 Some(Input::Demoting)
             }
             Event::Demoted(code) => {
-                if code != 0 {
+                if code != 0 && self.settings.kind.is_outside() {
+                    let demotion = self.settings.demotion_in_words();
+                    tracing::error!("{demotion} ended with exit code {code}");
+                } else if code != 0 {
                     tracing::warn!("--on-demote command ended with exit code {code}");
                 }
                 Some(self.demotion_over())

@@ -10,6 +10,7 @@ use super::check::{Checks, Environment};
 use super::program::shell_line_fault;
 use super::supervisor::Repeat;
 use super::timing::{GRACE, Timing};
+use crate::commands::program_kind::KindArgs;
 use crate::exit::Failure;
 
 /// The drift that a cluster assumes unless it has settled another.
@@ -24,6 +25,8 @@ pub(crate) struct Settings {
     /// This machine's name.
     pub(crate) node: String,
     pub(crate) command: Vec<OsString>,
+    pub(crate) kind: KindArgs,
+    /// Empty where the demotion only ends a unit or a container.
     pub(crate) on_demote: Option<OsString>,
     /// A failed demotion stops the service on all machines.
     pub(crate) blocks_on_failed_demotion: bool,
@@ -92,11 +95,24 @@ impl Settings {
         self.candidacy.as_ref().is_some_and(|it| it.keeps_running)
     }
 
+    /// The demotion as messages name it.
+    pub(super) fn demotion_in_words(&self) -> String {
+        let has_line = self.on_demote.as_ref().is_some_and(|line| !line.is_empty());
+        match (
+            self.kind.unit.as_ref().or(self.kind.container.as_ref()),
+            has_line,
+        ) {
+            (None, _) => "--on-demote".to_owned(),
+            (Some(name), true) => format!("the stop of {name} or --on-demote"),
+            (Some(name), false) => format!("the stop of {name}"),
+        }
+    }
+
     /// The reason to block the service after a demotion with this exit code, if there is one.
     pub(super) fn blocking_fault(&self, code: u8) -> Option<String> {
-        let machine = &self.node;
+        let (machine, demotion) = (&self.node, self.demotion_in_words());
         (self.blocks_on_failed_demotion && code != 0)
-            .then(|| format!("--on-demote ended with exit code {code} on {machine}"))
+            .then(|| format!("{demotion} ended with exit code {code} on {machine}"))
     }
 
     /// Logs the times that follow from `--failover`, and the risk of `--on-outage keep`.

@@ -111,6 +111,8 @@ pub(crate) struct Rules {
     pub(crate) repeat: Repeat,
     /// There is a command for the demotion.
     pub(crate) on_demote: bool,
+    /// The demotion follows each run of the program, also one after which it is started again.
+    pub(crate) demotes_each_run: bool,
 }
 
 /// Whether a signal ends us as well as the program.
@@ -447,7 +449,7 @@ impl Supervisor {
             .filter(|claim| now < timing.limits(claim.until).term_at && self.gives_way.is_none());
         let token = live.map(|claim| claim.token);
         if let Some(grant) = self.promoted
-            && (self.ending.is_some() || token != Some(grant.token))
+            && (self.ending.is_some() || token != Some(grant.token) || self.rules.demotes_each_run)
         {
             self.promoted = None;
             self.demote(outputs);

@@ -17,6 +17,7 @@ fn rules() -> Rules {
         timing: Timing::new(GRACE, None, 1_000).unwrap(),
         repeat: Repeat::Always,
         on_demote: false,
+        demotes_each_run: false,
     }
 }
 
@@ -725,7 +726,7 @@ proptest! {
             true => Timing::with_demotion(grace, None, 0).unwrap(),
             false => Timing::new(grace, None, 0).unwrap(),
         };
-        let mut world = World::new(Rules { timing, repeat, on_demote });
+        let mut world = World::new(Rules { timing, repeat, on_demote, ..rules() });
         for act in &acts {
             world.act(act);
         }

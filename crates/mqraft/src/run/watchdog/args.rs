@@ -13,6 +13,9 @@ pub(crate) struct WatchdogArgs {
     /// The command for the demotion.
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) on_demote: Option<OsString>,
+    /// The words of a command that ends what is no process of the program, and then runs the words after it.
+    #[arg(long)]
+    pub(crate) before_demotion: Vec<OsString>,
     /// How long the demotion may take, in microseconds.
     #[arg(long, default_value_t = 0)]
     pub(crate) grace_us: u64,

@@ -254,7 +254,9 @@ impl Watchdog {
             foreign: self.unreaped,
             ..Setup::default()
         };
-        match Job::start(&["sh".into(), "-c".into(), line], setup) {
+        let mut command = self.args.before_demotion.clone();
+        command.extend(["sh".into(), "-c".into(), line]);
+        match Job::start(&command, setup) {
             Ok(job) => {
                 self.phase = Phase::Demotion(Demotion {
                     job,
