@@ -62,7 +62,7 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
     }
 }
 
-/// One after the other, the smallest name last. One is killed; then either of the two that are left can be stopped.
+/// One after the other, the smallest name last. One is killed; later either of the two that are left can be stopped.
 #[test]
 fn nodes_come_and_go_one_by_one() {
     let bench = bench_or_skip!();
@@ -75,7 +75,7 @@ fn nodes_come_and_go_one_by_one() {
     nodes.remove(0).kill();
     nodes[0].expect_log("2 of 3 voters");
     await_members(&bench, (3, 3), &nodes);
-    bench.run_ok(&put);
+    bench.write_until_a_stop_is_no_power_down();
     let mut stopped = nodes.remove(0);
     stopped.expect_exit_on(Signal::TERM, 0);
     await_members(&bench, (3, 1), &nodes);

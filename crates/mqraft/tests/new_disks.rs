@@ -137,7 +137,7 @@ fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     assert_highest_token(&bench);
 }
 
-/// The second of three machines stops, and has not seen the first one go.
+/// The second of three machines stops long after the first.
 #[test]
 fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
     require_mosquitto!();
@@ -150,14 +150,14 @@ fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
             bench.path("").display(),
             std::env::var("PATH").unwrap()
         );
-        let (_a, mut b, mut c) = (boot(&bench, "a"), boot(&bench, "b"), boot(&bench, "c"));
-        await_status(&bench, "3 of 3 voters online");
-        b.kill();
-        c.kill();
         let mut b = bench.machine_command("b", &format!("--auto {}", bench.insecure()));
         b.env("PATH", path);
+        let (_a, mut c) = (boot(&bench, "a"), boot(&bench, "c"));
         let mut b = Process::start(b, &bench);
-        await_status(&bench, "is leader, 2 of 3 voters online");
+        await_status(&bench, "3 of 3 voters online");
+        c.kill();
+        b.expect_log("c is offline");
+        bench.write_until_a_stop_is_no_power_down();
         b.signal(Signal::TERM);
         b.exit_code();
         await_status(&bench, &format!("{voters} voters"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::{Bench, Process, written_so_far};
 
@@ -13,6 +13,9 @@ done"#;
 
 /// A program that has written no line for so long has ended.
 const SILENT: Duration = Duration::from_secs(2);
+
+/// A voter that stops within this time after another has gone keeps its vote (docs/operations.md).
+const TOGETHER: Duration = Duration::from_secs(10);
 
 /// One start of the program: from its first line to its last, since the Unix epoch.
 #[derive(Clone, Debug)]
@@ -50,6 +53,14 @@ impl Bench {
     /// Removes the data directory of a machine that is off.
     pub fn replace_disk(&self, id: &str) {
         fs::remove_dir_all(self.path(id)).unwrap();
+    }
+
+    /// A voter has just gone. Asserts that writes go on for as long as another voter's stop would count as a power-down.
+    pub fn write_until_a_stop_is_no_power_down(&self) {
+        let since = Instant::now();
+        while since.elapsed() <= TOGETHER {
+            self.ask_ok("put door open");
+        }
     }
 
     /// All starts of the program, in order. Fails if two have overlapped.
