@@ -775,6 +775,7 @@ impl World {
         if power_cut {
             disk.cut_power(0);
         }
+        self.count_fault();
         self.happened(why);
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Plant {
     pub(super) restored: Vec<NodeKey>,
     /// The keys that the other disks knew to be committed at that moment.
     intact: Vec<(NodeKey, Bytes)>,
-    /// How many faults have struck.
+    /// How many faults have struck, those that keep a machine from starting included.
     faults: u64,
 }
 
