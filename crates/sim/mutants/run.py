@@ -15,8 +15,8 @@ incrementally and patched back. Five kinds of killers are tried in this order:
     plant        its machines with programs, power cuts, new disks and old images: likewise
     simulation   a bounded campaign of crates/sim, which has its own brokers and sessions: not for crates/mqtt
 
-Before the mutants, all of them are tried on the tree as it is: a killer that fails there tells
-nothing. The exit code is 0 if every mutant applies, builds and is killed.
+Before the mutants, the killers that they need are tried on the tree as it is: one that fails there
+tells nothing. The exit code is 0 if every mutant applies, builds and is killed.
 """
 
 import argparse
@@ -183,24 +183,24 @@ def some(names):
 
 def scripts(scratch, files, options):
     of = lambda crate: any(file.startswith(f"crates/{crate}/") for file in files)
-    if not files or of("raft"):
+    if of("raft"):
         built = scratch.cargo("test", "--no-run", "-p", "mqraft-raft", "--lib", "--test", "cluster")
         verdict = tests(built["cluster"], "raft", ["--skip", "stress::", "--nocapture"])
         verdict = verdict if verdict.by else tests(built["raft"], "raft", [])
         if verdict.by:
             return verdict
-    if not files or of("raft") or of("replica"):
+    if of("raft") or of("replica"):
         built = scratch.cargo("test", "--no-run", "-p", "mqraft-replica", "--lib")
         verdict = tests(built["replica"], "replica", options.tests)
         if verdict.by:
             return verdict
-    if not files or of("store"):
+    if of("store"):
         built = scratch.cargo("test", "--no-run", "-p", "mqraft-store", "--lib", "--tests")
         for target in ["store", "stories", "crashes", "rot"]:
             verdict = tests(built[target], "store", [])
             if verdict.by:
                 return verdict
-    if not files or of("mqtt"):
+    if of("mqtt"):
         built = scratch.cargo("test", "--no-run", "-p", "mqraft-mqtt", "--lib")
         return tests(built["mqtt"], "mqtt", [])
     return Verdict()
@@ -223,7 +223,7 @@ def tests(executable, crate, words):
 
 
 def stress(scratch, files, options):
-    if files and not any(file.startswith("crates/raft/") for file in files):
+    if not any(file.startswith("crates/raft/") for file in files):
         return Verdict()
     built = scratch.cargo("test", "--no-run", "-p", "mqraft-raft", "--lib", "--test", "cluster")
     words = ["stress::", "--nocapture"]
@@ -239,19 +239,19 @@ def stress(scratch, files, options):
 
 
 def sites(scratch, files, options):
-    if files and not any(file.startswith("crates/replica/") for file in files):
+    if not any(file.startswith("crates/replica/") for file in files):
         return Verdict()
     return simulate(scratch, "sites", ["--sites", "--seeds", options.sites], options)
 
 
 def plant(scratch, files, options):
-    if files and not any(file.startswith("crates/replica/") for file in files):
+    if not any(file.startswith("crates/replica/") for file in files):
         return Verdict()
     return simulate(scratch, "plant", ["--plant", "--seeds", options.sites], options)
 
 
 def simulation(scratch, files, options):
-    if files and all(file.startswith("crates/mqtt/") for file in files):
+    if all(file.startswith("crates/mqtt/") for file in files):
         return Verdict()
     return simulate(scratch, "simulation", ["--seeds", options.seeds], options)
 
@@ -321,17 +321,18 @@ def check(mutants):
     return failed == 0
 
 
-def baseline(scratch, options):
+def baseline(scratch, mutants, options):
     scratch.clean()
+    files = [file for mutant in mutants for file in mutant.files]
     for kind in options.kinds:
-        verdict = KILLERS[kind](scratch, [], options)
+        verdict = KILLERS[kind](scratch, files, options)
         if verdict.by:
             sys.exit(f"without any mutant, {verdict.by} fails: {verdict.why} {verdict.after}")
 
 
 def campaign(mutants, options):
     scratch = Scratch()
-    baseline(scratch, options)
+    baseline(scratch, mutants, options)
     print(f"mutants of commit {scratch.commit[:12]}, {time.strftime('%Y-%m-%d', time.gmtime())}")
     print(f"stress: {options.stress} seeds")
     print(f"sites: seeds {options.sites}")
