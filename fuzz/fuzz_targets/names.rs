@@ -5,21 +5,8 @@
 
 use fuzz::Reader;
 use libfuzzer_sys::fuzz_target;
-use mqtt::input;
+use mqtt::{input, topic_matches};
 use replica::{ClusterKey, Name, Topic, Topics};
-
-/// Whether `topic` matches `filter`, by the rules of MQTT.
-fn matches(filter: &str, topic: &str) -> bool {
-    let (mut filter, mut topic) = (filter.split('/'), topic.split('/'));
-    loop {
-        match (filter.next(), topic.next()) {
-            (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(_)) => {}
-            (Some(wanted), Some(level)) if wanted == level => {}
-            _ => return false,
-        }
-    }
-}
 
 /// How `topics` spells what it has understood.
 fn spelled(topics: &Topics, topic: &Topic) -> String {
@@ -36,7 +23,11 @@ fn check_topics(prefix: &str, cluster: &Name, me: &Name, other: &Name, arrived: 
         return;
     };
     let subscriptions = topics.subscriptions(me);
-    let subscribed = |topic: &str| subscriptions.iter().any(|filter| matches(filter, topic));
+    let subscribed = |topic: &str| {
+        subscriptions
+            .iter()
+            .any(|filter| topic_matches(topic, filter))
+    };
     for said in [
         Topic::Broadcast {
             from: other.clone(),

@@ -15,6 +15,18 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::mpsc;
 
 use crate::exit::{Exit, Failure};
+use crate::settings::Span;
+
+/// The flags that `demo` and `bench` pass on to their nodes.
+#[derive(clap::Args, Clone, Copy, Default)]
+pub(crate) struct Timing {
+    /// How long a voter waits for a silent leader before it starts an election [default: 1s]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) election_timeout: Option<Span>,
+    /// Interval of an idle leader's heartbeats [default: two fifths of the election timeout]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) heartbeat_interval: Option<Span>,
+}
 
 /// The settings that all nodes of the cluster share.
 pub(crate) struct Cluster {
@@ -23,6 +35,7 @@ pub(crate) struct Cluster {
     pub(crate) broker: Vec<(&'static str, OsString)>,
     pub(crate) name: String,
     pub(crate) voters: Vec<String>,
+    pub(crate) timing: Timing,
     /// Further flags of every node.
     pub(crate) flags: Vec<OsString>,
     /// Whether nodes report their status: a line at each change, which takes time under load.
@@ -113,6 +126,7 @@ impl Node {
             broker,
             name: cluster,
             voters,
+            timing,
             flags,
             reports,
         } = &*self.cluster;
@@ -127,6 +141,12 @@ impl Node {
             .args(flags)
             .arg("--data-dir")
             .arg(&self.data_dir);
+        if let Some(span) = timing.election_timeout {
+            command.args(["--election-timeout", &span.to_string()]);
+        }
+        if let Some(span) = timing.heartbeat_interval {
+            command.args(["--heartbeat-interval", &span.to_string()]);
+        }
         let stdout = match reports {
             true => {
                 command.args(["--output", "json"]);
@@ -292,6 +312,14 @@ impl Node {
     pub(crate) fn last_words(&self) -> String {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         log.lines().last().unwrap_or("it left no word").to_owned()
+    }
+}
+
+/// Kills all nodes at once, and waits until they have ended.
+pub(crate) async fn kill_all(nodes: &mut [Node]) {
+    nodes.iter_mut().for_each(Node::kill);
+    for node in nodes {
+        node.ended().await;
     }
 }
 

@@ -233,8 +233,8 @@ impl Codec {
         out: &mut BytesMut,
     ) -> Result<(), DisconnectReason> {
         match self.protocol {
-            Protocol::V5 => self.encode_v5(&connect_v5(connect, self.max_incoming), out),
-            Protocol::V311 => self.encode_v311(&connect_v311(connect), out),
+            Protocol::V5 => encode_v5(&connect_v5(connect, self.max_incoming), out),
+            Protocol::V311 => encode_v311(&connect_v311(connect), out),
         }
     }
 
@@ -248,21 +248,21 @@ impl Codec {
         match self.protocol {
             Protocol::V5 => {
                 let filters = filters.iter().map(|(filter, qos)| {
-                    let mut subscription = v5::SubscribeFilter::new(filter, qos_v5(*qos));
+                    let mut subscription = v5::SubscribeFilter::new(filter, wire_qos(*qos));
                     subscription.nolocal = no_local.contains(filter);
                     subscription
                 });
                 let mut subscribe = v5::Subscribe::new_many(filters, None);
                 subscribe.pkid = packet_id;
-                self.encode_v5(&v5::Packet::Subscribe(subscribe), out)
+                encode_v5(&v5::Packet::Subscribe(subscribe), out)
             }
             Protocol::V311 => {
                 let filters = filters.iter().map(|(filter, qos)| {
-                    v311::SubscribeFilter::new(filter.clone(), qos_v311(*qos))
+                    v311::SubscribeFilter::new(filter.clone(), wire_qos(*qos))
                 });
                 let mut subscribe = v311::Subscribe::new_many(filters);
                 subscribe.pkid = packet_id;
-                self.encode_v311(&v311::Packet::Subscribe(subscribe), out)
+                encode_v311(&v311::Packet::Subscribe(subscribe), out)
             }
         }
     }
@@ -280,14 +280,14 @@ impl Codec {
                     filters,
                     properties: None,
                 };
-                self.encode_v5(&v5::Packet::Unsubscribe(packet), out)
+                encode_v5(&v5::Packet::Unsubscribe(packet), out)
             }
             Protocol::V311 => {
                 let packet = v311::Unsubscribe {
                     pkid: packet_id,
                     topics: filters,
                 };
-                self.encode_v311(&v311::Packet::Unsubscribe(packet), out)
+                encode_v311(&v311::Packet::Unsubscribe(packet), out)
             }
         }
     }
@@ -299,32 +299,16 @@ impl Codec {
         packet_id: u16,
         out: &mut BytesMut,
     ) -> Result<(), DisconnectReason> {
-        let topic = Bytes::copy_from_slice(publish.topic.as_bytes());
-        match self.protocol {
-            Protocol::V5 => {
-                let packet = v5::Publish {
-                    dup: false,
-                    qos: qos_v5(publish.qos),
-                    retain: publish.retain,
-                    topic,
-                    pkid: packet_id,
-                    payload: publish.payload.clone(),
-                    properties: publish.properties.to_v5(),
-                };
-                self.encode_v5(&v5::Packet::Publish(packet), out)
-            }
-            Protocol::V311 => {
-                let packet = v311::Publish {
-                    dup: false,
-                    qos: qos_v311(publish.qos),
-                    retain: publish.retain,
-                    topic,
-                    pkid: packet_id,
-                    payload: publish.payload.clone(),
-                };
-                self.encode_v311(&v311::Packet::Publish(packet), out)
-            }
-        }
+        let packet = v5::Publish {
+            dup: false,
+            qos: wire_qos(publish.qos),
+            retain: publish.retain,
+            topic: Bytes::copy_from_slice(publish.topic.as_bytes()),
+            pkid: packet_id,
+            payload: publish.payload.clone(),
+            properties: publish.properties.to_v5(),
+        };
+        encode_publish(self.protocol, packet, None, out)
     }
 
     pub(crate) fn puback(
@@ -333,12 +317,8 @@ impl Codec {
         out: &mut BytesMut,
     ) -> Result<(), DisconnectReason> {
         match self.protocol {
-            Protocol::V5 => {
-                self.encode_v5(&v5::Packet::PubAck(v5::PubAck::new(packet_id, None)), out)
-            }
-            Protocol::V311 => {
-                self.encode_v311(&v311::Packet::PubAck(v311::PubAck::new(packet_id)), out)
-            }
+            Protocol::V5 => encode_v5(&v5::Packet::PubAck(v5::PubAck::new(packet_id, None)), out),
+            Protocol::V311 => encode_v311(&v311::Packet::PubAck(v311::PubAck::new(packet_id)), out),
         }
     }
 
@@ -350,28 +330,54 @@ impl Codec {
     pub(crate) fn disconnect(&self, out: &mut BytesMut) {
         out.extend_from_slice(&[0xE0, 0]);
     }
+}
 
-    /// The library writes a packet's head before it checks the rest, so a refused packet is cut
-    /// off again: half a packet would garble all that follow.
-    fn encode_v5(&self, packet: &v5::Packet, out: &mut BytesMut) -> Result<(), DisconnectReason> {
-        let before = out.len();
-        packet.write(out, None).map(|_| ()).map_err(|error| {
-            out.truncate(before);
-            invalid(error)
-        })
+/// Writes a PUBLISH in either version; MQTT 3.1.1 has neither properties nor a limit that the receiver has announced.
+pub(crate) fn encode_publish(
+    protocol: Protocol,
+    publish: v5::Publish,
+    max_packet: Option<u32>,
+    out: &mut BytesMut,
+) -> Result<(), DisconnectReason> {
+    if protocol == Protocol::V5 {
+        return write_whole(out, |out| {
+            v5::Packet::Publish(publish).write(out, max_packet)
+        });
     }
+    let packet = v311::Publish {
+        dup: publish.dup,
+        qos: publish.qos,
+        retain: publish.retain,
+        topic: publish.topic,
+        pkid: publish.pkid,
+        payload: publish.payload,
+    };
+    encode_v311(&v311::Packet::Publish(packet), out)
+}
 
-    fn encode_v311(
-        &self,
-        packet: &v311::Packet,
-        out: &mut BytesMut,
-    ) -> Result<(), DisconnectReason> {
-        let before = out.len();
-        packet.write(out, usize::MAX).map(|_| ()).map_err(|error| {
-            out.truncate(before);
-            invalid(error)
-        })
-    }
+pub(crate) fn encode_v5(packet: &v5::Packet, out: &mut BytesMut) -> Result<(), DisconnectReason> {
+    write_whole(out, |out| packet.write(out, None))
+}
+
+pub(crate) fn encode_v311(
+    packet: &v311::Packet,
+    out: &mut BytesMut,
+) -> Result<(), DisconnectReason> {
+    write_whole(out, |out| packet.write(out, usize::MAX))
+}
+
+/// The library writes a packet's head before it checks the rest, so a refused packet is cut
+/// off again: half a packet would garble all that follow.
+fn write_whole<E: std::fmt::Display>(
+    out: &mut BytesMut,
+    write: impl FnOnce(&mut BytesMut) -> Result<usize, E>,
+) -> Result<(), DisconnectReason> {
+    let before = out.len();
+    write(out).map(drop).map_err(|error| {
+        out.truncate(before);
+        let detail = error.to_string().to_lowercase();
+        DisconnectReason::InvalidSetup { detail }
+    })
 }
 
 /// A broker of 3.1.1 only answers a CONNECT of version 5 in its own format, which is no MQTT 5
@@ -395,7 +401,7 @@ fn connect_v5(connect: &Connect<'_>, max_packet: usize) -> v5::Packet {
     let will = connect.will.map(|will| v5::LastWill {
         topic: Bytes::copy_from_slice(will.topic.as_bytes()),
         message: will.payload.clone(),
-        qos: qos_v5(will.qos),
+        qos: wire_qos(will.qos),
         retain: will.retain,
         properties: None,
     });
@@ -425,7 +431,7 @@ fn connect_v311(connect: &Connect<'_>) -> v311::Packet {
     packet.last_will = connect.will.map(|will| v311::LastWill {
         topic: will.topic.clone(),
         message: will.payload.clone(),
-        qos: qos_v311(will.qos),
+        qos: wire_qos(will.qos),
         retain: will.retain,
     });
     if let Some(credentials) = connect.credentials {
@@ -439,11 +445,7 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
     Ok(match packet {
         v5::Packet::ConnAck(connack) => connack_v5(connack),
         v5::Packet::Publish(publish) => Received::Publish {
-            packet_id: packet_id(
-                publish.qos == m5::QoS::AtLeastOnce,
-                publish.qos == m5::QoS::ExactlyOnce,
-                publish.pkid,
-            )?,
+            packet_id: packet_id(publish.qos, publish.pkid)?,
             topic: topic(&publish.topic)?,
             payload: publish.payload,
             retain: publish.retain,
@@ -593,11 +595,7 @@ fn received_v311(packet: v311::Packet) -> Result<Received, DisconnectReason> {
             Received::Refused(Refusal { kind, answer })
         }
         v311::Packet::Publish(publish) => Received::Publish {
-            packet_id: packet_id(
-                publish.qos == m4::QoS::AtLeastOnce,
-                publish.qos == m4::QoS::ExactlyOnce,
-                publish.pkid,
-            )?,
+            packet_id: packet_id(publish.qos, publish.pkid)?,
             topic: topic(&publish.topic)?,
             payload: publish.payload,
             retain: publish.retain,
@@ -626,17 +624,13 @@ fn received_v311(packet: v311::Packet) -> Result<Received, DisconnectReason> {
     })
 }
 
-fn packet_id(
-    at_least_once: bool,
-    exactly_once: bool,
-    id: u16,
-) -> Result<Option<u16>, DisconnectReason> {
-    if exactly_once {
+fn packet_id(qos: m5::QoS, id: u16) -> Result<Option<u16>, DisconnectReason> {
+    if qos == m5::QoS::ExactlyOnce {
         return Err(DisconnectReason::Protocol {
             detail: "a QoS 2 publish although none was subscribed to".to_owned(),
         });
     }
-    Ok(at_least_once.then_some(id))
+    Ok((qos == m5::QoS::AtLeastOnce).then_some(id))
 }
 
 fn topic(bytes: &[u8]) -> Result<String, DisconnectReason> {
@@ -649,17 +643,10 @@ fn topic(bytes: &[u8]) -> Result<String, DisconnectReason> {
     }
 }
 
-fn qos_v5(qos: Qos) -> m5::QoS {
+fn wire_qos(qos: Qos) -> m5::QoS {
     match qos {
         Qos::AtMostOnce => m5::QoS::AtMostOnce,
         Qos::AtLeastOnce => m5::QoS::AtLeastOnce,
-    }
-}
-
-fn qos_v311(qos: Qos) -> m4::QoS {
-    match qos {
-        Qos::AtMostOnce => m4::QoS::AtMostOnce,
-        Qos::AtLeastOnce => m4::QoS::AtLeastOnce,
     }
 }
 
@@ -673,12 +660,6 @@ fn unexpected(packet: &impl std::fmt::Debug) -> DisconnectReason {
 
 fn protocol_error(error: impl std::fmt::Display) -> DisconnectReason {
     DisconnectReason::Protocol {
-        detail: error.to_string().to_lowercase(),
-    }
-}
-
-fn invalid(error: impl std::fmt::Display) -> DisconnectReason {
-    DisconnectReason::InvalidSetup {
         detail: error.to_string().to_lowercase(),
     }
 }

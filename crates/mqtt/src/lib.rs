@@ -85,5 +85,7 @@ pub use limit::LimitSource;
 pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter};
 pub use options::{MIN_PROGRESS_TIMEOUT, Options, OptionsError, Qos, Version, VersionError, Will};
 pub use reason::DisconnectReason;
+/// Whether a topic, the first argument, matches a filter. No topic that begins with `$` does.
+pub use rumqttc_v5::mqttbytes::matches as topic_matches;
 pub use tls::{TlsError, TlsFault, TlsFiles};
 pub use url::{BrokerUrl, Credentials, Scheme, UrlError};

@@ -123,6 +123,19 @@ pub enum Role {
     Leader,
 }
 
+impl Role {
+    /// The role in a word, as `mqraft node -o json` prints it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Learner => "learner",
+            Role::Follower => "follower",
+            Role::PreCandidate => "pre-candidate",
+            Role::Candidate => "candidate",
+            Role::Leader => "leader",
+        }
+    }
+}
+
 /// The time in which a leader is certainly the only one that acts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {

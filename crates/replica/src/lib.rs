@@ -73,8 +73,9 @@ pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
-    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Mark, Part, RecordLease,
+    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Part, RecordLease,
     Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work,
+    WriteId,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

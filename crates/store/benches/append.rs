@@ -3,6 +3,8 @@
 //!
 //! Both sides append to preallocated, zeroed files, in turns of one each and in an order that
 //! alternates, so that the disk's moods fall on both alike.
+//!
+//! Last, what one write costs on the simulated disk: this bounds how fast a simulator that runs the real store can be.
 
 use std::fs::File;
 use std::io::Write;
@@ -10,10 +12,15 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use raft::{
-    ClientId, Command, Entry, Index, NodeKey, Payload, Persist, PersistSeq, RequestNumber, Term,
+    ClientId, Command, Configuration, Entry, Index, LogPosition, NodeKey, Payload, Persist,
+    PersistSeq, RequestNumber, SaveSnapshot, Settings, Snapshot, SnapshotMeta, Term,
 };
-use store::{RealDisk, Store, StoreOptions};
+use store::{CrashDisk, RealDisk, Store, StoreOptions};
+
+/// On the simulated disk a snapshot every so many entries lets old segments go.
+const SNAPSHOT_EVERY: usize = 1_000;
 
 /// The size of one entry's data.
 const DATA: usize = 256;
@@ -43,6 +50,12 @@ fn main() {
         rolls(&base.join(format!("rolls-{tidies}")), tidies);
     }
     std::fs::remove_dir_all(&base).expect("ours");
+    println!("\nsimulated disk, 64 B a write, a snapshot every {SNAPSHOT_EVERY}; ns per write");
+    for kib in [4, 16, 64] {
+        let times: Vec<u128> = (0..5).map(|_| simulated(kib << 10)).collect();
+        let best = times.iter().min().expect("five rounds");
+        println!("segments of {kib:>2} KiB: best {best}, all {times:?}");
+    }
 }
 
 fn compare(directory: &Path, batch: u64) {
@@ -52,7 +65,7 @@ fn compare(directory: &Path, batch: u64) {
     let bytes = vec![0x5a; on_disk(batch)];
     let (mut through_store, mut by_hand) = (Vec::new(), Vec::new());
     for turn in 0..TURNS {
-        let write = persist(turn, batch);
+        let write = persist(turn, batch, DATA);
         let mut timed_store =
             || through_store.push(timed(|| store.write(&write).expect("a healthy disk")));
         let mut timed_bare = || by_hand.push(timed(|| bare.append(turn, &bytes)));
@@ -76,7 +89,7 @@ fn rolls(directory: &Path, tidies: bool) {
     let mut writes = Vec::new();
     let mut steps = Vec::new();
     for turn in 0..2_000 {
-        let write = persist(turn, 256);
+        let write = persist(turn, 256, DATA);
         writes.push(timed(|| store.write(&write).expect("a healthy disk")));
         if tidies {
             steps.push(timed(|| store.tidy().expect("a healthy disk")));
@@ -90,6 +103,35 @@ fn rolls(directory: &Path, tidies: bool) {
     }
 }
 
+/// Nanoseconds for each write of one entry.
+fn simulated(segment_bytes: usize) -> u128 {
+    let mut options = StoreOptions::new("bench", "bench");
+    options.segment_bytes = segment_bytes;
+    let (mut store, _) =
+        Store::open(CrashDisk::new(1), &options, || NodeKey(1)).expect("a fresh disk");
+    let mut writes: Vec<_> = (0..200_000).map(|turn| persist(turn, 1, 64)).collect();
+    for [write] in writes
+        .iter_mut()
+        .skip(SNAPSHOT_EVERY - 1)
+        .step_by(SNAPSHOT_EVERY)
+    {
+        let voters = [(NodeKey(1), "bench".to_owned())].into();
+        let last = LogPosition::new(Index(write.seq.0), Term(2));
+        let meta = SnapshotMeta::new(last, Configuration::of(voters, Settings::default()));
+        let data = Bytes::from(vec![0x5a; 64]);
+        write.snapshot = Some(SaveSnapshot {
+            snapshot: Snapshot { meta, data },
+            discard_log: false,
+        });
+    }
+    let began = Instant::now();
+    for write in &writes {
+        store.write(write).expect("a healthy disk");
+        while store.tidy().expect("a healthy disk") {}
+    }
+    began.elapsed().as_nanos() / writes.len() as u128
+}
+
 fn open(directory: &Path) -> Store<RealDisk> {
     let disk = RealDisk::open(directory).expect("a directory");
     Store::open(disk, &StoreOptions::new("bench", "bench"), || NodeKey(1))
@@ -97,7 +139,7 @@ fn open(directory: &Path) -> Store<RealDisk> {
         .0
 }
 
-fn persist(turn: u64, batch: u64) -> [Persist; 1] {
+fn persist(turn: u64, batch: u64, size: usize) -> [Persist; 1] {
     let entry = |index| {
         Entry::new(
             Index(index),
@@ -105,7 +147,7 @@ fn persist(turn: u64, batch: u64) -> [Persist; 1] {
             Payload::Command(Command::new(
                 ClientId(0x0123_4567_89ab_cdef),
                 RequestNumber(index),
-                vec![0x5a; DATA].into(),
+                vec![0x5a; size].into(),
             )),
         )
     };

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 
+use crate::local::Timing;
 use crate::settings::{BrokerArgs, ConnectionArgs, Span};
 
 /// The hidden command by which `bench` starts observers that it can kill.
@@ -24,7 +26,8 @@ pub(crate) struct Observers {
 
 /// Measures a broker, and a temporary cluster of processes on this machine that uses it.
 /// Without a broker in --broker, MQRAFT_BROKER or --config it starts its own.
-#[derive(Subcommand)]
+#[derive(Subcommand, Serialize)]
+#[serde(tag = "bench", rename_all = "lowercase")]
 pub(crate) enum BenchCommand {
     /// Measures sequential puts: at the leader, at a follower, and over MQTT.
     Latency {
@@ -32,8 +35,10 @@ pub(crate) enum BenchCommand {
         #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = count(100_000))]
         puts: u32,
         #[command(flatten)]
+        #[serde(flatten)]
         value: ValueArgs,
         #[command(flatten)]
+        #[serde(skip)]
         common: BenchArgs,
     },
     /// Measures puts per second of many clients, at the leader and over MQTT.
@@ -45,8 +50,10 @@ pub(crate) enum BenchCommand {
         #[arg(long, value_name = "N", default_value_t = 5, value_parser = count(600))]
         seconds: u32,
         #[command(flatten)]
+        #[serde(flatten)]
         value: ValueArgs,
         #[command(flatten)]
+        #[serde(skip)]
         common: BenchArgs,
     },
     /// Measures the time until another node leads: after kill -9, a transfer, or SIGTERM.
@@ -61,6 +68,7 @@ pub(crate) enum BenchCommand {
         #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
         stops: u32,
         #[command(flatten)]
+        #[serde(skip)]
         common: BenchArgs,
     },
     /// Measures the time until the last of many watchers has seen a put, and what the leader
@@ -73,8 +81,10 @@ pub(crate) enum BenchCommand {
         #[arg(long, value_name = "N", default_value_t = 200, value_parser = count(100_000))]
         puts: u32,
         #[command(flatten)]
+        #[serde(flatten)]
         value: ValueArgs,
         #[command(flatten)]
+        #[serde(skip)]
         common: BenchArgs,
     },
     /// Measures the time until the cluster agrees that observers are online, and that one is gone.
@@ -86,20 +96,15 @@ pub(crate) enum BenchCommand {
         #[arg(long, value_name = "N", default_value_t = 10, value_parser = count(1_000))]
         kills: u32,
         #[command(flatten)]
+        #[serde(skip)]
         common: BenchArgs,
     },
 }
 
 impl BenchCommand {
-    /// The name of the subcommand.
-    pub(crate) fn name(&self) -> &'static str {
-        match self {
-            BenchCommand::Latency { .. } => "latency",
-            BenchCommand::Throughput { .. } => "throughput",
-            BenchCommand::Failover { .. } => "failover",
-            BenchCommand::Fanout { .. } => "fanout",
-            BenchCommand::Presence { .. } => "presence",
-        }
+    /// Only a measurement that kills the leader has to know which node it is.
+    pub(crate) fn kills_leader(&self) -> bool {
+        matches!(self, BenchCommand::Failover { .. })
     }
 
     /// Takes the arguments of the cluster out of the command.
@@ -114,7 +119,7 @@ impl BenchCommand {
 }
 
 /// The value of each put.
-#[derive(Args)]
+#[derive(Args, Serialize)]
 pub(crate) struct ValueArgs {
     /// Bytes of a value.
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = count(65_536))]
@@ -135,12 +140,8 @@ pub(crate) struct BenchArgs {
     /// First part of every topic, before the cluster's name [default: a random one]
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
-    /// How long a voter waits for a silent leader before it starts an election [default: 1s]
-    #[arg(long, value_name = "TIME")]
-    pub(crate) election_timeout: Option<Span>,
-    /// Interval of an idle leader's heartbeats [default: two fifths of the election timeout]
-    #[arg(long, value_name = "TIME")]
-    pub(crate) heartbeat_interval: Option<Span>,
+    #[command(flatten)]
+    pub(crate) timing: Timing,
     /// How long to wait for the broker, or for an answer [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) timeout: Option<Span>,

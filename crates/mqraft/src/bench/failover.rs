@@ -14,7 +14,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Probe, Remote};
+use raft_over_mqtt::{Client, Probe};
 
 use super::report::{What, floor, ours};
 use super::stage::{DEADLINE, Stage};
@@ -51,23 +51,23 @@ pub(super) async fn measure(
     stage.step("the cluster is formed");
     stage.start_processes(0)?;
     settled(stage).await?;
-    let mut writer = stage.remote().await?;
+    let writer = stage.client().await?;
     for round in 1..=kills {
         stage.step(format!("kill {round} of {kills}"));
         for _ in 0..ECHOES {
             let time = floor.echo(&b"echo"[..].into()).await?;
             stage.timed(ECHO, time);
         }
-        writer.put("before", "kill").await?;
+        writer.kv().put("before", "kill").await?;
         let pause = (round - 1) * 37 % SPREAD_MS;
         tokio::time::sleep(Duration::from_millis(pause.into())).await;
         let leader = settled(stage).await?;
-        kill(stage, leader, &mut writer, &mut statuses).await?;
+        kill(stage, leader, &writer, &mut statuses).await?;
     }
     for round in 1..=transfers {
         stage.step(format!("transfer {round} of {transfers}"));
         let leader = settled(stage).await?;
-        hand_over(stage, leader, &mut writer).await?;
+        hand_over(stage, leader, &writer).await?;
     }
     for round in 1..=stops {
         stage.step(format!("stop {round} of {stops}"));
@@ -81,11 +81,11 @@ pub(super) async fn measure(
 async fn kill(
     stage: &mut Stage,
     victim: usize,
-    writer: &mut Remote,
+    writer: &Client,
     statuses: &mut Probe,
 ) -> Result<(), Failure> {
     // Now the writer knows the leader, as one that was at work would.
-    writer.put("before", "kill").await?;
+    writer.kv().put("before", "kill").await?;
     while let Ok(earlier) = tokio::time::timeout(Duration::ZERO, statuses.next()).await {
         earlier?;
     }
@@ -93,7 +93,7 @@ async fn kill(
     let since = Instant::now();
     stage.nodes[victim].kill();
     let first_commit = async {
-        writer.put("after", "kill").await?;
+        writer.kv().put("after", "kill").await?;
         Ok(since.elapsed())
     };
     let will = async {
@@ -116,7 +116,7 @@ async fn kill(
 }
 
 /// The leader is asked to let another one lead.
-async fn hand_over(stage: &mut Stage, leader: usize, writer: &mut Remote) -> Result<(), Failure> {
+async fn hand_over(stage: &mut Stage, leader: usize, writer: &Client) -> Result<(), Failure> {
     let to = (leader + 1) % stage.nodes.len();
     let to = stage.nodes[to].name.clone();
     let since = Instant::now();

@@ -93,10 +93,11 @@ async fn from_outside(
     value: &Bytes,
     puts: u32,
 ) -> Result<(), Failure> {
-    let mut client = stage.remote().await?;
+    let client = stage.client().await?;
+    let kv = client.kv();
     for number in 0..WARM_UP {
         floor.asked(value).await?;
-        client.put(key(number), value.clone()).await?;
+        kv.put(key(number), value.clone()).await?;
         if let Some(node) = follower {
             node.put(key(number), value.clone()).await?;
         }
@@ -116,7 +117,7 @@ async fn from_outside(
         }
         for number in 0..puts {
             let started = Instant::now();
-            client.put(key(number), value.clone()).await?;
+            kv.put(key(number), value.clone()).await?;
             stage.timed(CLIENT, started.elapsed());
         }
     }

@@ -19,41 +19,18 @@ mod view;
 
 use std::time::Duration;
 
-use serde_json::json;
-
 pub(crate) use args::{BenchCommand, OBSERVERS, Observers};
 
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::interrupt::interrupted;
 use crate::settings::{Connection, Reader};
-use args::ValueArgs;
-use report::Report;
 use stage::Stage;
-
-/// The fewest voters of which one can die.
-const MIN_VOTERS: u8 = 3;
 
 impl BenchCommand {
     pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
         let interrupted = interrupted()?;
-        let args = self.take_common();
-        let kills = matches!(self, BenchCommand::Failover { .. });
-        if kills && args.voters < MIN_VOTERS {
-            return Err(Failure::usage(
-                "a single voter cannot be killed, since a majority must remain: use --voters 3 or more",
-            ));
-        }
-        // Only a measurement that kills the leader has to know which node it is.
-        let mut stage = Stage::set(
-            self.name(),
-            args,
-            context.config.clone(),
-            kills,
-            context.format,
-        )
-        .await?;
-        describe(&self, &mut stage.report);
+        let mut stage = Stage::set(&mut self, context.config.clone(), context.format).await?;
         let complete = tokio::select! {
             measured = measure(&mut stage, self) => measured.map(|()| true),
             _ = interrupted => Ok(false),
@@ -68,42 +45,6 @@ impl Observers {
         let layer = context.settings(self.connection.layer(), Reader::Client)?;
         presence::observers(self.count, &self.name, Connection::resolve(&layer)?).await
     }
-}
-
-/// Says in the answer how much is measured.
-fn describe(command: &BenchCommand, report: &mut Report) {
-    let size = |value: &ValueArgs| ("size", value.size);
-    let numbers = match command {
-        BenchCommand::Latency { puts, value, .. } => vec![("puts", *puts), size(value)],
-        BenchCommand::Throughput {
-            clients,
-            seconds,
-            value,
-            ..
-        } => vec![("clients", *clients), ("seconds", *seconds), size(value)],
-        BenchCommand::Failover {
-            kills,
-            transfers,
-            stops,
-            ..
-        } => vec![
-            ("kills", *kills),
-            ("transfers", *transfers),
-            ("stops", *stops),
-        ],
-        BenchCommand::Fanout {
-            watchers,
-            puts,
-            value,
-            ..
-        } => vec![("watchers", *watchers), ("puts", *puts), size(value)],
-        BenchCommand::Presence {
-            observers, kills, ..
-        } => vec![("observers", *observers), ("kills", *kills)],
-    };
-    let settings = numbers.into_iter();
-    let settings = settings.map(|(name, number)| (name.to_owned(), json!(number)));
-    report.setting.extend(settings);
 }
 
 async fn measure(stage: &mut Stage, command: BenchCommand) -> Result<(), Failure> {

@@ -9,25 +9,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_over_mqtt::broker::EmbeddedBroker;
-use raft_over_mqtt::{Client, ClusterKey, Mqtt, Probe, RaftNode, Remote};
-use serde_json::json;
+use raft_over_mqtt::{Client, ClusterKey, Mqtt, Probe, RaftNode};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::args::BenchArgs;
+use super::args::{BenchArgs, BenchCommand};
 use super::floor::Floor;
 use super::report::{Report, What};
 use super::samples::Samples;
 use super::thread::Thread;
 use super::view::View;
 use crate::exit::{Exit, Failure};
-use crate::local::{Cluster, News, Node};
+use crate::local::{Cluster, News, Node, kill_all};
 use crate::output::Format;
 use crate::secret_file;
 use crate::settings::{self, Span};
 
 /// How long a cluster may take to be formed, or to have a leader again.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
+
+/// The fewest voters of which one can die.
+const MIN_VOTERS: u8 = 3;
 
 /// How long an answer may take, unless said otherwise.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,8 +56,6 @@ pub(super) struct Stage {
     pub(super) nodes: Vec<Node>,
     pub(super) news: mpsc::UnboundedReceiver<News>,
     pub(super) reporter: mpsc::UnboundedSender<News>,
-    election_timeout: Option<Span>,
-    heartbeat_interval: Option<Span>,
     inside: Vec<RaftNode>,
     /// Whether something may be left at the broker.
     used: bool,
@@ -66,10 +67,8 @@ pub(super) struct Stage {
 impl Stage {
     /// Makes directory, key and names, and a broker if none is given; nothing is asked of it yet.
     pub(super) async fn set(
-        bench: &'static str,
-        args: BenchArgs,
+        command: &mut BenchCommand,
         config: Option<PathBuf>,
-        reports: bool,
         format: Format,
     ) -> Result<Stage, Failure> {
         let BenchArgs {
@@ -77,10 +76,15 @@ impl Stage {
             voters,
             dir,
             prefix,
-            election_timeout,
-            heartbeat_interval,
+            timing,
             timeout,
-        } = args;
+        } = command.take_common();
+        let reports = command.kills_leader();
+        if reports && voters < MIN_VOTERS {
+            return Err(Failure::usage(
+                "a single voter cannot be killed, since a majority must remain: use --voters 3 or more",
+            ));
+        }
         let mut layer = settings::read(broker.layer(), config, settings::Reader::Other)?;
         let mut variables = settings::broker_variables(&layer);
         let mut own_broker = None;
@@ -99,7 +103,7 @@ impl Stage {
         let drawn = drawn()?;
         let own_prefix = || format!("mqraft-bench-{drawn}");
         let prefix = prefix.unwrap_or_else(own_prefix);
-        let mut flags: Vec<OsString> = vec![
+        let flags: Vec<OsString> = vec![
             "--cluster-key-file".into(),
             key_file.into(),
             "--prefix".into(),
@@ -108,30 +112,24 @@ impl Stage {
             "--transfer-after".into(),
             "never".into(),
         ];
-        let timing = [
-            ("--election-timeout", election_timeout),
-            ("--heartbeat-interval", heartbeat_interval),
-        ];
-        for (flag, span) in timing {
-            if let Some(span) = span {
-                flags.extend([flag.into(), span.to_string().into()]);
-            }
-        }
         let cluster = Arc::new(Cluster {
             broker: variables,
             name: format!("bench-{drawn}"),
             voters: (1..=voters).map(|number| format!("gw-{number}")).collect(),
+            timing,
             flags,
             reports,
         });
         let (reporter, news) = mpsc::unbounded_channel();
         let mut report = Report::default();
+        if let Value::Object(asked) = json!(command) {
+            report.setting = asked;
+        }
         let whose = match own_broker {
             Some(_) => "embedded",
             None => "given",
         };
         let setting = [
-            ("bench", json!(bench)),
             ("broker", json!(mqtt.url())),
             ("broker_is", json!(whose)),
             ("voters", json!(voters)),
@@ -140,7 +138,10 @@ impl Stage {
         let setting = setting.map(|(name, value)| (name.to_owned(), value));
         report.setting.extend(setting);
         let mut view = View::new(format);
-        let url = mqtt.url();
+        let (bench, url) = (
+            report.setting["bench"].as_str().unwrap_or_default(),
+            mqtt.url(),
+        );
         let plural = if voters == 1 { "" } else { "s" };
         view.head(format!(
             "mqraft bench {bench}: {voters} voter{plural}, {whose} broker at {url}"
@@ -156,8 +157,6 @@ impl Stage {
             nodes: Vec::new(),
             news,
             reporter,
-            election_timeout,
-            heartbeat_interval,
             inside: Vec::new(),
             used: false,
             own_broker,
@@ -205,12 +204,6 @@ impl Stage {
                 () = tokio::time::sleep(FRAME) => self.view.draw(&self.report),
             }
         }
-    }
-
-    /// A client that asks one thing at a time.
-    pub(super) async fn remote(&self) -> Result<Remote, Failure> {
-        let (mqtt, prefix, cluster, key) = self.client_settings();
-        Ok(Remote::connect(mqtt, &prefix, &cluster, key, self.timeout).await?)
     }
 
     pub(super) async fn client(&self) -> Result<Client, Failure> {
@@ -282,10 +275,10 @@ impl Stage {
             .cluster_key(self.key.clone())
             .request_timeout(self.timeout)
             .hand_over(None);
-        if let Some(Span(timeout)) = self.election_timeout {
+        if let Some(Span(timeout)) = self.cluster.timing.election_timeout {
             builder = builder.election_timeout(timeout);
         }
-        if let Some(Span(interval)) = self.heartbeat_interval {
+        if let Some(Span(interval)) = self.cluster.timing.heartbeat_interval {
             builder = builder.heartbeat_interval(interval);
         }
         builder
@@ -331,12 +324,7 @@ impl Stage {
             let _ = tokio::time::timeout(FAREWELL, node.shutdown()).await;
         }
         self.inside.clear();
-        for node in &mut self.nodes {
-            node.kill();
-        }
-        for node in &mut self.nodes {
-            node.ended().await;
-        }
+        kill_all(&mut self.nodes).await;
         if self.used && self.own_broker.is_none() {
             let root = self.root();
             let cleared = Probe::clear_retained(self.mqtt.clone(), &root, CLEARING).await;

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use clap::Args;
-use raft_over_mqtt::{LegacyStatus, RaftNode, Role, Status};
+use raft_over_mqtt::{LegacyStatus, RaftNode, Status};
 use serde_json::{Value, json};
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::oneshot;
@@ -117,7 +117,7 @@ async fn report(node: RaftNode) {
 fn status_json(status: &Status) -> Value {
     json!({
         "connected": status.connected,
-        "role": status.role.map(|role| if status.witness { "witness" } else { role_name(role) }),
+        "role": status.role.map(|role| if status.witness { "witness" } else { role.name() }),
         "term": status.term,
         "leader": status.leader,
         "metric": status.metric,
@@ -143,14 +143,4 @@ fn legacy_json(legacy: &LegacyStatus) -> Value {
         "leader": leader.map(|led| &led.node),
         "leader_heard_at": heard_at.map(|at| at.as_secs()),
     })
-}
-
-fn role_name(role: Role) -> &'static str {
-    match role {
-        Role::Learner => "learner",
-        Role::Follower => "follower",
-        Role::PreCandidate => "pre-candidate",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
-    }
 }

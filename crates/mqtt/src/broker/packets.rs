@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use rumqttc_v4::mqttbytes::{Error as Error311, v4 as v311};
 use rumqttc_v5::mqttbytes::{Error as Error5, QoS, v5};
 
-use crate::codec::{Protocol, complete_disconnect};
+use crate::codec::{Protocol, complete_disconnect, encode_publish, encode_v5, encode_v311};
 
 /// How much of a CONNECT says which version follows: two bytes of length, `MQTT`, the version.
 const VERSION_AT: usize = 6;
@@ -289,47 +289,24 @@ pub(super) fn write_message(
     max_packet: Option<u32>,
     out: &mut BytesMut,
 ) -> bool {
-    let topic = Bytes::copy_from_slice(message.topic.as_bytes());
-    let before = out.len();
-    let written = match protocol {
-        Protocol::V5 => v5::Packet::Publish(v5::Publish {
-            dup: false,
-            qos: message.qos,
-            retain: message.retain,
-            topic,
-            pkid: packet_id,
-            payload: message.payload.clone(),
-            properties: message.properties.clone(),
-        })
-        .write(out, max_packet)
-        .is_ok(),
-        Protocol::V311 => v311::Packet::Publish(v311::Publish {
-            dup: false,
-            qos: message.qos,
-            retain: message.retain,
-            topic,
-            pkid: packet_id,
-            payload: message.payload.clone(),
-        })
-        .write(out, usize::MAX)
-        .is_ok(),
+    let publish = v5::Publish {
+        dup: false,
+        qos: message.qos,
+        retain: message.retain,
+        topic: Bytes::copy_from_slice(message.topic.as_bytes()),
+        pkid: packet_id,
+        payload: message.payload.clone(),
+        properties: message.properties.clone(),
     };
-    if !written {
-        out.truncate(before);
-    }
-    written
+    encode_publish(protocol, publish, max_packet, out).is_ok()
 }
 
-/// Writes anything else.
+/// Writes anything else. A packet that cannot be encoded is left out.
 pub(super) fn write(protocol: Protocol, control: Control<'_>, out: &mut BytesMut) {
-    let before = out.len();
-    let written = match protocol {
-        Protocol::V5 => told_v5(control).write(out, None).is_ok(),
-        Protocol::V311 => told_v311(control).is_none_or(|told| told.write(out, usize::MAX).is_ok()),
+    let _ = match protocol {
+        Protocol::V5 => encode_v5(&told_v5(control), out),
+        Protocol::V311 => told_v311(control).map_or(Ok(()), |told| encode_v311(&told, out)),
     };
-    if !written {
-        out.truncate(before);
-    }
 }
 
 fn told_v5(control: Control<'_>) -> v5::Packet {

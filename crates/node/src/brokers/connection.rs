@@ -253,9 +253,12 @@ impl Mqtt {
         Ok(self)
     }
 
-    /// Whether a cluster may do without a key there: on this machine, or because they are trusted.
-    pub(crate) fn replaces_key(&self) -> bool {
+    /// A cluster may do without a key only if the brokers are on this machine, or are trusted.
+    pub(crate) fn check_keys(&self, ring: &replica::KeyRing) -> Result<()> {
         let is_loopback = |options: &mqtt::Options| options.broker.is_loopback();
-        self.is_trusted || self.brokers.iter().all(is_loopback)
+        match ring.is_insecure() && !self.is_trusted && !self.brokers.iter().all(is_loopback) {
+            true => Err(Error::Insecure { broker: self.url() }),
+            false => Ok(()),
+        }
     }
 }

@@ -1,9 +1,13 @@
 //! The common start of nodes, clients and observers: checked names, random bytes, sessions.
 
+use std::time::Duration;
+
+use mqtt::{Event, Events, Publisher};
 use replica::{Name, Session, SessionPlan};
 
 use crate::brokers::client_id::ClientId;
 use crate::error::{Error, Result};
+use crate::timeout::deadline_in;
 
 /// `text` as a name; `what` it names is part of the error.
 pub(crate) fn checked(what: &'static str, text: &str) -> Result<Name> {
@@ -34,6 +38,34 @@ pub(crate) fn session(
             retain: true,
         }),
         subscriptions,
+    }
+}
+
+/// Opens a session without a will, and waits until it is up. `late` is the error if the broker has not even refused it
+/// within `timeout`.
+pub(crate) async fn plain_session(
+    options: mqtt::Options,
+    client_id: impl Fn(u64) -> String + Send + 'static,
+    filters: &[String],
+    timeout: Duration,
+    late: Error,
+) -> Result<(Publisher, Events)> {
+    let subscriptions = subscriptions(filters);
+    let (publisher, mut events) = mqtt::connect(options, move |epoch| {
+        mqtt::SessionSetup::without_will(client_id(epoch.0), subscriptions.clone())
+    })?;
+    let (deadline, mut last) = (deadline_in(timeout), late);
+    loop {
+        match tokio::time::timeout_at(deadline, events.next()).await {
+            Ok(Some(Event::Connected { .. })) => return Ok((publisher, events)),
+            Ok(Some(Event::Disconnected { reason, .. })) if reason.is_permanent() => {
+                return Err(Error::Connect(reason));
+            }
+            Ok(Some(Event::Disconnected { reason, .. })) => last = Error::Connect(reason),
+            Ok(Some(_)) => {}
+            Ok(None) => return Err(Error::Closed),
+            Err(_) => return Err(last),
+        }
     }
 }
 

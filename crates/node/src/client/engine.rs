@@ -61,9 +61,7 @@ impl Engine {
         timeout: Timeout,
     ) -> Result<Engine> {
         let cluster = checked("cluster", cluster)?;
-        if ring.is_insecure() && !mqtt.replaces_key() {
-            return Err(Error::Insecure { broker: mqtt.url() });
-        }
+        mqtt.check_keys(&ring)?;
         let client = replica::Client::new(prefix, &cluster, ring, random()?, clock::now())?;
         let plan = client.plan();
         let mqtt = mqtt.with_patience(timeout);

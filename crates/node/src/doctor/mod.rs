@@ -259,10 +259,7 @@ impl Doctor {
         for voter in &self.voters {
             checked("voter", voter)?;
         }
-        if self.keys.is_insecure() && !self.mqtt.replaces_key() {
-            let broker = self.mqtt.url();
-            return Err(Error::Insecure { broker });
-        }
+        self.mqtt.check_keys(&self.keys)?;
         let broker = self.mqtt.url();
         if self.mqtt.brokers.len() != 1 {
             return Err(Error::Missing("each broker is examined by itself"));
@@ -365,25 +362,19 @@ impl Examination {
         };
         self.tidy_up().await;
         match examined {
-            Ok(()) => Ok(()),
-            Err(End::Wrong(error)) => Err(error),
+            Ok(()) => {}
+            Err(End::Wrong(error)) => return Err(error),
             Err(End::Ended(reason)) => {
                 if matches!(reason, DisconnectReason::TakenOver) {
                     // No two of our client ids are the same: it is the user that is.
                     self.found(Finding::OneSession);
                 }
                 self.found(Finding::NotConnected(reason));
-                Ok(())
             }
-            Err(End::Interrupted) => {
-                self.found(Finding::Interrupted);
-                Ok(())
-            }
-            Err(End::NoTime(what)) => {
-                self.found(Finding::NoTime(what));
-                Ok(())
-            }
+            Err(End::Interrupted) => self.found(Finding::Interrupted),
+            Err(End::NoTime(what)) => self.found(Finding::NoTime(what)),
         }
+        Ok(())
     }
 
     async fn examine(&mut self) -> Step<()> {
@@ -569,7 +560,7 @@ impl Examination {
     /// Ends the main session where another could not come up beside it.
     async fn step_aside(&self, main: &TestSession) {
         if self.one_session {
-            main.end().await;
+            main.close().await;
         }
     }
 

@@ -8,9 +8,8 @@ use mqtt::{Event, Events, Publisher, Qos};
 use tokio::time::{Instant, timeout_at};
 
 use crate::brokers::connection::Mqtt;
-use crate::brokers::setup::{random, subscriptions};
+use crate::brokers::setup::{plain_session, random};
 use crate::error::{Error, Result};
-use crate::integrations::withdraw::connected;
 
 /// How long after its subscription a broker may take to deliver what it retains.
 const RETAINED: Duration = Duration::from_millis(500);
@@ -54,18 +53,10 @@ impl Probe {
     /// When no session came up in `timeout`; the reason is the broker's last.
     pub async fn connect(mqtt: Mqtt, filters: &[String], timeout: Duration) -> Result<Probe> {
         let id = u64::from_be_bytes(random()?);
-        let filters = filters.to_vec();
-        let (publisher, mut events) = mqtt::connect(mqtt.first(), move |epoch| {
-            mqtt::SessionSetup::without_will(
-                format!("probe-{id:016x}-{}", epoch.0),
-                subscriptions(&filters),
-            )
-        })?;
-        let mut last = None;
-        match tokio::time::timeout(timeout, connected(&mut events, &mut last)).await {
-            Ok(connected) => connected?,
-            Err(_) => return Err(last.map_or(Error::TimedOut(timeout), Error::Connect)),
-        }
+        let client_id = move |epoch| format!("probe-{id:016x}-{epoch}");
+        let late = Error::TimedOut(timeout);
+        let (publisher, events) =
+            plain_session(mqtt.first(), client_id, filters, timeout, late).await?;
         Ok(Probe { publisher, events })
     }
 

@@ -187,22 +187,10 @@ fn both(filter: String) -> Right {
 mod tests {
     use super::*;
 
-    fn matches(filter: &str, topic: &str) -> bool {
-        let (mut filter, mut topic) = (filter.split('/'), topic.split('/'));
-        loop {
-            match (filter.next(), topic.next()) {
-                (Some("#"), _) | (None, None) => return true,
-                (Some("+"), Some(_)) => {}
-                (Some(level), Some(other)) if level == other => {}
-                _ => return false,
-            }
-        }
-    }
-
     fn may(rights: &[Right], wanted: Access, topic: &str) -> bool {
         rights.iter().any(|right| {
             (right.access == wanted || right.access == Access::ReadWrite)
-                && matches(&right.filter, topic)
+                && mqtt::topic_matches(topic, &right.filter)
         })
     }
 

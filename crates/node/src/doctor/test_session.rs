@@ -120,12 +120,7 @@ impl TestSession {
     }
 
     /// Ends the session as a node does that is shut down; what was said is acknowledged first.
-    pub(super) async fn close(self) {
-        self.end().await;
-    }
-
-    /// Ends a session that is opened anew afterwards.
-    pub(super) async fn end(&self) {
+    pub(super) async fn close(&self) {
         self.publisher.disconnect().await;
     }
 }

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Thousands of observers may come at once: a broker that is busy with the others is not down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,9 +65,7 @@ impl Observer {
         tags: Vec<(String, String)>,
     ) -> Result<Observer> {
         let (cluster, name) = (checked("cluster", cluster)?, checked("node id", name)?);
-        if ring.is_insecure() && !mqtt.replaces_key() {
-            return Err(Error::Insecure { broker: mqtt.url() });
-        }
+        mqtt.check_keys(&ring)?;
         let tags = Tags::new(tags)?;
         let observer = replica::Observer::new(prefix, &cluster, name, ring, tags, random()?)?;
         let (plan, filters) = (observer.session_plan(), observer.subscriptions());

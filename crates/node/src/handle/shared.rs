@@ -24,7 +24,7 @@ const PRESENCE_BACKLOG: usize = 1_024;
 const SESSION_TRIAL: Duration = Duration::from_secs(10);
 
 /// State shared between the driver and the handles.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Shared {
     lease: Mutex<Option<Lease>>,
     leases: watch::Sender<Option<Lease>>,
@@ -70,21 +70,8 @@ pub(crate) struct Changed {
 impl Shared {
     pub(crate) fn new() -> Arc<Shared> {
         Arc::new(Shared {
-            lease: Mutex::new(None),
-            commit_time: CommitTime::default(),
-            leases: watch::Sender::new(None),
-            holders: Mutex::new(0),
-            let_go: Notify::new(),
-            nodes: Mutex::new(Vec::new()),
-            agreed: Mutex::default(),
-            rejections: Mutex::new(BTreeMap::new()),
-            counters: Arc::default(),
-            clusters_left: Arc::default(),
-            history: Arc::default(),
-            status: watch::Sender::new(Status::default()),
             presence: Mutex::new(Some(broadcast::Sender::new(PRESENCE_BACKLOG))),
-            sessions: watch::Sender::default(),
-            changed: Mutex::default(),
+            ..Shared::default()
         })
     }
 

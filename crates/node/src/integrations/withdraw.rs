@@ -1,11 +1,11 @@
 //! Removing a cluster from Home Assistant: what a process that is no node does, without any key.
 
-use mqtt::{Event, Events, PublishError, SessionSetup};
+use mqtt::PublishError;
 use replica::{Publish, Topics, Withdrawal};
 
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
-use crate::brokers::setup::{checked, random};
+use crate::brokers::setup::{checked, plain_session, random};
 use crate::error::{Error, Result};
 use crate::timeout::Timeout;
 
@@ -53,15 +53,9 @@ async fn withdraw(
     id: &str,
     timeout: Timeout,
 ) -> Result<()> {
-    let client_id = id.to_owned();
-    let (publisher, mut events) = mqtt::connect(options, move |_| {
-        SessionSetup::without_will(client_id.clone(), Vec::new())
-    })?;
-    let mut last = None;
-    match tokio::time::timeout(timeout.left(), connected(&mut events, &mut last)).await {
-        Ok(connected) => connected?,
-        Err(_) => return Err(last.unwrap_or_else(|| timeout.no_session()).into()),
-    }
+    let (id, late) = (id.to_owned(), timeout.no_session().into());
+    let (publisher, _events) =
+        plain_session(options, move |_| id.clone(), &[], timeout.left(), late).await?;
     let removed = tokio::time::timeout(timeout.left(), async {
         for Publish { topic, payload, .. } in withdrawal.iter().cloned() {
             let sent = publisher.publish_acknowledged(topic.as_str(), payload, true);
@@ -90,21 +84,4 @@ fn not_taken(topic: &str, error: &PublishError) -> Error {
     Error::Refused(format!(
         "a message on {topic} was not delivered: {error}{hint}"
     ))
-}
-
-pub(crate) async fn connected(
-    events: &mut Events,
-    last: &mut Option<mqtt::DisconnectReason>,
-) -> Result<()> {
-    loop {
-        match events.next().await {
-            Some(Event::Connected { .. }) => return Ok(()),
-            Some(Event::Disconnected { reason, .. }) if reason.is_permanent() => {
-                return Err(Error::Connect(reason));
-            }
-            Some(Event::Disconnected { reason, .. }) => *last = Some(reason),
-            Some(_) => {}
-            None => return Err(Error::Closed),
-        }
-    }
 }

@@ -9,7 +9,9 @@ mod writes;
 
 use bytes::Bytes;
 use raft::Term;
-use replica::{ApiAnswer, ApiRequest, Cursor, Mark, Metric, Question, TaskEnd, Work, WriteAccess};
+use replica::{
+    ApiAnswer, ApiRequest, Cursor, Metric, Question, TaskEnd, Work, WriteAccess, WriteId,
+};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
@@ -84,10 +86,10 @@ impl JsonApi {
         let marked = id
             .as_ref()
             .filter(|_| !matches!(question, Question::Release(_)));
-        let mark = marked.map(|id| Mark::of_request("http", id, payload));
+        let write_id = marked.map(|id| WriteId::of_request("http", id, payload));
         let answer = match &question {
             Question::Call(asked) => call(&self.kv, asked).await.map_err(api_error),
-            _ => match (&question, self.carry_out(question.work(mark)).await) {
+            _ => match (&question, self.carry_out(question.work(write_id)).await) {
                 (Question::Watch { range, from, lasts }, Ok(TaskEnd::Range(found))) => {
                     let cursor = from.unwrap_or(Cursor::from(found.revision + 1));
                     let changes = JsonChanges::new(&self.kv, range.clone(), cursor, *lasts, id);
@@ -113,8 +115,12 @@ impl JsonApi {
                 key,
                 transaction,
                 unleased,
-                mark,
-            } => match self.writes.write(key, transaction, unleased, mark).await {
+                write_id,
+            } => match self
+                .writes
+                .write(key, transaction, unleased, write_id)
+                .await
+            {
                 // The lease of the records was revoked.
                 Err(Error::NoSuchLease) => Ok(TaskEnd::Busy),
                 written => written,

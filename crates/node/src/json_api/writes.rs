@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use replica::{
-    Action, ActionResult, Condition, KeyRange, KeyValue, LeaseId, Mark, RangeReading, RangeRequest,
-    RecordLease, Target, TaskEnd, Transacted, Transaction,
+    Action, ActionResult, Condition, KeyRange, KeyValue, LeaseId, RangeReading, RangeRequest,
+    RecordLease, Target, TaskEnd, Transacted, Transaction, WriteId,
 };
 
 use crate::clock;
@@ -31,7 +31,7 @@ impl Writes {
         key: Bytes,
         transaction: Transaction,
         unleased: Vec<KeyRange>,
-        mark: Option<Mark>,
+        write_id: Option<WriteId>,
     ) -> Result<TaskEnd> {
         for range in unleased {
             let pairs = self.kv.all_pages(RangeRequest::keys(range)).await?.pairs;
@@ -39,9 +39,9 @@ impl Writes {
                 return Ok(TaskEnd::Leased);
             }
         }
-        let (done, record) = match mark {
+        let (done, record) = match write_id {
             None => (self.kv.transact(transaction).await?, None),
-            Some(mark) => match self.write_once(transaction, mark).await {
+            Some(write_id) => match self.write_once(transaction, write_id).await {
                 Err(Error::NoSuchLease) => {
                     *self.records() = None;
                     return Err(Error::NoSuchLease);
@@ -49,9 +49,9 @@ impl Writes {
                 written => written?,
             },
         };
-        let (applied, revision, results) = match (&record, mark) {
+        let (applied, revision, results) = match (&record, write_id) {
             (Some(record), _) if record.value.is_empty() => return Ok(TaskEnd::Unknown),
-            (Some(record), Some(mark)) => match mark.recorded(&record.value) {
+            (Some(record), Some(write_id)) => match write_id.recorded(&record.value) {
                 Some(applied) => (applied, record.modified, Vec::new()),
                 None => {
                     let why =
@@ -86,10 +86,10 @@ impl Writes {
     async fn write_once(
         &self,
         mut transaction: Transaction,
-        mark: Mark,
+        write_id: WriteId,
     ) -> Result<(Transacted, Option<KeyValue>)> {
-        let (record, lease) = (mark.record_key(), self.lease_for_records().await?);
-        transaction.then.extend(mark.records(true, lease));
+        let (record, lease) = (write_id.record_key(), self.lease_for_records().await?);
+        transaction.then.extend(write_id.records(true, lease));
         let is_read = |action: &Action| matches!(action, Action::Get { .. });
         if transaction.otherwise.iter().all(is_read) {
             return self.unless_recorded(transaction, record).await;
@@ -101,7 +101,7 @@ impl Writes {
         if earlier.is_some() {
             return Ok((reserved, earlier));
         }
-        transaction.otherwise.extend(mark.records(false, lease));
+        transaction.otherwise.extend(write_id.records(false, lease));
         let done = self.kv.transact(transaction).await;
         if !matches!(done, Ok(_) | Err(Error::Unknown(_))) {
             let _ = self

@@ -23,6 +23,7 @@ const ELECTION: u32 = 3;
 const STALL: Duration = Duration::from_secs(1);
 
 /// Logs what happens to the cluster of one node.
+#[derive(Default)]
 pub(crate) struct ClusterLog {
     log: Log,
     cluster: String,
@@ -98,25 +99,11 @@ impl ClusterLog {
                     cluster => format!(" --cluster {cluster}"),
                 }
             ),
-            gives_votes: false,
             cluster,
-            repeats: Repeats::default(),
-            seen: Seen::default(),
             election_timeout,
             campaign_timeout: election_timeout,
-            explained_at: Time(0),
-            leaderless_since: None,
-            last_leader: None,
-            left_term: None,
-            was_cut_off: false,
-            stalled_at: None,
-            had_leader: false,
-            is_warned: false,
             has_quorum: true,
-            is_outage_told: false,
-            has_conflict: false,
-            successor: None,
-            is_stopping: false,
+            ..ClusterLog::default()
         }
     }
 
@@ -476,6 +463,7 @@ impl ClusterLog {
     }
 
     fn problem(&mut self, trouble: &Trouble, now: Time) {
+        self.has_conflict |= is_conflict(trouble);
         let level = match trouble {
             Trouble::NoQuorum { .. } => {
                 self.has_quorum = false;
@@ -483,42 +471,17 @@ impl ClusterLog {
                 Level::ERROR
             }
             Trouble::Yields { .. } => Level::ERROR,
-            Trouble::OtherCluster { .. }
-            | Trouble::Fork { .. }
-            | Trouble::Superseded { .. }
-            | Trouble::Supersedes { .. }
-            | Trouble::Twin { .. } => {
-                self.has_conflict = true;
-                Level::ERROR
-            }
-            Trouble::TakesIn { .. } | Trouble::GivesWay { .. } => {
-                self.has_conflict = true;
-                Level::WARN
-            }
+            Trouble::TakesIn { .. } | Trouble::GivesWay { .. } => Level::WARN,
+            _ if is_conflict(trouble) => Level::ERROR,
             _ => Level::WARN,
         };
-        self.say(
-            "problem",
-            now,
-            level,
-            &trouble.to_string(),
-            Fields::default(),
-        );
+        let message = trouble.to_string();
+        self.say("problem", now, level, &message, Fields::default());
     }
 
     fn resolved(&mut self, trouble: &Trouble, now: Time) {
         let text = trouble.to_string();
-        let was_conflict = matches!(
-            trouble,
-            Trouble::OtherCluster { .. }
-                | Trouble::Fork { .. }
-                | Trouble::TakesIn { .. }
-                | Trouble::GivesWay { .. }
-                | Trouble::Superseded { .. }
-                | Trouble::Supersedes { .. }
-                | Trouble::Twin { .. }
-        );
-        self.has_conflict &= !was_conflict;
+        self.has_conflict &= !is_conflict(trouble);
         let message = match trouble {
             Trouble::NoQuorum { .. } => {
                 self.has_quorum = true;
@@ -529,6 +492,19 @@ impl ClusterLog {
         };
         self.say("problem", now, Level::INFO, &message, Fields::default());
     }
+}
+
+fn is_conflict(trouble: &Trouble) -> bool {
+    matches!(
+        trouble,
+        Trouble::OtherCluster { .. }
+            | Trouble::Fork { .. }
+            | Trouble::TakesIn { .. }
+            | Trouble::GivesWay { .. }
+            | Trouble::Superseded { .. }
+            | Trouble::Supersedes { .. }
+            | Trouble::Twin { .. }
+    )
 }
 
 fn too_short(short: &TooShort) -> String {

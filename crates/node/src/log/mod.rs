@@ -3,9 +3,9 @@
 
 mod cluster;
 pub(crate) mod history;
+pub(crate) mod once;
 pub(crate) mod outage;
 mod repeats;
-pub(crate) mod told;
 mod tolerance;
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) use cluster::{Claim, ClusterLog, Seen};
 /// A hook for every line that the node logs, as node-raft-over-mqtt's `logFunction`.
 pub(crate) type LogFunction = Arc<dyn Fn(&str) + Send + Sync>;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Log {
     pub(crate) node: Arc<str>,
     pub(crate) hook: Option<LogFunction>,

@@ -30,8 +30,8 @@ use crate::handle::status::{Broker, Status};
 use crate::integrations::Integrations;
 use crate::integrations::leader_topic::LeaderTopic;
 use crate::integrations::mqtt_api::own_session::OwnSession;
+use crate::log::once::LoggedOnce;
 use crate::log::outage::Contact;
-use crate::log::told::Told;
 use crate::log::{self, Claim, ClusterLog, Log, Seen};
 use crate::metrics::{BrokerMetrics, CommitTimer, Metrics};
 use crate::runtime::from_clients::FromClients;
@@ -112,8 +112,8 @@ pub(crate) struct DriverState {
     reached: Reached,
     /// The node has been connected to a broker since it started.
     was_connected: bool,
-    told_warnings: Told,
-    told_errors: Told,
+    logged_warnings: LoggedOnce,
+    logged_errors: LoggedOnce,
     commit_timer: CommitTimer,
     /// The last known leader, for the count of changes.
     last_leader: Option<String>,
@@ -680,14 +680,14 @@ impl Driver {
     }
 
     fn tell_error_once(&mut self, what: String) {
-        if self.state.told_errors.is_new(&what) {
+        if self.state.logged_errors.is_new(&what) {
             self.log.error(&what);
         }
     }
 
     /// Logs each message once; repetitions are only counted.
     fn tell_once(&mut self, what: String) {
-        if self.state.told_warnings.is_new(&what) {
+        if self.state.logged_warnings.is_new(&what) {
             self.log.warn(&what);
         }
     }

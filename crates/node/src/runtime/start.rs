@@ -442,11 +442,7 @@ impl NodeBuilder {
         let ring = self.ring.clone().ok_or(Error::Missing(
             "a node needs the cluster key (`mqraft keygen` makes one), or --insecure for a broker on this machine",
         ))?;
-        if ring.is_insecure() && !self.mqtt.replaces_key() {
-            return Err(Error::Insecure {
-                broker: self.mqtt.url(),
-            });
-        }
+        self.mqtt.check_keys(&ring)?;
         Ok(ring)
     }
 

@@ -695,7 +695,7 @@ impl Stage {
     fn status(&mut self) {
         let world = self.world.as_ref().expect("set up");
         for (key, raft) in world.live() {
-            let (term, role) = (raft.term(), role(raft.role()));
+            let (term, role) = (raft.term(), raft.role().name());
             let (commit, last) = (raft.commit_index(), raft.last_index());
             let leader = raft
                 .leader()
@@ -804,18 +804,8 @@ impl Stage {
             (Role::Follower | Role::Learner, Some(leader)) => {
                 format!("follows {leader} in term {term}")
             }
-            (role, _) => format!("is {} in term {term}", self::role(role)),
+            (role, _) => format!("is {} in term {term}", role.name()),
         }
-    }
-}
-
-fn role(role: Role) -> &'static str {
-    match role {
-        Role::Learner => "learner",
-        Role::Follower => "follower",
-        Role::PreCandidate => "pre-candidate",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
     }
 }
 

@@ -21,7 +21,7 @@ use crate::outside::json_api::{
     answer_topic, check_response_topic, request_sender,
 };
 use crate::outside::rate_limit::{Admission, Senders};
-use crate::replica::{LeaderTask, Mark, TaskEnd, Work};
+use crate::replica::{LeaderTask, TaskEnd, Work, WriteId};
 use crate::state::{Cursor, KeyRange, LeaseId};
 
 /// How long after it has reached the broker a request may be begun, on a fast link.
@@ -55,7 +55,7 @@ pub struct ApiServer {
     last_token: u64,
     working: BTreeMap<Token, Asked>,
     /// Writes that were refused for now, and until when their copies are as well.
-    put_off: VecDeque<(Time, Mark)>,
+    put_off: VecDeque<(Time, WriteId)>,
     effects: Vec<ApiEffect>,
 }
 
@@ -342,19 +342,19 @@ impl ApiServer {
         if asked.refusal.is_some() {
             self.refused("a request that cannot be made, or not now");
         }
-        let mark = self.mark(&asked, message);
+        let write_id = self.write_id(&asked, message);
         let written = asked.question.as_ref().and_then(Question::written_key);
-        let work = match (&asked.question, &asked.refusal, written.zip(mark)) {
+        let work = match (&asked.question, &asked.refusal, written.zip(write_id)) {
             // A copy may have been taken a moment ago: then that is the answer.
-            (_, Some(_), Some((key, mark))) => {
-                self.put_off.push_back((now + PUT_OFF, mark));
-                Work::Recall { key, mark }
+            (_, Some(_), Some((key, write_id))) => {
+                self.put_off.push_back((now + PUT_OFF, write_id));
+                Work::Recall { key, write_id }
             }
             (None, ..) | (_, Some(_), _) => Work::Confirm,
-            (_, None, Some((_, mark))) if self.is_put_off(mark, now) => {
+            (_, None, Some((_, write_id))) if self.is_put_off(write_id, now) => {
                 return self.refused("a request: the copy of one that was refused");
             }
-            (Some(question), None, _) => question.work(mark),
+            (Some(question), None, _) => question.work(write_id),
         };
         self.last_token += 1;
         let token = Token(self.last_token);
@@ -371,7 +371,7 @@ impl ApiServer {
     ///
     /// A bridge that speaks MQTT 3.1.1 drops the first two. What it brings is known by the `id` alone, and so
     /// is the request itself if it comes after that; or else by their place among the messages.
-    fn mark(&self, asked: &Asked, message: &ApiMessage) -> Option<Mark> {
+    fn write_id(&self, asked: &Asked, message: &ApiMessage) -> Option<WriteId> {
         let correlation = asked.reply.correlation.as_deref().unwrap_or_default();
         let id = asked.id.as_deref().unwrap_or_default();
         let from = asked.from.as_str();
@@ -387,10 +387,10 @@ impl ApiServer {
         let whole = name(&asked.reply.topic, correlation);
         if id.is_empty() {
             return match message.shared_name {
-                Some(shared) if correlation.is_empty() => Some(Mark::of(shared, words)),
-                Some(shared) => Some(Mark::of(shared, words).or_called(whole)),
+                Some(shared) if correlation.is_empty() => Some(WriteId::of(shared, words)),
+                Some(shared) => Some(WriteId::of(shared, words).or_called(whole)),
                 None if correlation.is_empty() => None,
-                None => Some(Mark::of(whole, words)),
+                None => Some(WriteId::of(whole, words)),
             };
         }
         let by_id = name(&answer_topic(&self.root, from), &[]);
@@ -398,22 +398,22 @@ impl ApiServer {
         // concerns their bridged copies alone.
         let for_copies = digest(&[&by_id, b"copies"]);
         Some(match message.shared_name {
-            None if !self.is_one_of_several => Mark::of(whole, words),
-            _ if whole == by_id => Mark::of(by_id, words).or_called(for_copies),
-            Some(_) => Mark::of(by_id, words).or_called(whole),
-            None => Mark::of(whole, words)
+            None if !self.is_one_of_several => WriteId::of(whole, words),
+            _ if whole == by_id => WriteId::of(by_id, words).or_called(for_copies),
+            Some(_) => WriteId::of(by_id, words).or_called(whole),
+            None => WriteId::of(whole, words)
                 .or_called(by_id)
                 .also_recorded_as(for_copies),
         })
     }
 
-    fn is_put_off(&mut self, mark: Mark, now: Time) -> bool {
+    fn is_put_off(&mut self, write_id: WriteId, now: Time) -> bool {
         while self
             .put_off
             .pop_front_if(|(until, _)| *until <= now)
             .is_some()
         {}
-        self.put_off.iter().any(|(_, other)| *other == mark)
+        self.put_off.iter().any(|(_, other)| *other == write_id)
     }
 
     fn on_done(&mut self, token: Token, end: TaskEnd) {
@@ -558,9 +558,9 @@ mod tests {
     const PUT: &str = r#"{"op":"put","key":"door/1","value":"open"}"#;
     const PUT_A: &str = r#"{"op":"put","key":"door/1","value":"open","id":"a"}"#;
 
-    fn mark_of(effects: &[ApiEffect]) -> Option<Mark> {
+    fn mark_of(effects: &[ApiEffect]) -> Option<WriteId> {
         match task(effects).work {
-            Work::Write { mark, .. } => mark,
+            Work::Write { write_id, .. } => write_id,
             other => panic!("{other:?}"),
         }
     }
@@ -568,20 +568,23 @@ mod tests {
     #[test]
     fn an_id_or_correlation_data_tells_requests_apart() {
         let mut server = server();
-        let mut mark =
+        let mut write_id =
             |payload, correlation| mark_of(&server.step([request(payload, correlation)], after(1)));
-        assert_eq!(mark(PUT, None), None);
-        assert_eq!(mark(PUT, Some("")), None);
-        let first = mark(PUT, Some("1")).expect("a mark");
-        assert_eq!(mark(PUT, Some("1")), Some(first));
-        assert_ne!(mark(PUT, Some("2")).expect("a mark").name, first.name);
-        let other = mark(r#"{"op":"delete","key":"door/1"}"#, Some("1"));
-        let other = other.expect("a mark");
+        assert_eq!(write_id(PUT, None), None);
+        assert_eq!(write_id(PUT, Some("")), None);
+        let first = write_id(PUT, Some("1")).expect("a write_id");
+        assert_eq!(write_id(PUT, Some("1")), Some(first));
+        assert_ne!(
+            write_id(PUT, Some("2")).expect("a write_id").name,
+            first.name
+        );
+        let other = write_id(r#"{"op":"delete","key":"door/1"}"#, Some("1"));
+        let other = other.expect("a write_id");
         assert_eq!(
             (other.name, other.words == first.words),
             (first.name, false)
         );
-        assert!(mark(PUT_A, None).is_some());
+        assert!(write_id(PUT_A, None).is_some());
     }
 
     #[test]
@@ -600,31 +603,32 @@ mod tests {
     #[test]
     fn new_correlation_data_makes_a_new_request() {
         let mut server = server();
-        let mut mark = |request| mark_of(&server.step([request], after(1))).expect("a mark");
-        let first = mark(request(PUT_A, Some("1")));
-        assert_eq!(mark(request(PUT_A, Some("1"))), first, "sent again");
-        assert_ne!(mark(request(PUT_A, Some("2"))).name, first.name);
+        let mut write_id =
+            |request| mark_of(&server.step([request], after(1))).expect("a write_id");
+        let first = write_id(request(PUT_A, Some("1")));
+        assert_eq!(write_id(request(PUT_A, Some("1"))), first, "sent again");
+        assert_ne!(write_id(request(PUT_A, Some("2"))).name, first.name);
     }
 
     /// Its answer was lost, and of the sender's broker and the bridge one is down.
     #[test]
     fn a_request_that_comes_again_on_another_way_is_known() {
-        let mark = |server: &mut ApiServer, request, is_bridged: bool| {
+        let write_id = |server: &mut ApiServer, request, is_bridged: bool| {
             let ApiInput::Received(mut message) = request else {
                 panic!("a message");
             };
             message.shared_name = is_bridged.then_some([1; 32]);
-            mark_of(&server.step([ApiInput::Received(message)], after(1))).expect("a mark")
+            mark_of(&server.step([ApiInput::Received(message)], after(1))).expect("a write_id")
         };
         let server = &mut server().one_of_several();
-        let direct = mark(server, request(PUT_A, Some("1")), false);
-        let bridged = mark(server, bridged(PUT_A), true);
+        let direct = write_id(server, request(PUT_A, Some("1")), false);
+        let bridged = write_id(server, bridged(PUT_A), true);
         // Each is looked for where the other has left its record.
         assert_eq!(direct.other_name, Some(bridged.name));
         assert_eq!(direct.also_recorded_as, bridged.other_name);
         assert!(bridged.other_name.is_some());
         // Another request with the same `id` is not taken for that one.
-        let other = mark(server, request(PUT_A, Some("2")), false);
+        let other = write_id(server, request(PUT_A, Some("2")), false);
         let names = [Some(other.name), other.other_name];
         assert!(!names.contains(&Some(direct.name)) && !names.contains(&direct.also_recorded_as));
     }
@@ -633,7 +637,7 @@ mod tests {
     #[test]
     fn a_request_that_comes_after_its_copy_is_known_as_the_same() {
         let mut server = server();
-        let mut mark = |request, shared_name| {
+        let mut write_id = |request, shared_name| {
             let ApiInput::Received(message) = request else {
                 panic!("a message");
             };
@@ -644,14 +648,14 @@ mod tests {
             mark_of(&server.step([ApiInput::Received(message)], after(1)))
         };
         // With an `id` they are known by that, also by the next leader.
-        let copy = mark(bridged(PUT_A), Some([1; 32]));
+        let copy = write_id(bridged(PUT_A), Some([1; 32]));
         assert!(copy.is_some());
-        assert_eq!(mark(request(PUT_A, Some("1")), Some([1; 32])), copy);
-        assert_eq!(mark(bridged(PUT_A), Some([2; 32])), copy);
-        let copy = mark(bridged(PUT), Some([1; 32]));
+        assert_eq!(write_id(request(PUT_A, Some("1")), Some([1; 32])), copy);
+        assert_eq!(write_id(bridged(PUT_A), Some([2; 32])), copy);
+        let copy = write_id(bridged(PUT), Some([1; 32]));
         assert!(copy.is_some());
-        assert_eq!(mark(request(PUT, Some("1")), Some([1; 32])), copy);
-        assert_ne!(mark(bridged(PUT), Some([2; 32])), copy, "sent again");
+        assert_eq!(write_id(request(PUT, Some("1")), Some([1; 32])), copy);
+        assert_ne!(write_id(bridged(PUT), Some([2; 32])), copy, "sent again");
     }
 
     /// On brokers that carry no dots a client writes them encoded, and listens there.

@@ -60,8 +60,8 @@ use status::board::StatusBoard;
 
 pub use interface::config::{Autopilot, Config, HandOver, StartError};
 pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferReason, VoterState};
-pub use interface::mark::Mark;
 pub use interface::task::{LeaderTask, TaskEnd, Work};
+pub use interface::write_id::WriteId;
 pub use interface::{Effect, Input};
 pub use serve::tasks::RecordLease;
 pub use status::sizes::Sizes;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::world::{World, name};
 use crate::Trouble;
 use crate::client::requests::{RequestError, Token};
-use crate::replica::{Config, Event, Input, LeaderTask, Mark, TaskEnd, Work};
+use crate::replica::{Config, Event, Input, LeaderTask, TaskEnd, Work, WriteId};
 use crate::state::bounds::Bounds;
 use crate::state::pair::PAIR_OVERHEAD;
 use crate::state::{
@@ -193,7 +193,7 @@ fn a_leaders_tasks_are_told_that_the_state_is_full() {
         token += 1;
         let key = Bytes::from("f00");
         let transaction = Transaction::of([then]);
-        let mark = Some(Mark {
+        let write_id = Some(WriteId {
             name: [token as u8; 16],
             words: [0; 16],
             other_name: None,
@@ -205,7 +205,7 @@ fn a_leaders_tasks_are_told_that_the_state_is_full() {
                 unleased: Vec::new(),
                 key,
                 transaction,
-                mark,
+                write_id,
             },
             since: world.now,
             until: world.now + 5 * SECOND,

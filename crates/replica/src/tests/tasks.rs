@@ -9,7 +9,7 @@ use super::plant::Plant;
 use super::world::{World, name};
 use crate::client::requests::Token;
 use crate::outside::json_api::{ApiRequest, WriteAccess};
-use crate::replica::{Config, Input, LeaderTask, Mark, TaskEnd, Work};
+use crate::replica::{Config, Input, LeaderTask, TaskEnd, Work, WriteId};
 use crate::state::{
     Action, Comparison, Condition, KeyRange, RangeReading, RangeRequest, Target, Transaction,
 };
@@ -19,9 +19,9 @@ const SECOND: Duration = Duration::from_secs(1);
 
 const VOTERS: [&str; 3] = ["a", "b", "c"];
 
-fn mark(name: u8, words: u8) -> Option<Mark> {
+fn write_id(name: u8, words: u8) -> Option<WriteId> {
     let (name, words) = ([name; 16], [words; 16]);
-    Some(Mark {
+    Some(WriteId {
         name,
         words,
         other_name: None,
@@ -30,7 +30,7 @@ fn mark(name: u8, words: u8) -> Option<Mark> {
 }
 
 /// A put of `k`, if it was not changed since `modified`.
-fn put(value: &'static str, mark: Option<Mark>, modified: Option<u64>) -> Work {
+fn put(value: &'static str, write_id: Option<WriteId>, modified: Option<u64>) -> Work {
     let condition = |modified| Condition {
         key: "k".into(),
         target: Target::Modified(modified),
@@ -43,7 +43,7 @@ fn put(value: &'static str, mark: Option<Mark>, modified: Option<u64>) -> Work {
             modified.map(condition).into_iter().collect::<Vec<_>>(),
             [Action::put("k", value)],
         ),
-        mark,
+        write_id,
     }
 }
 
@@ -110,18 +110,18 @@ fn a_copy_is_answered_as_the_first_was_also_by_the_next_leader() {
     let mut world = World::formed(&VOTERS);
     let first = leader(&mut world);
     let (applied, revision, repeated) =
-        written(&end(&mut world, first, put("1", mark(1, 1), None)));
+        written(&end(&mut world, first, put("1", write_id(1, 1), None)));
     assert!(applied && !repeated);
     written(&end(&mut world, first, put("2", None, None)));
-    let copy = written(&end(&mut world, first, put("1", mark(1, 1), None)));
+    let copy = written(&end(&mut world, first, put("1", write_id(1, 1), None)));
     assert_eq!(copy, (true, revision, true));
     world.kill(first);
     let next = leader(&mut world);
-    let copy = written(&end(&mut world, next, put("1", mark(1, 1), None)));
+    let copy = written(&end(&mut world, next, put("1", write_id(1, 1), None)));
     assert_eq!(copy, (true, revision, true));
     assert_eq!(value(&mut world, next), Some("2".into()));
     // A client that gives all its writes one name can still ask for another write.
-    let other = written(&end(&mut world, next, put("3", mark(1, 3), None)));
+    let other = written(&end(&mut world, next, put("3", write_id(1, 3), None)));
     assert!(other.0 && !other.2);
     // Nothing tells these apart.
     for _ in 0..2 {
@@ -134,13 +134,13 @@ fn a_copy_is_answered_as_the_first_was_also_by_the_next_leader() {
 fn a_write_that_an_older_leader_recorded_is_not_done_again() {
     let mut world = World::formed(&VOTERS);
     let leader = leader(&mut world);
-    let (recorded, mut today) = (mark(1, 1), mark(2, 1));
+    let (recorded, mut today) = (write_id(1, 1), write_id(2, 1));
     written(&end(&mut world, leader, put("1", recorded, None)));
-    assert!(!written(&end(&mut world, leader, put("1", mark(3, 1), None))).2);
-    today.as_mut().expect("a mark").other_name = Some([1; 16]);
+    assert!(!written(&end(&mut world, leader, put("1", write_id(3, 1), None))).2);
+    today.as_mut().expect("a write_id").other_name = Some([1; 16]);
     assert!(written(&end(&mut world, leader, put("1", today, None))).2);
     // Another write of the same name is done, and then only what it recorded counts.
-    let other = mark(2, 2);
+    let other = write_id(2, 2);
     assert!(!written(&end(&mut world, leader, put("2", other, None))).2);
     assert!(!written(&end(&mut world, leader, put("1", today, None))).2);
 }
@@ -153,7 +153,7 @@ fn copies_that_come_together_are_done_once() {
         let (since, until) = (world.now, world.now + 5 * SECOND);
         Input::Task(LeaderTask {
             token: Token(token),
-            work: put("1", mark(1, 1), None),
+            work: put("1", write_id(1, 1), None),
             since,
             until,
         })
@@ -173,13 +173,13 @@ fn a_copy_of_what_was_refused_is_refused() {
     let mut world = World::formed(&VOTERS);
     let leader = leader(&mut world);
     let (_, revision, _) = written(&end(&mut world, leader, put("1", None, None)));
-    let swap = |value| put(value, mark(1, 1), Some(0));
+    let swap = |value| put(value, write_id(1, 1), Some(0));
     assert!(!written(&end(&mut world, leader, swap("2"))).0);
     let delete = Work::Write {
         unleased: Vec::new(),
         key: "k".into(),
         transaction: Transaction::of([Action::Delete(KeyRange::Key("k".into()))]),
-        mark: None,
+        write_id: None,
     };
     assert!(written(&end(&mut world, leader, delete)).1 > revision);
     let (applied, _, repeated) = written(&end(&mut world, leader, swap("2")));
@@ -204,7 +204,7 @@ fn a_leader_that_was_replaced_says_and_does_nothing() {
     let works = [
         Work::Confirm,
         read(),
-        put("1", mark(1, 1), None),
+        put("1", write_id(1, 1), None),
         put("1", None, None),
     ];
     let since = world.now;
@@ -266,7 +266,7 @@ fn begin_alone(world: &mut World, leader: &str, works: Vec<Work>) {
 fn what_was_confirmed_in_one_term_is_not_proposed_in_the_next() {
     let mut world = with_lease_reads();
     let former = leader(&mut world);
-    begin_alone(&mut world, former, vec![put("1", mark(1, 1), None)]);
+    begin_alone(&mut world, former, vec![put("1", write_id(1, 1), None)]);
     assert!(world.node(former).ended.is_empty());
     world.run(3 * SECOND / 2);
     assert_eq!(
@@ -289,12 +289,12 @@ fn a_copy_of_what_is_in_the_log_is_not_called_undone() {
     let mut world = with_lease_reads();
     let first = leader(&mut world);
     // From here on there is a lease for records.
-    written(&end(&mut world, first, put("0", mark(9, 9), None)));
+    written(&end(&mut world, first, put("0", write_id(9, 9), None)));
     let recall = Work::Recall {
         key: "k".into(),
-        mark: mark(1, 1).expect("a mark"),
+        write_id: write_id(1, 1).expect("a write_id"),
     };
-    let twice = || put("1", mark(1, 1), None);
+    let twice = || put("1", write_id(1, 1), None);
     begin_alone(&mut world, first, vec![twice(), twice(), recall]);
     world.run(6 * SECOND);
     let ended = &world.node(first).ended;
@@ -309,10 +309,10 @@ fn what_was_not_done_before_is_not_recalled() {
     let leader = leader(&mut world);
     let recall = || Work::Recall {
         key: "k".into(),
-        mark: mark(1, 1).expect("a mark"),
+        write_id: write_id(1, 1).expect("a write_id"),
     };
     assert_eq!(end(&mut world, leader, recall()), TaskEnd::Busy);
-    let first = written(&end(&mut world, leader, put("1", mark(1, 1), None)));
+    let first = written(&end(&mut world, leader, put("1", write_id(1, 1), None)));
     let again = written(&end(&mut world, leader, recall()));
     assert_eq!(again, (true, first.1, true));
 }

@@ -77,6 +77,10 @@ impl Record {
         places.map(|(n, _)| n).collect()
     }
 
+    fn last_place(&self, what: &str, select: impl Fn(&Fact) -> bool) -> usize {
+        self.places(select).pop().expect(what)
+    }
+
     fn place(&self, what: &str, select: impl Fn(&Fact) -> bool) -> usize {
         let places = self.places(select);
         *places.get(places.len() / 2).expect(what)
@@ -199,10 +203,7 @@ fn a_second_node_speaks_as_leader() {
 
 fn a_leader_without_the_last_commit() {
     let mut run = Record::of_a_run();
-    let at = *run
-        .places(|f| matches!(f, Fact::Leads { .. }))
-        .last()
-        .expect("a leader");
+    let at = run.last_place("a leader", |f| matches!(f, Fact::Leads { .. }));
     let Fact::Leads { held, .. } = &mut run.0[at].fact else {
         unreachable!()
     };
@@ -212,10 +213,7 @@ fn a_leader_without_the_last_commit() {
 
 fn a_leader_with_another_entry_where_one_was_committed() {
     let mut run = Record::of_a_run();
-    let at = *run
-        .places(|f| matches!(f, Fact::Leads { .. }))
-        .last()
-        .expect("a leader");
+    let at = run.last_place("a leader", |f| matches!(f, Fact::Leads { .. }));
     let Fact::Leads { held, .. } = &mut run.0[at].fact else {
         unreachable!()
     };
@@ -227,10 +225,7 @@ fn a_leader_with_another_entry_where_one_was_committed() {
 /// A deposed leader counts to a majority after its successor was elected without the entry.
 fn an_old_leader_commits_what_its_successor_lacks() {
     let mut run = Record::of_a_run();
-    let elected = *run
-        .places(|f| matches!(f, Fact::Leads { .. }))
-        .last()
-        .expect("a leader");
+    let elected = run.last_place("a leader", |f| matches!(f, Fact::Leads { .. }));
     let Fact::Leads { last, term, .. } = run.0[elected].fact else {
         unreachable!()
     };
@@ -329,10 +324,10 @@ fn a_state_machine_applies_in_another_order() {
 
 fn a_state_machine_applies_a_write_twice() {
     let mut run = Record::of_a_run();
-    let at = *run
-        .places(|f| matches!(f, Fact::Applied { revision, .. } if *revision > 0))
-        .last()
-        .expect("an applied entry");
+    let at = run.last_place(
+        "an applied entry",
+        |f| matches!(f, Fact::Applied { revision, .. } if *revision > 0),
+    );
     let mut line = run.0[at].clone();
     let Fact::Applied { revision, .. } = &mut line.fact else {
         unreachable!()

@@ -3,6 +3,7 @@
 use clap::Args;
 use clap::builder::ArgPredicate;
 
+use crate::local::Timing;
 use crate::settings::Span;
 
 /// Runs a broker and three nodes on this machine; with --kill-leader-after shows how fast another node takes over.
@@ -22,10 +23,6 @@ pub(crate) struct DemoArgs {
     /// Kills the leader, and ends the demo once that node is back.
     #[arg(long)]
     pub(crate) exit: bool,
-    /// How long a voter waits for a silent leader before it starts an election [default: 1s]
-    #[arg(long, value_name = "TIME")]
-    pub(crate) election_timeout: Option<Span>,
-    /// Interval of an idle leader's heartbeats [default: two fifths of the election timeout]
-    #[arg(long, value_name = "TIME")]
-    pub(crate) heartbeat_interval: Option<Span>,
+    #[command(flatten)]
+    pub(crate) timing: Timing,
 }

@@ -16,7 +16,6 @@
 mod args;
 mod view;
 
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,7 +27,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interrupted;
-use crate::local::{Cluster, News, Node};
+use crate::local::{Cluster, News, Node, kill_all};
 use crate::output::Format;
 pub(crate) use args::DemoArgs;
 use view::View;
@@ -72,23 +71,14 @@ fn failure(what: &str, error: &std::io::Error) -> Failure {
 }
 
 fn cluster(broker: &EmbeddedBroker, args: &DemoArgs) -> Cluster {
-    let mut flags: Vec<OsString> = vec!["--insecure".into()];
-    let timing = [
-        ("--election-timeout", args.election_timeout),
-        ("--heartbeat-interval", args.heartbeat_interval),
-    ];
-    for (flag, span) in timing {
-        if let Some(span) = span {
-            flags.extend([flag.into(), span.to_string().into()]);
-        }
-    }
     Cluster {
         broker: vec![("MQRAFT_BROKER", broker.url().into())],
         name: "demo".to_owned(),
         voters: (1..=args.nodes)
             .map(|number| format!("gw-{number}"))
             .collect(),
-        flags,
+        timing: args.timing,
+        flags: vec!["--insecure".into()],
         reports: true,
     }
 }
@@ -343,12 +333,7 @@ impl Stage {
 
     /// Ends everything, and waits until it has ended.
     async fn strike(mut self) {
-        for node in &mut self.nodes {
-            node.kill();
-        }
-        for node in &mut self.nodes {
-            node.ended().await;
-        }
+        kill_all(&mut self.nodes).await;
         self.broker.shutdown().await;
     }
 }

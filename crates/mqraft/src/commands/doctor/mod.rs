@@ -8,9 +8,9 @@ mod args;
 mod mosquitto;
 mod node;
 mod service;
+mod verdict;
 mod words;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
@@ -43,16 +43,13 @@ impl DoctorArgs {
             (None, Some(name)) => {
                 service::run(context.settings(flags, Reader::Other)?, name, format)
             }
-            (None, None) => {
-                let layer = context.settings(flags, Reader::Client)?;
-                let patient = Patient::of(&layer, self.thorough, self.force_login)?;
-                examine(layer, &patient, format).await
-            }
+            (None, None) => examine(context.settings(flags, Reader::Client)?, &self, format).await,
         }
     }
 }
 
-async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<(), Failure> {
+async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<(), Failure> {
+    let id = layer.id.clone().map_or_else(places::node_name, Ok)?;
     // The examination stands for the node, and takes care not to end its session.
     layer.is_own_client_id = true;
     let Connection {
@@ -62,7 +59,7 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
         keys,
         ..
     } = Connection::resolve(&layer)?;
-    let words = Words::new(&prefix, &cluster, &patient.id);
+    let words = Words::new(&prefix, &cluster, &id);
     let mut reports = Vec::new();
     // An interrupted examination still removes its retained messages.
     let interrupted = interrupted()?;
@@ -70,9 +67,8 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
         let _ = interrupted.await;
     });
     for broker in mqtt.split() {
-        let doctor = Doctor::new(broker, &prefix, &cluster, &patient.id, keys.clone());
-        let report = patient
-            .describe(doctor)
+        let doctor = Doctor::new(broker, &prefix, &cluster, &id, keys.clone());
+        let report = describe(doctor, &layer, args)
             .examine_until(stop.as_mut())
             .await?;
         if format == Format::Text {
@@ -87,73 +83,35 @@ async fn examine(mut layer: Layer, patient: &Patient, format: Format) -> Result<
     }
     if format == Format::Json {
         let brokers: Vec<Value> = reports.iter().map(|report| words.json(report)).collect();
-        output::line(&json!({ "id": patient.id, "brokers": brokers }).to_string())?;
+        output::line(&json!({ "id": id, "brokers": brokers }).to_string())?;
     }
     verdict(&reports)
 }
 
-/// The node's settings that decide how it uses the broker.
-struct Patient {
-    id: String,
-    voters: Vec<String>,
-    election_timeout: Option<Duration>,
-    heartbeat_interval: Option<Duration>,
-    auto: bool,
-    requests: bool,
-    mirror: bool,
-    thorough: bool,
-    data_dir: Option<PathBuf>,
-    one_session: bool,
-    force_login: bool,
-    timeout: Option<Duration>,
-}
-
-impl Patient {
-    fn of(layer: &Layer, thorough: bool, force_login: bool) -> Result<Patient, Failure> {
-        let id = match &layer.id {
-            Some(id) => id.clone(),
-            None => places::node_name()?,
-        };
-        let span = |span: Option<Span>| span.map(|span| span.0);
-        Ok(Patient {
-            id,
-            voters: layer.voters().to_vec(),
-            election_timeout: span(layer.election_timeout),
-            heartbeat_interval: span(layer.heartbeat_interval),
-            auto: layer.is_auto(),
-            requests: layer.requests == Some(true),
-            mirror: layer.mirror.is_some(),
-            thorough,
-            data_dir: layer.data_dir.clone(),
-            one_session: layer.one_session == Some(true),
-            force_login,
-            timeout: span(layer.timeout),
-        })
-    }
-
-    fn describe(&self, doctor: Doctor) -> Doctor {
-        let doctor = match &self.data_dir {
-            Some(dir) => doctor.data_dir(dir),
-            None => doctor,
-        };
-        let doctor = match (self.election_timeout, self.heartbeat_interval) {
-            (None, None) => doctor,
-            (timeout, heartbeat) => doctor.timing(timeout.unwrap_or(ELECTION_TIMEOUT), heartbeat),
-        };
-        let doctor = match self.timeout {
-            Some(timeout) => doctor.timeout(timeout),
-            None if self.thorough => doctor.timeout_or_longer(THOROUGH_TIMEOUT),
-            None => doctor.timeout_or_longer(TIMEOUT),
-        };
-        doctor
-            .one_session(self.one_session)
-            .force_login(self.force_login)
-            .voters(self.voters.iter().cloned())
-            .auto(self.auto)
-            .requests(self.requests)
-            .mirror(self.mirror)
-            .thorough(self.thorough)
-    }
+/// Gives the doctor the node's settings that decide how it uses the broker.
+fn describe(doctor: Doctor, layer: &Layer, args: &DoctorArgs) -> Doctor {
+    let doctor = match &layer.data_dir {
+        Some(dir) => doctor.data_dir(dir),
+        None => doctor,
+    };
+    let time = |span: Option<Span>| span.map(|span| span.0);
+    let doctor = match (time(layer.election_timeout), time(layer.heartbeat_interval)) {
+        (None, None) => doctor,
+        (timeout, heartbeat) => doctor.timing(timeout.unwrap_or(ELECTION_TIMEOUT), heartbeat),
+    };
+    let doctor = match time(layer.timeout) {
+        Some(timeout) => doctor.timeout(timeout),
+        None if args.thorough => doctor.timeout_or_longer(THOROUGH_TIMEOUT),
+        None => doctor.timeout_or_longer(TIMEOUT),
+    };
+    doctor
+        .one_session(layer.one_session == Some(true))
+        .force_login(args.force_login)
+        .voters(layer.voters())
+        .auto(layer.is_auto())
+        .requests(layer.requests == Some(true))
+        .mirror(layer.mirror.is_some())
+        .thorough(args.thorough)
 }
 
 /// The exit code: 0 where nothing stands in a node's way, 1 where something does, 3 where no

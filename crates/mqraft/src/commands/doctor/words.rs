@@ -3,20 +3,14 @@
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::{Finding, Outcome, Purpose, Report, RoundTrip, Severity, Timeouts};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
+
+use super::verdict::{Verdict, said, severity};
 
 /// Speaks of one node and its topics.
 pub(super) struct Words {
     root: String,
     id: String,
-}
-
-/// A finding's check, its sentence, and what to change where something should be.
-struct Said {
-    check: &'static str,
-    sentence: String,
-    remedy: Option<String>,
-    data: Value,
 }
 
 impl Words {
@@ -32,7 +26,7 @@ impl Words {
         let mut lines = vec![format!("{} for {id}, of {root}", report.broker)];
         let (works, told): (Vec<&Finding>, Vec<&Finding>) =
             report.findings.iter().partition(|finding| is_well(finding));
-        let mut works = (!works.is_empty()).then(|| topics(&works));
+        let mut works = (!works.is_empty()).then(|| said("topic", topics(&works)).text(""));
         for finding in told {
             // The line about topics comes before the checks that use those topics.
             let on_topics = !matches!(
@@ -43,83 +37,60 @@ impl Words {
                     | Finding::Topic { .. }
             );
             if on_topics && let Some(works) = works.take() {
-                lines.push(line(Severity::Fine, &works));
+                lines.push(works);
             }
-            let said = self.say(finding, &report.broker);
-            lines.push(line(finding.severity(), &said.sentence));
-            if let Some(remedy) = said.remedy {
-                lines.push(format!("{:10}-> {remedy}", ""));
-            }
+            lines.push(self.say(finding, &report.broker).text(""));
         }
-        if let Some(works) = works {
-            lines.push(line(Severity::Fine, &works));
-        }
+        lines.extend(works);
         lines.push(summary(report));
         lines.join("\n")
     }
 
     pub(super) fn json(&self, report: &Report) -> Value {
-        let findings = report.findings.iter().map(|finding| {
-            let said = self.say(finding, &report.broker);
-            let mut object = Map::new();
-            object.insert("check".to_owned(), said.check.into());
-            let severity = severity(finding.severity());
-            object.insert("severity".to_owned(), severity.into());
-            object.insert("finding".to_owned(), said.sentence.into());
-            object.insert("remedy".to_owned(), said.remedy.into());
-            if let Value::Object(data) = said.data {
-                object.extend(data);
-            }
-            Value::Object(object)
-        });
+        let json = |finding| self.say(finding, &report.broker).json();
         json!({
             "broker": report.broker,
             "severity": severity(report.severity()),
-            "findings": findings.collect::<Vec<_>>(),
+            "findings": report.findings.iter().map(json).collect::<Vec<_>>(),
         })
     }
 
-    fn say(&self, finding: &Finding, broker: &str) -> Said {
+    fn say(&self, finding: &Finding, broker: &str) -> Verdict {
         let id = &self.id;
-        match finding {
-            Finding::Connected { version, took } => Said {
-                check: "connect",
-                sentence: format!("connected, MQTT {version}, in {}", ms(*took)),
+        let said = match finding {
+            Finding::Connected { version, took } => Verdict {
                 remedy: (*version != "5").then(|| {
                     "nothing has to change; with MQTT 5 the broker could report which topics its access list forbids"
                         .to_owned()
                 }),
                 data: json!({ "version": version, "ms": millis(*took) }),
+                ..said("connect", format!("connected, MQTT {version}, in {}", ms(*took)))
             },
             Finding::SilentToVersion5(waited) => said(
                 "version",
                 format!("the broker does not answer MQTT 5: each new process waits {} for it", ms(*waited)),
             )
-            .or("--mqtt-version 3.1.1, for nodes and commands".to_owned()),
+            .or("--mqtt-version 3.1.1, for nodes and commands"),
             Finding::NotConnected(reason) => said("connect", reason.to_string()),
             Finding::NotLoggedIn => said(
                 "user",
                 format!("not tried: logging in could end the session of a running {id}, and depose it as leader"),
             )
             .or(
-                "use --force-login if no node runs as this user, else also choose a user that no node has (--username); or let the broker allow several sessions (Mosquitto: use_username_as_clientid false)"
-                    .to_owned(),
+                "use --force-login if no node runs as this user, else also choose a user that no node has (--username); or let the broker allow several sessions (Mosquitto: use_username_as_clientid false)",
             ),
             Finding::OneSession => said(
                 "user",
-                "this broker allows each user one session: a second login ends the first, or is refused".to_owned(),
+                "this broker allows each user one session: a second login ends the first, or is refused",
             )
-            .or("a cluster works with this; give each node, and each client beside them, a user of its own".to_owned()),
+            .or("a cluster works with this; give each node, and each client beside them, a user of its own"),
             Finding::PacketLimit { max, announced } => packet_limit(*max, *announced),
             Finding::NameTaken => said("name", format!("a process called {id} is already running")).or(
                 format!(
                     "good, if it is the node with these settings; a second {id} would not start: give it another --id"
                 ),
             ),
-            Finding::Heard(nodes) => Said {
-                data: json!({ "nodes": nodes }),
-                ..said("cluster", format!("heard of {}", nodes.join(", ")))
-            },
+            Finding::Heard(nodes) => said("cluster", format!("heard of {}", nodes.join(", "))).with(json!({ "nodes": nodes })),
             Finding::Topic {
                 topic,
                 purpose,
@@ -128,7 +99,7 @@ impl Words {
             Finding::Retain { kept, cleared } => retain(*kept, *cleared),
             Finding::RetainedWithoutWildcards => said(
                 "retain",
-                "retained messages reach only subscriptions without wildcards".to_owned(),
+                "retained messages reach only subscriptions without wildcards",
             )
             .or(format!(
                 "a cluster works with this; other clients subscribe to exact topics, such as {}/leader",
@@ -139,7 +110,7 @@ impl Words {
                 "will",
                 format!("the broker refuses a session with a node's will: {reason}"),
             )
-            .or("the broker must allow a retained will at QoS 1 on the node's own status".to_owned()),
+            .or("the broker must allow a retained will at QoS 1 on the node's own status"),
             Finding::SilentWill { keep_alive, after } => silent_will(*keep_alive, *after),
             Finding::RoundTrip(trip) => round_trip(trip),
             Finding::Nagle {
@@ -158,13 +129,14 @@ impl Words {
             } => burst(*sent, *size, *arrived),
             Finding::Timeouts(timeouts) => self::timeouts(timeouts),
             Finding::NoTime(what) => said("time", format!("no time was left for {what}"))
-                .or("allow more time: --timeout TIME".to_owned()),
-            Finding::Interrupted => said("time", "interrupted".to_owned()),
+                .or("allow more time: --timeout TIME"),
+            Finding::Interrupted => said("time", "interrupted"),
             _ => said("other", format!("{finding:?}")),
-        }
+        };
+        said.rated(finding.severity())
     }
 
-    fn topic(&self, topic: &str, purpose: Purpose, outcome: &Outcome) -> Said {
+    fn topic(&self, topic: &str, purpose: Purpose, outcome: &Outcome) -> Verdict {
         let what = match purpose {
             Purpose::Own => "frames to this node",
             Purpose::Broadcast => "frames to every node",
@@ -222,11 +194,10 @@ impl Words {
             Outcome::NotTold => "not-told",
             _ => "not-tried",
         };
-        Said {
-            check: "topic",
-            sentence,
+        Verdict {
             remedy,
             data: json!({ "topic": topic, "outcome": outcome }),
+            ..said("topic", sentence)
         }
     }
 
@@ -257,61 +228,43 @@ impl Words {
     }
 }
 
-impl Said {
-    /// Adds a remedy.
-    fn or(self, remedy: String) -> Said {
-        let remedy = Some(remedy);
-        Said { remedy, ..self }
-    }
-}
-
-fn said(check: &'static str, sentence: String) -> Said {
-    Said {
-        check,
-        sentence,
-        remedy: None,
-        data: Value::Null,
-    }
-}
-
-fn retain(kept: bool, cleared: Option<bool>) -> Said {
+fn retain(kept: bool, cleared: Option<bool>) -> Verdict {
     let data = json!({ "kept": kept, "cleared": cleared });
     let said = match (kept, cleared) {
         (false, _) => said(
             "retain",
-            "later subscribers do not get retained messages".to_owned(),
+            "later subscribers do not get retained messages",
         )
-        .or("allow retained messages (Mosquitto: retain_available true): without them, starting nodes are slow to learn which nodes are online, and other clients never learn the leader".to_owned()),
+        .or("allow retained messages (Mosquitto: retain_available true): without them, starting nodes are slow to learn which nodes are online, and other clients never learn the leader"),
         (true, Some(false)) => said(
             "retain",
-            "retained messages cannot be removed".to_owned(),
+            "retained messages cannot be removed",
         )
-        .or("an empty message must remove a retained message: this is a fault of the broker".to_owned()),
+        .or("an empty message must remove a retained message: this is a fault of the broker"),
         (true, Some(true)) => said(
             "retain",
-            "retained messages are kept, and removed".to_owned(),
+            "retained messages are kept, and removed",
         ),
-        (true, None) => said("retain", "retained messages are kept".to_owned()),
+        (true, None) => said("retain", "retained messages are kept"),
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
-fn will(after: Option<Duration>) -> Said {
+fn will(after: Option<Duration>) -> Verdict {
     let data = json!({ "ms": after.map(millis) });
     let said = match after {
-        None => said("will", "no will came after an ungraceful end".to_owned()).or(
-            "a broker must publish wills: without them the end of a leader is noticed by --election-timeout alone"
-                .to_owned(),
+        None => said("will", "no will came after an ungraceful end").or(
+            "a broker must publish wills: without them the end of a leader is noticed by --election-timeout alone",
         ),
         Some(after) => {
             let sentence = format!("a will came {} after an ungraceful end", ms(after));
             said("will", sentence)
         }
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
-fn silent_will(keep_alive: Duration, after: Option<Duration>) -> Said {
+fn silent_will(keep_alive: Duration, after: Option<Duration>) -> Verdict {
     let promised = keep_alive.as_secs();
     let data = json!({ "keep_alive_s": promised, "ms": after.map(millis) });
     let said = match after {
@@ -326,14 +279,12 @@ fn silent_will(keep_alive: Duration, after: Option<Duration>) -> Said {
             "keep-alive",
             format!("no will came for a client that fell silent (keep alive {promised} s)"),
         )
-        .or(
-            "the broker ignores keep alives: nodes that vanish would be shown as online".to_owned(),
-        ),
+        .or("the broker ignores keep alives: nodes that vanish would be shown as online"),
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
-fn round_trip(trip: &RoundTrip) -> Said {
+fn round_trip(trip: &RoundTrip) -> Verdict {
     let RoundTrip {
         samples,
         lost,
@@ -357,18 +308,17 @@ fn round_trip(trip: &RoundTrip) -> Said {
             "an idle broker that drops single messages at QoS 0 is overloaded, or limits the rate";
         remedy = Some(why.to_owned());
     }
-    Said {
-        check: "round-trip",
-        sentence,
+    Verdict {
         remedy,
         data: json!({
             "samples": samples, "lost": lost,
             "p50_ms": millis(*p50), "p99_ms": millis(*p99), "max_ms": millis(*max),
         }),
+        ..said("round-trip", sentence)
     }
 }
 
-fn nagle(second_of_two: Duration, ours: Duration, slowed: bool) -> Said {
+fn nagle(second_of_two: Duration, ours: Duration, slowed: bool) -> Verdict {
     let data = json!({ "second_of_two_ms": millis(second_of_two), "ours_ms": millis(ours) });
     let said = if slowed {
         let sentence = format!(
@@ -379,7 +329,7 @@ fn nagle(second_of_two: Duration, ours: Duration, slowed: bool) -> Said {
             true => "nodes on Linux do not wait; for all others set_tcp_nodelay true (Mosquitto)",
             false => "nodes wait likewise on this system: set_tcp_nodelay true (Mosquitto)",
         };
-        said("nagle", sentence).or(why.to_owned())
+        said("nagle", sentence).or(why)
     } else {
         let after = ms(second_of_two);
         said(
@@ -387,7 +337,7 @@ fn nagle(second_of_two: Duration, ours: Duration, slowed: bool) -> Said {
             format!("no waiting by Nagle's algorithm ({after})"),
         )
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
 fn payload(
@@ -396,14 +346,14 @@ fn payload(
     took: Duration,
     severity: Severity,
     broker: &str,
-) -> Said {
+) -> Verdict {
     let data = json!({ "largest": largest, "needed": needed, "ms": millis(took) });
     let said = match severity {
         Severity::Fault => said(
             "payload",
             format!("frames of {largest} bytes come back, larger ones vanish; nodes send up to {needed}"),
         )
-        .or("let the broker take 262144 bytes (Mosquitto: message_size_limit), or announce its limit (max_packet_size): nodes stay below an announced limit".to_owned()),
+        .or("let the broker take 262144 bytes (Mosquitto: message_size_limit), or announce its limit (max_packet_size): nodes stay below an announced limit"),
         Severity::Warning => {
             let slow = said(
                 "payload",
@@ -413,48 +363,47 @@ fn payload(
             slow.or(match websocket {
                 true => "Mosquitto 2.0 sends 4 KiB in 100 ms by WebSocket: use mqtt:// or mqtts:// where you can",
                 false => "nodes that catch up need many such frames: the network or the broker limits the rate",
-            }
-            .to_owned())
+            })
         }
         _ => said(
             "payload",
             format!("frames of {largest} bytes come back, in {}", ms(took)),
         ),
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
-fn packet_limit(max: usize, announced: bool) -> Said {
+fn packet_limit(max: usize, announced: bool) -> Verdict {
     let data = json!({ "max_packet": max, "announced": announced });
     let said = match announced {
         true => said(
             "packet-limit",
             format!("the broker takes packets of up to {max} bytes, and says so"),
         )
-        .or("nothing has to change: nodes split larger messages".to_owned()),
+        .or("nothing has to change: nodes split larger messages"),
         false => said(
             "packet-limit",
             format!("the broker hangs up at packets above about {max} bytes, without announcing a limit"),
         )
-        .or("nothing has to change: each node loses a session or two until it has found out, and then splits larger messages".to_owned()),
+        .or("nothing has to change: each node loses a session or two until it has found out, and then splits larger messages"),
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
-fn burst(sent: usize, size: usize, arrived: usize) -> Said {
+fn burst(sent: usize, size: usize, arrived: usize) -> Verdict {
     let data = json!({ "sent": sent, "size": size, "arrived": arrived });
     let said = match arrived < sent {
         true => said(
             "burst",
             format!("{arrived} of {sent} frames of {size} bytes came back from a burst"),
         )
-        .or("raise the broker's queues (Mosquitto: max_queued_messages 10000, max_queued_bytes 67108864): lost frames are sent again, which costs time".to_owned()),
+        .or("raise the broker's queues (Mosquitto: max_queued_messages 10000, max_queued_bytes 67108864): lost frames are sent again, which costs time"),
         false => said("burst", format!("all {sent} frames of a burst came back")),
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
-fn timeouts(timeouts: &Timeouts) -> Said {
+fn timeouts(timeouts: &Timeouts) -> Verdict {
     let Timeouts {
         election_timeout,
         heartbeat_interval,
@@ -495,7 +444,7 @@ fn timeouts(timeouts: &Timeouts) -> Said {
         )
         .or(format!("{say}, on every voter: else leaders are deposed in ordinary operation")),
     };
-    Said { data, ..said }
+    said.with(data)
 }
 
 /// One line for all topics that work.
@@ -545,28 +494,6 @@ fn summary(report: &Report) -> String {
             plural(faults, "fault"),
             plural(warnings, "warning")
         ),
-    }
-}
-
-pub(super) fn line(severity: Severity, sentence: &str) -> String {
-    format!("  {:7} {sentence}", mark(severity))
-}
-
-fn mark(severity: Severity) -> &'static str {
-    match severity {
-        Severity::Fine => "ok",
-        Severity::Advice => "note",
-        Severity::Warning => "warning",
-        Severity::Fault => "FAULT",
-    }
-}
-
-pub(super) fn severity(severity: Severity) -> &'static str {
-    match severity {
-        Severity::Fine => "ok",
-        Severity::Advice => "note",
-        Severity::Warning => "warning",
-        Severity::Fault => "fault",
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::answer::{Answer, ApiError};
 use super::request::Question;
-use crate::replica::{Mark, TaskEnd, Work};
+use crate::replica::{TaskEnd, Work, WriteId};
 use crate::state::{
     Action, ActionResult, Comparison, Condition, KeyRange, LeaseId, RangeRequest, Target,
     Transaction,
@@ -20,13 +20,13 @@ impl Question {
         }
     }
 
-    /// The work that answers the question. `mark` tells a write from others.
-    pub fn work(&self, mark: Option<Mark>) -> Work {
+    /// The work that answers the question. `write_id` tells a write from others.
+    pub fn work(&self, write_id: Option<WriteId>) -> Work {
         let write = |transaction, unleased| Work::Write {
             key: self.written_key().unwrap_or_default(),
             transaction,
             unleased,
-            mark,
+            write_id,
         };
         match self {
             Question::Get(key) => Work::Range(RangeRequest::all(KeyRange::Key(key.clone()))),

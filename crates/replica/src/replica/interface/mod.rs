@@ -2,8 +2,8 @@
 
 pub(super) mod config;
 pub(super) mod event;
-pub(super) mod mark;
 pub(super) mod task;
+pub(super) mod write_id;
 
 use std::time::Duration;
 

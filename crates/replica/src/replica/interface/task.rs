@@ -5,7 +5,7 @@ use raft::{Term, Time};
 
 use crate::client::requests::Token;
 use crate::name::Metric;
-use crate::replica::Mark;
+use crate::replica::WriteId;
 use crate::state::{ActionResult, KeyRange, RangeReading, RangeRequest, Transaction};
 use crate::wire::Members;
 
@@ -40,7 +40,7 @@ pub enum Work {
         /// Nothing is done if a key in one of these ranges has a lease.
         unleased: Vec<KeyRange>,
         /// The write's identity; `None`: its copies are not recognised.
-        mark: Option<Mark>,
+        write_id: Option<WriteId>,
     },
     /// Does no write, and tells what a copy of it has come to, if one came before: else
     /// [`TaskEnd::Busy`].
@@ -48,7 +48,7 @@ pub enum Work {
         /// The key that the write changes.
         key: Bytes,
         /// The write's identity.
-        mark: Mark,
+        write_id: WriteId,
     },
 }
 

@@ -23,9 +23,9 @@ use bytes::Bytes;
 use raft::{ClientId, Raft, ReadId, Refusal, RequestNumber, Term, Time};
 
 use crate::client::requests::Token;
-use crate::replica::interface::mark::{RECORD_BYTES, record_key};
+use crate::replica::interface::write_id::{RECORD_BYTES, record_key};
 use crate::replica::serve::room::Fits;
-use crate::replica::{Effect, LeaderTask, Mark, Replica, TaskEnd, Work};
+use crate::replica::{Effect, LeaderTask, Replica, TaskEnd, Work, WriteId};
 use crate::state::{KeyRange, LeaseId, RangeReading, RangeRequest};
 use crate::wire::{Answer, Write, command};
 
@@ -65,7 +65,7 @@ struct Proposed {
 
 #[derive(Clone, Copy)]
 enum Command {
-    Write(Token, Option<Mark>),
+    Write(Token, Option<WriteId>),
     /// The lease for records.
     Grant,
 }
@@ -128,25 +128,27 @@ impl Tasks {
     }
 
     /// Whether a write of this name is in the log, or may be: a copy waits for what comes of it.
-    fn is_under_way(&self, mark: Mark) -> bool {
+    fn is_under_way(&self, write_id: WriteId) -> bool {
         self.proposed.values().any(|proposed| match proposed.what {
-            Command::Write(_, Some(other)) => other.may_be(mark),
+            Command::Write(_, Some(other)) => other.may_be(write_id),
             _ => false,
         })
     }
 
-    fn mark_of(&self, token: Token) -> Option<Mark> {
+    fn mark_of(&self, token: Token) -> Option<WriteId> {
         match self.tasks.get(&token)?.work {
-            Work::Write { mark, .. } => mark,
-            Work::Recall { mark, .. } => Some(mark),
+            Work::Write { write_id, .. } => write_id,
+            Work::Recall { write_id, .. } => Some(write_id),
             _ => None,
         }
     }
 
     /// Whether such a write is yet to be proposed.
-    fn is_asked_for(&self, mark: Mark) -> bool {
+    fn is_asked_for(&self, write_id: WriteId) -> bool {
         let asks = |task: &Task| match &task.work {
-            Work::Write { mark: other, .. } => *other == Some(mark),
+            Work::Write {
+                write_id: other, ..
+            } => *other == Some(write_id),
             _ => false,
         };
         self.tasks.values().any(asks)
@@ -187,18 +189,18 @@ impl Replica {
     }
 
     fn end_task(&mut self, token: Token, end: TaskEnd) {
-        let mark = self.tasks.mark_of(token);
+        let write_id = self.tasks.mark_of(token);
         if self.tasks.tasks.remove(&token).is_none() {
             return;
         }
         // The answer that nothing was done has to stay true: copies of the write are not done either.
         if let (
-            Some(mark),
+            Some(write_id),
             TaskEnd::Busy | TaskEnd::Leased | TaskEnd::Full(_) | TaskEnd::Refused(_),
-        ) = (mark, &end)
+        ) = (write_id, &end)
         {
             let tokens = self.tasks.tasks.keys().copied();
-            let copies = tokens.filter(|other| self.tasks.mark_of(*other) == Some(mark));
+            let copies = tokens.filter(|other| self.tasks.mark_of(*other) == Some(write_id));
             for copy in copies.collect::<Vec<_>>() {
                 self.tasks.tasks.remove(&copy);
                 self.task_ended(copy, end.clone());
@@ -214,13 +216,13 @@ impl Replica {
             Some(
                 Work::Write {
                     key,
-                    mark: Some(mark),
+                    write_id: Some(write_id),
                     ..
                 }
-                | Work::Recall { key, mark },
-            ) => match self.tasks.is_under_way(*mark) {
+                | Work::Recall { key, write_id },
+            ) => match self.tasks.is_under_way(*write_id) {
                 true => Some(TaskEnd::Unknown),
-                false => self.done_before(key, *mark),
+                false => self.done_before(key, *write_id),
             },
             _ => None,
         };
@@ -286,24 +288,24 @@ impl Replica {
         if !self.leads() || task.confirmed_in != Some(self.term()) {
             return self.give_up(token);
         }
-        let (key, transaction, mark) = match &task.work {
+        let (key, transaction, write_id) = match &task.work {
             Work::Write {
                 key,
                 transaction,
-                mark,
+                write_id,
                 ..
-            } => (key.clone(), Some(transaction.clone()), *mark),
-            Work::Recall { key, mark } => (key.clone(), None, Some(*mark)),
+            } => (key.clone(), Some(transaction.clone()), *write_id),
+            Work::Recall { key, write_id } => (key.clone(), None, Some(*write_id)),
             _ => return,
         };
-        if let Some(mark) = mark {
-            if self.tasks.is_under_way(mark) {
+        if let Some(write_id) = write_id {
+            if self.tasks.is_under_way(write_id) {
                 return self.tasks.ready.push_back(token);
             }
-            if let Some(end) = self.done_before(&key, mark) {
+            if let Some(end) = self.done_before(&key, write_id) {
                 return self.end_task(token, end);
             }
-            if transaction.is_none() && self.tasks.is_asked_for(mark) {
+            if transaction.is_none() && self.tasks.is_asked_for(write_id) {
                 return self.tasks.ready.push_back(token);
             }
         }
@@ -318,7 +320,7 @@ impl Replica {
         if write.may_begin_claim() && self.are_claims_frozen() {
             return self.end_task(token, TaskEnd::Busy);
         }
-        let records = mark.map_or(0, |mark| mark.record_keys().count());
+        let records = write_id.map_or(0, |write_id| write_id.record_keys().count());
         let is_known_again = records == 0 || self.fits_record(records * RECORD_BYTES);
         let bytes = match self.fits(None, &write) {
             Fits::Yes(bytes) if is_known_again => bytes,
@@ -329,23 +331,25 @@ impl Replica {
                 return self.tasks.propose_again(self.now + SOON);
             }
         };
-        if let (Some(mark), Write::Transaction(transaction)) = (mark, &mut write) {
+        if let (Some(write_id), Write::Transaction(transaction)) = (write_id, &mut write) {
             let Some(lease) = self.lease_for_records(records) else {
                 return self.tasks.ready.push_back(token);
             };
-            transaction.then.extend(mark.records(true, lease));
-            transaction.otherwise.extend(mark.records(false, lease));
+            transaction.then.extend(write_id.records(true, lease));
+            transaction.otherwise.extend(write_id.records(false, lease));
         }
-        self.propose_for_tasks(Command::Write(token, mark), write, bytes);
+        self.propose_for_tasks(Command::Write(token, write_id), write, bytes);
     }
 
     /// The result of an earlier copy of the write, if there was one.
-    fn done_before(&self, key: &Bytes, mark: Mark) -> Option<TaskEnd> {
-        let names = [Some(mark.name), mark.other_name].into_iter().flatten();
+    fn done_before(&self, key: &Bytes, write_id: WriteId) -> Option<TaskEnd> {
+        let names = [Some(write_id.name), write_id.other_name]
+            .into_iter()
+            .flatten();
         let records = names.filter_map(|name| self.store.pair(&record_key(name)));
         let record = records.max_by_key(|record| record.modified)?;
         // A record of another write that has the same name says nothing of this one.
-        let applied = mark.recorded(&record.value)?;
+        let applied = write_id.recorded(&record.value)?;
         Some(TaskEnd::Written {
             applied,
             revision: match applied {

@@ -5,6 +5,7 @@ use crate::state::sessions::MAX_SESSIONS;
 use crate::wire::command::command;
 use crate::wire::{from_slice, to_vec};
 
+#[derive(Default)]
 struct Story {
     store: Store,
 }
@@ -109,9 +110,7 @@ fn a_plain_put_is_read_without_a_copy_and_as_ever() {
 
 #[test]
 fn writes_move_the_revision_only_when_they_change_something() {
-    let mut story = Story {
-        store: Store::default(),
-    };
+    let mut story = Story::default();
     assert_eq!(story.apply(1, 1, 1, put("k", "a")), written(1, true));
     assert_eq!(
         story.apply(1, 2, 2, swap(Some("b"), Some("c"))),
@@ -143,9 +142,7 @@ fn writes_move_the_revision_only_when_they_change_something() {
 /// A retry that reaches the log twice is applied once and answered alike.
 #[test]
 fn a_retry_is_applied_once() {
-    let mut story = Story {
-        store: Store::default(),
-    };
+    let mut story = Story::default();
     assert_eq!(
         story.apply(1, 1, 1, swap(None, Some("a"))),
         written(1, true)
@@ -171,9 +168,7 @@ fn a_retry_is_applied_once() {
 /// A forgotten client's retry might apply twice, so it is refused; a new client's is not.
 #[test]
 fn a_forgotten_session_is_not_mistaken_for_a_new_one() {
-    let mut story = Story {
-        store: Store::default(),
-    };
+    let mut story = Story::default();
     story.apply(1, 1, 1, put("k", "a"));
     for client in 0..MAX_SESSIONS as u64 {
         story.apply(1_000 + client, 1, 1, put("k", "b"));
@@ -224,9 +219,7 @@ fn what_is_logged_may_fill_the_state() {
 /// A transaction that was done has an answer that fits a frame: else the caller never learns what it did.
 #[test]
 fn what_a_transaction_reads_fits_a_frame() {
-    let mut story = Story {
-        store: Store::default(),
-    };
+    let mut story = Story::default();
     let keys: Vec<String> = (0..8_190).map(|n| format!("{n:x}")).collect();
     for keys in keys.chunks(100) {
         let put = |key: &String| Action::Put {
@@ -260,9 +253,7 @@ fn what_a_transaction_reads_fits_a_frame() {
 /// However large the state is, what one transaction costs every node has a bound.
 #[test]
 fn a_transaction_goes_through_so_many_keys() {
-    let mut story = Story {
-        store: Store::default(),
-    };
+    let mut story = Story::default();
     for n in 0..60_000_u32 {
         let pair = Pair {
             value: Bytes::new(),
@@ -288,9 +279,7 @@ fn a_transaction_goes_through_so_many_keys() {
 
 #[test]
 fn a_snapshot_restores_everything() {
-    let mut story = Story {
-        store: Store::default(),
-    };
+    let mut story = Story::default();
     story.apply(1, 1, 1, put("k", "a"));
     story.apply(2, 1, 1, put("l", "b"));
     let mut restored = Story {

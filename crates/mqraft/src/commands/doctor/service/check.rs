@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::Severity;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::limits::{Limit, Retained, Service, Source};
+use super::limits::{Limit, Retained, Service};
 use super::needs::Needs;
+use crate::commands::doctor::verdict::{Verdict, said};
 
 /// The least packet that a cluster works with.
 const SMALLEST_PACKET: u64 = 4 << 10;
@@ -21,46 +22,6 @@ const KEEP_ALIVE: u64 = 5;
 const SLOW: f64 = 20.0;
 
 const SECONDS_A_MONTH: f64 = 30.0 * 24.0 * 3600.0;
-
-/// The result for one limit.
-#[derive(Debug)]
-pub(super) struct Verdict {
-    pub(super) check: &'static str,
-    pub(super) severity: Severity,
-    pub(super) finding: String,
-    pub(super) remedy: Option<String>,
-    pub(super) sources: Vec<&'static Source>,
-    pub(super) data: Value,
-}
-
-impl Verdict {
-    fn new(check: &'static str, severity: Severity, finding: String) -> Verdict {
-        Verdict {
-            check,
-            severity,
-            finding,
-            remedy: None,
-            sources: Vec::new(),
-            data: Value::Null,
-        }
-    }
-
-    fn or(self, remedy: String) -> Verdict {
-        let remedy = Some(remedy);
-        Verdict { remedy, ..self }
-    }
-
-    fn from(mut self, source: &'static Source) -> Verdict {
-        if !self.sources.contains(&source) {
-            self.sources.push(source);
-        }
-        self
-    }
-
-    fn with(self, data: Value) -> Verdict {
-        Verdict { data, ..self }
-    }
-}
 
 /// Checks this cluster against all limits of this service.
 pub(super) fn check(service: &Service, needs: &Needs) -> Vec<Verdict> {
@@ -90,7 +51,7 @@ pub(super) fn check(service: &Service, needs: &Needs) -> Vec<Verdict> {
     ];
     let mut verdicts: Vec<Verdict> = one_by_one.into_iter().flatten().collect();
     for (note, source) in service.notes {
-        let note = Verdict::new("service", Severity::Advice, (*note).to_owned());
+        let note = said("service", *note).rated(Severity::Advice);
         verdicts.push(note.from(source));
     }
     verdicts.extend(cost(service, needs));
@@ -102,62 +63,56 @@ fn tls(service: &Service, needs: &Needs) -> Option<Verdict> {
     let source = service.tls_only?;
     let said = match needs.tls {
         Some(false) => {
-            let finding = "the service accepts only TLS".to_owned();
-            Verdict::new("tls", Severity::Fault, finding)
-                .or("--broker mqtts://HOST:8883".to_owned())
+            let finding = "the service accepts only TLS";
+            said("tls", finding)
+                .rated(Severity::Fault)
+                .or("--broker mqtts://HOST:8883")
         }
-        _ => Verdict::new(
-            "tls",
-            Severity::Fine,
-            "with TLS: --broker mqtts://HOST:8883".to_owned(),
-        ),
+        _ => said("tls", "with TLS: --broker mqtts://HOST:8883"),
     };
     Some(said.from(source))
 }
 
-fn topics(service: &Service, needs: &Needs) -> Option<Verdict> {
-    let Limit { value, source } = service.topic_bytes?;
-    let (longest, bytes) = (&needs.longest_topic, needs.longest_topic.len());
-    let data = json!({ "needs": bytes, "allows": value });
-    let said = match excess(bytes, value) {
-        0 => Verdict::new(
-            "topic-length",
-            Severity::Fine,
-            format!("topics have up to {bytes} bytes, of {value}"),
-        ),
-        beyond => Verdict::new(
-            "topic-length",
-            Severity::Fault,
-            format!("topics may have {value} bytes; {longest} has {bytes}"),
-        )
-        .or(format!(
-            "{beyond} bytes less in --prefix, --cluster or the longest node name, which is in the topic twice"
-        )),
+/// Compares a need with a limit. `too_much` gives finding and remedy, from the limit and the excess.
+fn bounded(
+    check: &'static str,
+    limit: Option<Limit>,
+    (needed, fits): (usize, String),
+    too_much: impl FnOnce(u64, u64) -> (String, String),
+) -> Option<Verdict> {
+    let Limit { value, source } = limit?;
+    let said = match excess(needed, value) {
+        0 => said(check, format!("{fits}, of {value}")),
+        beyond => {
+            let (finding, remedy) = too_much(value, beyond);
+            said(check, finding).rated(Severity::Fault).or(remedy)
+        }
     };
+    let data = json!({ "needs": needed, "allows": value });
     Some(said.from(source).with(data))
 }
 
+fn topics(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let (longest, bytes) = (&needs.longest_topic, needs.longest_topic.len());
+    let need = (bytes, format!("topics have up to {bytes} bytes"));
+    bounded("topic-length", service.topic_bytes, need, |most, beyond| {
+        let finding = format!("topics may have {most} bytes; {longest} has {bytes}");
+        let names = "--prefix, --cluster or the longest node name, which is in the topic twice";
+        (finding, format!("{beyond} bytes less in {names}"))
+    })
+}
+
 fn levels(service: &Service, needs: &Needs) -> Option<Verdict> {
-    let Limit { value, source } = service.topic_levels?;
-    let levels = needs.longest_topic.split('/').count();
-    let data = json!({ "needs": levels, "allows": value });
-    let said = match excess(levels, value) {
-        0 => Verdict::new(
-            "topic-levels",
-            Severity::Fine,
-            format!("topics have up to {levels} levels, of {value}"),
-        ),
-        beyond => Verdict::new(
-            "topic-levels",
-            Severity::Fault,
-            format!(
-                "topics may have {value} levels; {} has {levels}",
-                needs.longest_topic
-            ),
-        )
-        .or(format!("use a --prefix with {beyond} fewer levels")),
-    };
-    Some(said.from(source).with(data))
+    let (longest, levels) = (&needs.longest_topic, needs.longest_topic.split('/').count());
+    let (limit, fits) = (
+        service.topic_levels,
+        format!("topics have up to {levels} levels"),
+    );
+    bounded("topic-levels", limit, (levels, fits), |most, beyond| {
+        let remedy = format!("use a --prefix with {beyond} fewer levels");
+        let finding = format!("topics may have {most} levels; {longest} has {levels}");
+        (finding, remedy)
+    })
 }
 
 fn counted(
@@ -166,55 +121,33 @@ fn counted(
     check: &'static str,
     what: &str,
 ) -> Option<Verdict> {
-    let Limit { value, source } = limit?;
-    let said = match excess(needed, value) {
-        0 => Verdict::new(
-            check,
-            Severity::Fine,
-            format!("{needed} {what}, of {value}"),
-        ),
-        _ => Verdict::new(
-            check,
-            Severity::Fault,
-            format!("{needed} {what}; {value} are allowed"),
-        )
-        .or("leave out --requests, --mirror or --homeassistant-prefix".to_owned()),
-    };
-    let data = json!({ "needs": needed, "allows": value });
-    Some(said.from(source).with(data))
+    let need = (needed, format!("{needed} {what}"));
+    bounded(check, limit, need, |most, _| {
+        let remedy = "leave out --requests, --mirror or --homeassistant-prefix".to_owned();
+        (format!("{needed} {what}; {most} are allowed"), remedy)
+    })
 }
 
 fn client_id(service: &Service, needs: &Needs) -> Option<Verdict> {
-    let Limit { value, source } = service.client_id_bytes?;
-    let bytes = needs.client_id_bytes;
-    let said = match excess(bytes, value) {
-        0 => Verdict::new(
-            "client-id",
-            Severity::Fine,
-            format!("client ids have up to {bytes} bytes, of {value}"),
-        ),
-        beyond => Verdict::new(
-            "client-id",
-            Severity::Fault,
-            format!("client ids may have {value} bytes; these have up to {bytes}"),
-        )
-        .or(format!("shorten the node names by {beyond} bytes")),
-    };
-    let data = json!({ "needs": bytes, "allows": value });
-    Some(said.from(source).with(data))
+    let (limit, bytes) = (service.client_id_bytes, needs.client_id_bytes);
+    let need = (bytes, format!("client ids have up to {bytes} bytes"));
+    bounded("client-id", limit, need, |most, beyond| {
+        let finding = format!("client ids may have {most} bytes; these have up to {bytes}");
+        (finding, format!("shorten the node names by {beyond} bytes"))
+    })
 }
 
 fn packets(service: &Service) -> Option<Verdict> {
     let Limit { value, source } = service.payload?;
     let said = if value < SMALLEST_PACKET {
-        Verdict::new(
+        said(
             "payload",
-            Severity::Fault,
             format!("messages may have {value} bytes; a cluster needs {SMALLEST_PACKET}"),
         )
+        .rated(Severity::Fault)
     } else {
         let finding = format!("messages may have {value} bytes: nodes split larger messages");
-        Verdict::new("payload", Severity::Fine, finding)
+        said("payload", finding)
     };
     let data = json!({ "needs": SMALLEST_PACKET, "allows": value });
     Some(said.from(source).with(data))
@@ -255,7 +188,9 @@ fn rate(service: &Service, needs: &Needs) -> Option<Verdict> {
         4 * interval.as_millis()
     );
     let said = if writes <= 0.0 {
-        Verdict::new("rate", Severity::Fault, format!("{idle}; {allowed}")).or(slower)
+        said("rate", format!("{idle}; {allowed}"))
+            .rated(Severity::Fault)
+            .or(slower)
     } else {
         let finding = format!(
             "{idle}; {allowed}: that leaves room for about {} writes a second, one after the other",
@@ -266,7 +201,7 @@ fn rate(service: &Service, needs: &Needs) -> Option<Verdict> {
             _ if writes < SLOW => Severity::Advice,
             _ => Severity::Fine,
         };
-        let said = Verdict::new("rate", severity, finding);
+        let said = said("rate", finding).rated(severity);
         match interval > needs.heartbeat_interval && severity > Severity::Fine {
             true => said.or(slower),
             false => said,
@@ -284,16 +219,12 @@ fn keep_alive(service: &Service) -> Option<Verdict> {
     let Limit { value, source } = service.shortest_keep_alive?;
     let data = json!({ "needs": KEEP_ALIVE, "allows": value });
     let said = match value > KEEP_ALIVE {
-        false => Verdict::new("keep-alive", Severity::Fine, format!("a keep alive of {KEEP_ALIVE} s")),
-        true => Verdict::new(
-            "keep-alive",
-            Severity::Advice,
-            format!(
+        false => said("keep-alive", format!("a keep alive of {KEEP_ALIVE} s")),
+        true => said("keep-alive", format!(
                 "the shortest keep alive is {value} s: the will of a node that falls silent comes after {} s",
                 value * 3 / 2
-            ),
-        )
-        .or("nothing has to change: until then --election-timeout decides".to_owned()),
+            )).rated(Severity::Advice)
+        .or("nothing has to change: until then --election-timeout decides"),
     };
     Some(said.from(source).with(data))
 }
@@ -302,16 +233,16 @@ fn retained(service: &Service, needs: &Needs) -> Option<Verdict> {
     let (retained, source) = service.retained?;
     let said = match retained {
         Retained::Kept => {
-            let finding = "retained messages are kept".to_owned();
-            Verdict::new("retain", Severity::Fine, finding)
+            let finding = "retained messages are kept";
+            said("retain", finding)
         }
         Retained::WithoutWildcards => {
-            let finding = "retained messages reach only subscriptions without wildcards".to_owned();
+            let finding = "retained messages reach only subscriptions without wildcards";
             let remedy = format!(
                 "a cluster works with this; other clients subscribe to exact topics, such as {}/leader",
                 needs.root
             );
-            Verdict::new("retain", Severity::Advice, finding).or(remedy)
+            said("retain", finding).rated(Severity::Advice).or(remedy)
         }
     };
     Some(said.from(source))
@@ -319,8 +250,8 @@ fn retained(service: &Service, needs: &Needs) -> Option<Verdict> {
 
 fn wills(service: &Service) -> Option<Verdict> {
     let source = service.wills?;
-    let finding = "wills are published".to_owned();
-    Some(Verdict::new("will", Severity::Fine, finding).from(source))
+    let finding = "wills are published";
+    Some(said("will", finding).from(source))
 }
 
 /// A mirrored key is a topic, and its value a retained message.
@@ -353,10 +284,10 @@ fn mirror(service: &Service, needs: &Needs) -> Option<Verdict> {
     };
     let limits = format!("the mirror can publish {}", limits.join(", "));
     let mut said = match needs.mirrored.iter().find(|prefix| !fits(prefix)) {
-        None => Verdict::new("mirror", Severity::Advice, limits),
+        None => said("mirror", limits).rated(Severity::Advice),
         Some(prefix) => {
             let remedy = format!("give --mirror a shorter prefix than {prefix}");
-            Verdict::new("mirror", Severity::Fault, limits).or(remedy)
+            said("mirror", limits).rated(Severity::Fault).or(remedy)
         }
     };
     for limit in [service.topic_bytes, service.topic_levels, value]
@@ -386,7 +317,7 @@ fn cost(service: &Service, needs: &Needs) -> Option<Verdict> {
         2 * needs.heartbeat_interval.as_millis(),
         2 * needs.election_timeout.as_millis()
     );
-    let said = Verdict::new("cost", Severity::Advice, finding).or(remedy);
+    let said = said("cost", finding).rated(Severity::Advice).or(remedy);
     let data = json!({
         "messages_a_month": month.round(), "dollars_a_month": (dollars * 100.0).round() / 100.0,
         "messages_a_write": write,
@@ -412,8 +343,10 @@ fn not_found(service: &Service) -> Option<Verdict> {
         return None;
     }
     let finding = format!("no published limit was found for: {}", unknown.join(", "));
-    let remedy = "mqraft doctor without --service tries the broker itself".to_owned();
-    let said = Verdict::new("not-found", Severity::Advice, finding).or(remedy);
+    let remedy = "mqraft doctor without --service tries the broker itself";
+    let said = said("not-found", finding)
+        .rated(Severity::Advice)
+        .or(remedy);
     Some(said.with(json!({ "limits": unknown })))
 }
 

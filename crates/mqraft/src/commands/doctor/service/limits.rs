@@ -2,15 +2,10 @@
 //!
 //! `None` is a limit of which no page was found. Pages change: the date of reading is [`READ`].
 
+use crate::commands::doctor::verdict::Source;
+
 /// When the pages were read.
 pub(super) const READ: &str = "December 2026";
-
-/// A page.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Source {
-    pub(super) title: &'static str,
-    pub(super) url: &'static str,
-}
 
 /// A number, and where it stands.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +64,26 @@ pub(super) struct Service {
     pub(super) notes: &'static [(&'static str, &'static Source)],
 }
 
+/// A service of which nothing was found.
+const UNKNOWN: Service = Service {
+    name: "",
+    payload: None,
+    retained_payload: None,
+    topic_bytes: None,
+    topic_levels: None,
+    filters_at_once: None,
+    subscriptions: None,
+    client_id_bytes: None,
+    shortest_keep_alive: None,
+    sent_per_second: None,
+    received_per_second: None,
+    retained: None,
+    wills: None,
+    tls_only: None,
+    price: None,
+    notes: &[],
+};
+
 const fn limit(value: u64, source: &'static Source) -> Option<Limit> {
     Some(Limit { value, source })
 }
@@ -106,7 +121,6 @@ static AWS_PRICE: Source = Source {
 pub(super) static AWS_IOT: Service = Service {
     name: "AWS IoT Core",
     payload: limit(128 << 10, &AWS_RAINMAKER),
-    retained_payload: None,
     topic_bytes: limit(256, &AWS_SDK),
     topic_levels: limit(8, &AWS_SDK),
     filters_at_once: limit(8, &AWS_SDK),
@@ -127,6 +141,7 @@ pub(super) static AWS_IOT: Service = Service {
         "the node's policy must allow iot:Connect with the attribute LastWill, for one client id with --client-id ID --one-session, else for all that begin with the node's name",
         &AWS_MQTT,
     )],
+    ..UNKNOWN
 };
 
 static AZURE_LIMITS: Source = Source {
@@ -157,18 +172,16 @@ pub(super) static AZURE_EVENT_GRID: Service = Service {
     topic_levels: limit(15, &AZURE_LIMITS),
     filters_at_once: limit(10, &AZURE_LIMITS),
     subscriptions: limit(50, &AZURE_LIMITS),
-    client_id_bytes: None,
-    shortest_keep_alive: None,
     sent_per_second: limit(1_000, &AZURE_LIMITS),
     received_per_second: limit(100, &AZURE_LIMITS),
     retained: Some((Retained::Kept, &AZURE_RETAIN)),
     wills: Some(&AZURE_WILLS),
     tls_only: Some(&AZURE_MQTT),
-    price: None,
     notes: &[(
         "a client has one session unless the namespace allows more: --client-id ID --one-session",
         &AZURE_MQTT,
     )],
+    ..UNKNOWN
 };
 
 static EMQX_QUOTAS: Source = Source {
@@ -190,38 +203,24 @@ pub(super) static EMQX_SERVERLESS: Service = Service {
     name: "EMQX Serverless",
     payload: limit(1 << 20, &EMQX_QUOTAS),
     retained_payload: limit(1 << 20, &EMQX_QUOTAS),
-    topic_bytes: None,
     topic_levels: limit(10, &EMQX_LEVELS),
-    filters_at_once: None,
     subscriptions: limit(10, &EMQX_QUOTAS),
     client_id_bytes: limit(1024, &EMQX_QUOTAS),
-    shortest_keep_alive: None,
     sent_per_second: limit(10, &EMQX_QUOTAS),
     received_per_second: limit(1_000, &EMQX_QUOTAS),
     retained: Some((Retained::Kept, &EMQX_QUOTAS)),
-    wills: None,
     tls_only: Some(&EMQX_PROTOCOLS),
-    price: None,
-    notes: &[],
+    ..UNKNOWN
 };
 
 pub(super) static EMQX_DEDICATED: Service = Service {
     name: "EMQX Dedicated",
     payload: limit(1 << 20, &EMQX_QUOTAS),
     retained_payload: limit(1 << 20, &EMQX_QUOTAS),
-    topic_bytes: None,
-    topic_levels: None,
-    filters_at_once: None,
-    subscriptions: None,
     client_id_bytes: limit(1024, &EMQX_QUOTAS),
-    shortest_keep_alive: None,
-    sent_per_second: None,
-    received_per_second: None,
     retained: Some((Retained::Kept, &EMQX_QUOTAS)),
-    wills: None,
     tls_only: Some(&EMQX_PROTOCOLS),
-    price: None,
-    notes: &[],
+    ..UNKNOWN
 };
 
 static HIVEMQ_FAQ: Source = Source {
@@ -237,22 +236,11 @@ static HIVEMQ_END: Source = Source {
 /// The service says that it is fully compliant with MQTT, and publishes few numbers.
 pub(super) static HIVEMQ_CLOUD: Service = Service {
     name: "HiveMQ Cloud",
-    payload: None,
-    retained_payload: None,
-    topic_bytes: None,
-    topic_levels: None,
-    filters_at_once: None,
-    subscriptions: None,
-    client_id_bytes: None,
-    shortest_keep_alive: None,
-    sent_per_second: None,
-    received_per_second: None,
     retained: Some((Retained::Kept, &HIVEMQ_FAQ)),
     wills: Some(&HIVEMQ_FAQ),
-    tls_only: None,
-    price: None,
     notes: &[(
         "Serverless clusters end on 31 December 2026: choose another plan",
         &HIVEMQ_END,
     )],
+    ..UNKNOWN
 };

@@ -8,16 +8,16 @@ mod needs;
 use std::fmt::Write as _;
 
 use raft_over_mqtt::doctor::Severity;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::args::ServiceName;
-use super::words::{line, severity};
+use super::verdict::{Source, Verdict, severity};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::settings::Layer;
 
-use check::{Verdict, check};
-use limits::{READ, Service, Source};
+use check::check;
+use limits::{READ, Service};
 use needs::Needs;
 
 fn service(name: ServiceName) -> &'static Service {
@@ -39,10 +39,7 @@ pub(super) fn run(layer: Layer, name: ServiceName, format: Format) -> Result<(),
         || text(service, &needs, &verdicts),
         || document(service, &needs, &verdicts),
     )?;
-    match verdicts.iter().any(|said| said.severity == Severity::Fault) {
-        true => Err(Failure::negative()),
-        false => Ok(()),
-    }
+    Failure::unless(verdicts.iter().all(|said| said.severity < Severity::Fault))
 }
 
 fn text(service: &Service, needs: &Needs, verdicts: &[Verdict]) -> String {
@@ -52,19 +49,16 @@ fn text(service: &Service, needs: &Needs, verdicts: &[Verdict]) -> String {
     );
     let mut sources: Vec<&Source> = Vec::new();
     for said in verdicts {
-        let mut finding = said.finding.clone();
+        let mut footnotes = String::new();
         for source in &said.sources {
             let known = sources.iter().position(|known| known == source);
             let at = known.unwrap_or_else(|| {
                 sources.push(source);
                 sources.len() - 1
             });
-            let _ = write!(finding, " [{}]", at + 1);
+            let _ = write!(footnotes, " [{}]", at + 1);
         }
-        let _ = writeln!(text, "{}", line(said.severity, &finding));
-        if let Some(remedy) = &said.remedy {
-            let _ = writeln!(text, "{:10}-> {remedy}", "");
-        }
+        let _ = writeln!(text, "{}", said.text(&footnotes));
     }
     let faults = verdicts
         .iter()
@@ -82,20 +76,10 @@ fn text(service: &Service, needs: &Needs, verdicts: &[Verdict]) -> String {
 
 fn document(service: &Service, needs: &Needs, verdicts: &[Verdict]) -> Value {
     let findings = verdicts.iter().map(|said| {
-        let sources = said.sources.iter();
-        let sources: Vec<Value> = sources
-            .map(|source| json!({ "title": source.title, "url": source.url }))
-            .collect();
-        let mut object = Map::new();
-        object.insert("check".to_owned(), said.check.into());
-        object.insert("severity".to_owned(), severity(said.severity).into());
-        object.insert("finding".to_owned(), said.finding.clone().into());
-        object.insert("remedy".to_owned(), said.remedy.clone().into());
-        object.insert("sources".to_owned(), sources.into());
-        if let Value::Object(data) = said.data.clone() {
-            object.extend(data);
-        }
-        Value::Object(object)
+        let source = |source: &&Source| json!({ "title": source.title, "url": source.url });
+        let mut object = said.json();
+        object["sources"] = said.sources.iter().map(source).collect();
+        object
     });
     let worst = verdicts.iter().map(|said| said.severity).max();
     json!({

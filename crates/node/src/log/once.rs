@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 /// How many are remembered. Those beyond are not logged.
-const MAX_TOLD: usize = 256;
+const MAX_LOGGED: usize = 256;
 
 /// The prefix of clients' random names.
 const CLIENT: &str = "client-";
 
 /// The messages of one level that were logged.
 #[derive(Default)]
-pub(crate) struct Told(BTreeSet<String>);
+pub(crate) struct LoggedOnce(BTreeSet<String>);
 
-impl Told {
+impl LoggedOnce {
     /// Whether this is to be logged: it was not, nor was the same of another client.
     pub(crate) fn is_new(&mut self, what: &str) -> bool {
-        self.0.len() < MAX_TOLD && self.0.insert(of_any_client(what))
+        self.0.len() < MAX_LOGGED && self.0.insert(of_any_client(what))
     }
 }
 
@@ -36,21 +36,21 @@ mod tests {
 
     #[test]
     fn many_clients_leave_room_for_other_messages() {
-        let mut told = Told::default();
+        let mut logged = LoggedOnce::default();
         let new = (0..1_000).filter(|client| {
-            told.is_new(&format!(
+            logged.is_new(&format!(
                 "ignored a message on raft/a/rpc/gw-1/client-{client:016x}: replayed"
             ))
         });
         assert_eq!(new.count(), 1);
-        assert!(told.is_new("ignored a message on raft/a/rpc/gw-1/gw-2: replayed"));
-        assert!(!told.is_new("ignored a message on raft/a/rpc/gw-1/gw-2: replayed"));
+        assert!(logged.is_new("ignored a message on raft/a/rpc/gw-1/gw-2: replayed"));
+        assert!(!logged.is_new("ignored a message on raft/a/rpc/gw-1/gw-2: replayed"));
     }
 
     #[test]
     fn there_is_a_bound() {
-        let mut told = Told::default();
-        let new = (0..2 * MAX_TOLD).filter(|n| told.is_new(&format!("message {n}")));
-        assert_eq!(new.count(), MAX_TOLD);
+        let mut logged = LoggedOnce::default();
+        let new = (0..2 * MAX_LOGGED).filter(|n| logged.is_new(&format!("message {n}")));
+        assert_eq!(new.count(), MAX_LOGGED);
     }
 }

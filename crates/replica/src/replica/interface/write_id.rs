@@ -14,7 +14,7 @@ pub(crate) const RECORD_BYTES: usize = RECORDS.len() + 16 + 17 + PAIR_OVERHEAD;
 
 /// The identity of a write, by which its copies are recognised.
 #[derive(Clone, Copy, Debug, Eq)]
-pub struct Mark {
+pub struct WriteId {
     /// A hash of the sender's name for the write. A sender may call several writes the same.
     pub name: [u8; 16],
     /// A hash of the write's contents.
@@ -25,8 +25,8 @@ pub struct Mark {
     pub also_recorded_as: Option<[u8; 16]>,
 }
 
-impl PartialEq for Mark {
-    fn eq(&self, other: &Mark) -> bool {
+impl PartialEq for WriteId {
+    fn eq(&self, other: &WriteId) -> bool {
         (self.name, self.words) == (other.name, other.words)
     }
 }
@@ -35,11 +35,11 @@ pub(crate) fn record_key(name: [u8; 16]) -> Bytes {
     [RECORDS, &name].concat().into()
 }
 
-impl Mark {
-    /// The mark with these hashes of name and contents.
-    pub(crate) fn of(name: [u8; 32], words: [u8; 32]) -> Mark {
+impl WriteId {
+    /// The id with these hashes of name and contents.
+    pub(crate) fn of(name: [u8; 32], words: [u8; 32]) -> WriteId {
         let half = |digest: [u8; 32]| digest[..16].try_into().expect("half of 32 bytes");
-        Mark {
+        WriteId {
             name: half(name),
             words: half(words),
             other_name: None,
@@ -47,31 +47,31 @@ impl Mark {
         }
     }
 
-    /// This mark, also looked for under this name.
-    pub(crate) fn or_called(self, other: [u8; 32]) -> Mark {
-        let other_name = Some(Mark::of(other, other).name);
-        Mark { other_name, ..self }
+    /// This id, also looked for under this name.
+    pub(crate) fn or_called(self, other: [u8; 32]) -> WriteId {
+        let other_name = Some(WriteId::of(other, other).name);
+        WriteId { other_name, ..self }
     }
 
-    /// This mark, also recorded under this name.
-    pub(crate) fn also_recorded_as(self, other: [u8; 32]) -> Mark {
-        let also_recorded_as = Some(Mark::of(other, other).name);
-        Mark {
+    /// This id, also recorded under this name.
+    pub(crate) fn also_recorded_as(self, other: [u8; 32]) -> WriteId {
+        let also_recorded_as = Some(WriteId::of(other, other).name);
+        WriteId {
             also_recorded_as,
             ..self
         }
     }
 
     /// Whether the records of one are looked at for the other.
-    pub(crate) fn may_be(self, other: Mark) -> bool {
+    pub(crate) fn may_be(self, other: WriteId) -> bool {
         self.name == other.name
             || self.other_name == Some(other.name)
             || other.other_name == Some(self.name)
     }
 
-    /// The mark of a request with this `id` that did not come over MQTT.
-    pub fn of_request(sender: &str, id: &str, request: &[u8]) -> Mark {
-        Mark::of(
+    /// The id of a request with this `id` that did not come over MQTT.
+    pub fn of_request(sender: &str, id: &str, request: &[u8]) -> WriteId {
+        WriteId::of(
             digest(&[sender.as_bytes(), id.as_bytes()]),
             digest(&[request]),
         )
