@@ -344,6 +344,7 @@ fn a_move_outranks_priorities_and_outlasts_a_restart_of_its_target() {
 fn a_higher_priority_comes_after_the_target_of_a_move_and_after_a_machine_that_has_not_failed() {
     let mut plant = Plant::of(&["a", "b"]);
     plant.boot("c", preferred(None));
+    plant.run(SETTLE);
     plant.order(false, Some("b"));
     plant.power_off("b");
     plant.crash("c", 3, Duration::ZERO);
