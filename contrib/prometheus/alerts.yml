@@ -1,7 +1,47 @@
-# Alert rules for mqraft, with the scrape configuration of docs/http.md. `promtool check rules alerts.yml`
+# Alert rules for mqraft, with the scrape configuration of docs/http.md. `promtool test rules alerts_test.yml`
 groups:
   - name: mqraft
     rules:
+      - alert: MqraftServiceDown
+        expr: max by (job, name) (mqraft_service_up) == 0 unless on (job, name) mqraft_service_state{state="stopped"}
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Service {{ $labels.name }} works nowhere"
+          description: "It is down, failing or blocked, or does not finish starting. `mqraft service list` says why."
+
+      - alert: MqraftServiceWithoutStandby
+        expr: max by (job, name) (mqraft_service_standbys_ready) == 0 and on (job, name) mqraft_service_up == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Service {{ $labels.name }} has no ready standby"
+          description: "If its machine fails, it stops. `mqraft service list` shows the standbys."
+
+      - alert: MqraftServicesUnknown
+        expr: max by (job) (mqraft_services_known) == 0 and on (job) max by (job) (mqraft_server_has_leader) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "No node of {{ $labels.job }} can read the services"
+          description: "The leader does not answer in time, so the alerts for services cannot fire."
+
+      - alert: MqraftAllNodesDown
+        expr: max by (job) (up{job=~".*mqraft.*"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} answers"
+          description: "Without a majority of the voters, services stop and writes are unavailable."
+
+      - alert: MqraftVoterOffline
+        expr: min by (job) (mqraft_server_voters - mqraft_server_voters_online) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Voters of {{ $labels.job }} that are offline: {{ $value }}"
+          description: "If more fail, writes and services may stop. `mqraft status` names them."
+
       - alert: MqraftNoLeader
         expr: max by (job) (mqraft_server_has_leader) == 0
         for: 15s

@@ -27,8 +27,12 @@ export function drawSummary(view) {
   if (!cause.hidden) write(cause, `Leads because ${last.cause}.`);
   find("#transfer").hidden = !(view.operator && cluster.leader);
   const verdict = find("#verdict");
-  verdict.dataset.level = cluster.level;
-  write(verdict, cluster.text[0].toUpperCase() + cluster.text.slice(1));
+  verdict.dataset.level = view.isLive ? cluster.level : "unknown";
+  write(verdict, view.isLive ? cluster.text[0].toUpperCase() + cluster.text.slice(1) : `Unknown: ${view.unknown}`);
+  // On a phone the services push the verdict out of sight.
+  const alert = write(find("#alert"), verdict.textContent);
+  alert.dataset.level = verdict.dataset.level;
+  alert.hidden = !view.services?.length || !["degraded", "down"].includes(alert.dataset.level);
   const figures = [["Nodes online", number(cluster.online)]];
   if (cluster.revision !== null) figures.push(["Revision", number(cluster.revision)]);
   if (cluster.bytes !== null) figures.push(["State", bytes(cluster.bytes)]);
@@ -128,15 +132,17 @@ const KINDS = [
   ["locks", "Lock"], ["elections", "Singleton or election"], ["groups", "Work group"], ["barriers", "Barrier"],
 ];
 
-export function drawQueues({ queues = {} }) {
-  const tiles = KINDS.flatMap(([kind, label]) => (queues[kind] ?? []).map((queue) => ({ kind, label, ...queue })));
+export function drawQueues({ queues = {}, unknown }) {
+  const tiles = KINDS.flatMap(([kind, label]) => (queues[kind] ?? []).map((queue) => ({ kind, label, unknown, ...queue })));
   find("#queues").hidden = tiles.length === 0;
+  write(find("#queues .unknown"), unknown ? `The holders are unknown: ${unknown}.` : "").hidden = !unknown;
   list(find("#queues .tiles"), tiles, (tile) => `${tile.kind} ${tile.name}`, (tile) => {
     const permits = tile.kind === "locks" ? Number(tile.places[0]?.value) || 1 : tile.kind === "elections" ? 1 : Infinity;
     const places = tile.places.map((place, at) => {
       const who = tile.kind === "elections" ? place.value : tile.kind === "groups" ? place.place.split("/")[0] : holder(place);
-      if (permits === Infinity) return make("li", {}, who || "open");
       const holds = at < permits;
+      if (unknown) return make("li", { class: "waits" }, `${holds ? "last seen:" : "then"} ${who || "open"}`);
+      if (permits === Infinity) return make("li", {}, who || "open");
       return make("li", { class: holds ? "" : "waits" }, `${holds ? "held by" : "then"} ${who}${holds ? `, token ${place.token}` : ""}`);
     });
     if (tile.count > places.length) places.push(make("li", { class: "waits" }, `and ${number(tile.count - places.length)} more`));
@@ -144,8 +150,8 @@ export function drawQueues({ queues = {} }) {
   });
 }
 
-/** Over HTTP an owner has a name; programs are known by their lease. */
-const holder = (place) => (/^[0-9a-f]{16}-\d+$/.test(place.place) ? `lease ${place.lease}` : place.place);
+/** Over HTTP an owner has a name, and `mqraft lock` names its machine; other programs are known by their lease. */
+const holder = (place) => (/^[0-9a-f]{16}-\d+$/.test(place.place) ? place.machine ?? `lease ${place.lease}` : place.place);
 
 export function showMoreNodes() {
   shown += MORE;

@@ -5,9 +5,10 @@ import { drawNodes, drawProblems, drawQueues, drawSummary, drawTimeline, drawTit
 import { find, write } from "./dom.js";
 import { drawKeys, readAgain, readKeys, readLeases, retryKeys } from "./keys.js";
 import { follow, request } from "./server.js";
+import { drawServices } from "./services.js";
 import { background } from "./tab.js";
 
-/** All that the server has said. */
+/** All that the server has said; `isLive`; and `unknown`: why holders and services are not known now. */
 const view = { nodes: new Map() };
 
 /** Draws once for all that comes within a frame, also in a hidden tab. */
@@ -22,11 +23,13 @@ function draw(...parts) {
     const parts = new Set(changed);
     changed.clear();
     const any = (...names) => names.some((name) => parts.has(name));
-    if (any("cluster", "timeline", "operator")) drawSummary(view);
+    view.unknown = !view.isLive ? "this page has no connection to its server" : view.known ? null : "no majority of the voters has answered";
+    if (any("cluster", "services", "operator", "known")) drawServices(view);
+    if (any("cluster", "timeline", "services", "operator", "known")) drawSummary(view);
     if (any("problems")) drawProblems(view);
     if (any("nodes")) drawNodes(view);
     if (any("timeline")) drawTimeline(view);
-    if (any("queues")) drawQueues(view);
+    if (any("queues", "known")) drawQueues(view);
     if (any("operator")) drawKeys(view);
   }, 16);
 }
@@ -37,6 +40,7 @@ function take(change) {
   // A stream begins with this, and then says everything.
   if ("operator" in change) {
     view.nodes.clear();
+    view.known = false;
     find("#leases").hidden = !change.operator;
   }
   for (const [name, node] of Object.entries(change.nodes ?? {})) {
@@ -64,6 +68,8 @@ function live(state) {
   sign.dataset.live = state;
   write(sign, SIGNS[state]);
   document.body.classList.toggle("stale", state !== "yes");
+  view.isLive = state === "yes";
+  draw("known");
 }
 
 find("#filter").oninput = () => draw("nodes");

@@ -9,6 +9,8 @@
 //! | `server.rs` | connections, their limits, and the way of a request to its answer |
 //! | `guard.rs` | which clients may ask: host, origin, token, rate |
 //! | `metrics.rs` | `/metrics`, `/healthz`, `/readyz` |
+//! | `active.rs` | `/active/NAME` |
+//! | `confirmed.rs` | the services as a majority confirms them, for both |
 //! | `requests.rs` | `/api`: the JSON requests of docs/mqtt-api.md |
 //! | `view/` | what the dashboard shows, gathered while it is open |
 //! | `page.rs` | the dashboard itself, from `page/` |
@@ -19,6 +21,8 @@
     reason = "a refusal is the answer itself, and there is one a request"
 )]
 
+mod active;
+mod confirmed;
 mod guard;
 mod metrics;
 mod page;

@@ -9,9 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use raft_over_mqtt::{Client, Durations, Metrics, RaftNode, Role, Status};
+use raft_over_mqtt::{
+    Client, Durations, LEGACY_ROLE, Metrics, RaftNode, Role, ServiceStatus, StandbyState, Status,
+};
 use tokio::sync::Mutex;
 
+use crate::confirmed::ConfirmedServices;
 use crate::reply::{Content, Reply, reply, text};
 use crate::source::Source;
 
@@ -68,18 +71,9 @@ impl Sampler {
 
     /// Whether it is in a cluster with a leader.
     pub(crate) async fn readiness(&self, source: &Source) -> Reply {
-        let missing = match source {
-            Source::Node { node, .. } => {
-                let status = node.status();
-                match (status.connected, status.role, &status.leader) {
-                    (false, _, _) => Some("no broker"),
-                    (_, None, _) => Some("the cluster is not formed"),
-                    (_, _, None) => Some("no leader"),
-                    _ => None,
-                }
-            }
-            Source::Client(client) if !client.is_connected() => Some("no broker"),
-            Source::Client(client) => (!self.has_leader(client).await).then_some("no leader"),
+        let missing = match (source.missing(), source) {
+            (None, Source::Client(client)) if !self.has_leader(client).await => Some("no leader"),
+            (missing, _) => missing,
         };
         match missing {
             None => text(StatusCode::OK, "ok\n"),
@@ -88,18 +82,31 @@ impl Sampler {
     }
 
     /// The figures of a node, for Prometheus.
-    pub(crate) async fn exposition(&self, source: &Source) -> Reply {
-        let Source::Node { node, .. } = source else {
+    pub(crate) async fn exposition(&self, source: &Source, confirmed: &ConfirmedServices) -> Reply {
+        let Source::Node { node, name, .. } = source else {
             let why = "only nodes have metrics: ask one that was started with --http\n";
             return text(StatusCode::NOT_FOUND, why);
         };
-        let Some(metrics) = self.sample(node).await else {
+        let (metrics, known) = tokio::join!(self.sample(node), confirmed.get(source, FRESH));
+        let Some(metrics) = metrics else {
             return unavailable("the node does not answer");
         };
         let online = node.presence_manager().active_nodes_count();
-        let page = page(&node.status(), node.is_leader(), online, &metrics);
+        let status = node.status();
+        let mut page = page(&status, node.is_leader(), online, &metrics);
+        page.one(
+            "mqraft_server_voters_online",
+            "Voters that are online, as this node sees it.",
+            &[],
+            voters_online(node, name, &status.voters),
+        );
+        services(&mut page, known.as_deref().ok());
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
-        reply(StatusCode::OK, content_type, Content::Whole(page.into()))
+        reply(
+            StatusCode::OK,
+            content_type,
+            Content::Whole(page.text.into()),
+        )
     }
 }
 
@@ -107,7 +114,15 @@ fn unavailable(why: &str) -> Reply {
     text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
 }
 
-fn page(status: &Status, is_leader: bool, online: usize, metrics: &Metrics) -> String {
+fn voters_online(node: &RaftNode, own: &str, voters: &[String]) -> u64 {
+    let mut active = node.presence_manager().active_nodes();
+    active.retain(|node| node.role != LEGACY_ROLE);
+    let is_active = |voter: &str| active.iter().any(|node| node.name.as_str() == voter);
+    let online = voters.iter().filter(|it| *it == own || is_active(it));
+    online.count() as u64
+}
+
+fn page(status: &Status, is_leader: bool, online: usize, metrics: &Metrics) -> Page {
     let mut page = Page::default();
     page.one(
         "mqraft_build_info",
@@ -233,7 +248,55 @@ fn page(status: &Status, is_leader: bool, online: usize, metrics: &Metrics) -> S
     page.sample("mqraft_queue_length", &[("queue", "disk")], writes);
     brokers(&mut page, metrics);
     rejections(&mut page, &metrics.rejections);
-    page.text
+    page
+}
+
+/// `known`: the services, if a majority has confirmed them.
+fn services(page: &mut Page, known: Option<&[ServiceStatus]>) {
+    page.one(
+        "mqraft_services_known",
+        "Whether a majority has confirmed the services. If not, their series are absent.",
+        &[],
+        u64::from(known.is_some()),
+    );
+    let services = known.unwrap_or_default();
+    let name = "mqraft_service_up";
+    page.head(name, "Whether the service is healthy or running.", "gauge");
+    for service in services {
+        let works = u8::from(service.state.works());
+        page.sample(name, &[("name", &service.name)], works);
+    }
+    let name = "mqraft_service_state";
+    page.head(name, "1, with the present state of the service.", "gauge");
+    for service in services {
+        let state = service.state.to_string();
+        page.sample(name, &[("name", &service.name), ("state", &state)], 1);
+    }
+    let name = "mqraft_service_holder";
+    page.head(name, "1, with the machine that has the service.", "gauge");
+    for service in services {
+        if let Some(machine) = &service.machine {
+            page.sample(name, &[("name", &service.name), ("machine", machine)], 1);
+        }
+    }
+    let name = "mqraft_service_standbys_ready";
+    page.head(name, "Machines that can take the service over.", "gauge");
+    for service in services {
+        let standbys = service.standbys.iter();
+        let ready = standbys.filter(|standby| standby.state == StandbyState::Ready);
+        page.sample(name, &[("name", &service.name)], ready.count());
+    }
+    let name = "mqraft_service_start_time_seconds";
+    page.head(
+        name,
+        "When its machine got the service, since 1970.",
+        "gauge",
+    );
+    for service in services {
+        if let Some(since) = service.since_ms.map(Duration::from_millis) {
+            page.sample(name, &[("name", &service.name)], since.as_secs_f64());
+        }
+    }
 }
 
 fn brokers(page: &mut Page, metrics: &Metrics) {

@@ -9,7 +9,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const IMAGE: &str = "image/svg+xml";
 
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/style.css", CSS, include_str!("../page/style.css")),
     ("/icon.svg", IMAGE, include_str!("../page/icon.svg")),
@@ -19,6 +19,7 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/keys.js", SCRIPT, include_str!("../page/keys.js")),
     ("/page.js", SCRIPT, include_str!("../page/page.js")),
     ("/server.js", SCRIPT, include_str!("../page/server.js")),
+    ("/services.js", SCRIPT, include_str!("../page/services.js")),
     ("/tab.js", SCRIPT, include_str!("../page/tab.js")),
 ];
 

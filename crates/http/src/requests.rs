@@ -185,7 +185,7 @@ fn typed(name: &str, value: &str) -> Value {
 }
 
 /// A name or value of a query; `None` if it is not UTF-8.
-fn decoded(text: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn decoded(text: &str) -> Option<Cow<'_, str>> {
     if !text.contains(['%', '+']) {
         return Some(text.into());
     }

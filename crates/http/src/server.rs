@@ -14,6 +14,8 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::active;
+use crate::confirmed::ConfirmedServices;
 use crate::guard::Guard;
 use crate::metrics::Sampler;
 use crate::page;
@@ -129,6 +131,7 @@ async fn serve(listener: TcpListener, settings: Settings, source: Source) {
 struct Service {
     guard: Guard,
     sampler: Sampler,
+    services: ConfirmedServices,
     requests: Requests,
     source: Source,
 }
@@ -139,6 +142,7 @@ impl Service {
             requests: Requests::new(&settings, &source),
             guard: Guard::new(settings.token),
             sampler: Sampler::default(),
+            services: ConfirmedServices::default(),
             source,
         }
     }
@@ -152,6 +156,9 @@ impl Service {
         match path {
             "/healthz" if reads => return self.sampler.health(&self.source).await,
             "/readyz" if reads => return self.sampler.readiness(&self.source).await,
+            _ if active::is_path(path) => {
+                return active::answer(&head, &self.source, &self.services).await;
+            }
             _ => {}
         }
         let file = page::file(path).filter(|_| reads);
@@ -161,14 +168,14 @@ impl Service {
         };
         match path {
             _ if let Some(file) = file => file,
-            "/metrics" if reads => self.sampler.exposition(&self.source).await,
+            "/metrics" if reads => self.sampler.exposition(&self.source, &self.services).await,
             _ if path == "/api" || path.starts_with("/api/") => {
                 self.requests.answer(&head, body, access).await
             }
             _ => refusal(
                 StatusCode::NOT_FOUND,
                 "not_found",
-                "there are /, /api, /metrics, /healthz and /readyz",
+                "there are /, /api, /metrics, /healthz, /readyz and /active/NAME",
             ),
         }
     }

@@ -58,6 +58,20 @@ impl Source {
         }
     }
 
+    /// What this process lacks to reach a leader, as far as it knows without asking.
+    pub(crate) fn missing(&self) -> Option<&'static str> {
+        let status = match self {
+            Source::Node { node, .. } => node.status(),
+            Source::Client(client) => return (!client.is_connected()).then_some("no broker"),
+        };
+        match (status.connected, status.role, &status.leader) {
+            (false, _, _) => Some("no broker"),
+            (_, None, _) => Some("the cluster is not formed"),
+            (_, _, None) => Some("no leader"),
+            _ => None,
+        }
+    }
+
     /// A connection that asks single nodes, if there can be one.
     pub(crate) async fn client(&self) -> Result<Option<Client>> {
         match self {

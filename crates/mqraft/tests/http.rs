@@ -50,6 +50,8 @@ fn monitoring_sees_a_node_from_its_start_on() {
         "mqraft_server_is_leader 1",
         "mqraft_server_leader_changes_seen_total 1",
         "mqraft_server_voters 1",
+        "mqraft_server_voters_online 1",
+        "mqraft_services_known 1",
         "mqraft_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"} ",
         "mqraft_broker_connected{broker=\"mqtt://127.0.0.1:",
     ] {
@@ -72,7 +74,7 @@ fn monitoring_sees_a_node_from_its_start_on() {
 }
 
 /// Prometheus' own linter finds nothing.
-fn check_by_promtool(page: &str) {
+pub(crate) fn check_by_promtool(page: &str) {
     let check = |arguments: &[&str], input: &str| {
         let mut promtool = Command::new("promtool")
             .args(arguments)
@@ -98,6 +100,8 @@ fn check_by_promtool(page: &str) {
         "/../../contrib/prometheus/alerts.yml"
     );
     check(&["check", "rules", rules], "");
+    let tests = rules.replace("alerts.yml", "alerts_test.yml");
+    check(&["test", "rules", &tests], "");
     // Every figure that rules and dashboard use is there.
     let dashboard = include_str!("../../../contrib/grafana/mqraft.json");
     let texts = [

@@ -15,6 +15,7 @@ mod full_disk;
 mod full_pipe;
 mod full_state;
 mod http;
+mod http_services;
 mod init;
 mod input;
 mod layers;

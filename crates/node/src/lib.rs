@@ -109,7 +109,7 @@ pub use mqtt::{
 };
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
 pub use recipes::contender::{Claim, Contender, Progress};
-pub use recipes::lock::{Held, LockToken};
+pub use recipes::lock::{Held, LOCK_HOLDERS, LockToken};
 pub use recipes::service::candidate::Candidate;
 pub use recipes::service::operator::Services;
 pub use recipes::service::order::GivenOrder;

@@ -1,13 +1,14 @@
 //! Gathers what the dashboard shows: from the node's own status, log and presence, from watches of the
 //! state, and by asking the leader and the nodes now and then.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{
     ActiveNode, AgreedMembers, AgreedNode, Error, KeyEvent, KeyRange, KeyValue, Kv, LEGACY_ROLE,
-    Members, Metrics, NodeStatus, RaftNode, Result, Status, watch,
+    Members, Metrics, NodeStatus, RaftNode, Result, ServiceStatus, Status, watch,
 };
 use serde_json::json;
 use tokio::sync::{Notify, mpsc};
@@ -17,6 +18,7 @@ use super::View;
 use super::nodes::{Nodes, texts};
 use super::problems::{problems, verdict};
 use super::queues::{PREFIXES, Queues};
+use super::services::Services;
 use super::timeline::Timeline;
 use crate::source::Source;
 
@@ -51,6 +53,7 @@ const NEWS: usize = 64;
 enum News {
     Listed(&'static str, Vec<KeyValue>),
     Changed(Vec<KeyEvent>),
+    Services(Vec<ServiceStatus>),
     Agreed(Vec<AgreedNode>),
     AgreedChange(String, Option<AgreedNode>),
     Members(Option<Members>),
@@ -68,6 +71,9 @@ pub(super) struct Gatherer {
     line: u64,
     nodes: Nodes,
     queues: Queues,
+    services: Services,
+    /// Whether the leader answered when it was last asked. Watches are silent without one.
+    has_answer: bool,
     metrics: Option<Box<Metrics>>,
     term: u64,
 }
@@ -85,6 +91,8 @@ impl Gatherer {
             cluster,
             line: 0,
             queues: Queues::default(),
+            services: Services::default(),
+            has_answer: false,
             metrics: None,
             term: 0,
         }
@@ -95,8 +103,12 @@ impl Gatherer {
         let always = matches!(self.source, Source::Client(_));
         loop {
             while newest.receiver_count() == 0 && !always {
-                looked.notified().await;
+                tokio::select! {
+                    () = looked.notified() => {}
+                    never = self.remember_services() => match never {},
+                }
             }
+            (self.has_answer, self.services.is_current) = (false, false);
             let (sender, mut news) = mpsc::channel(NEWS);
             let mut feeds = self.feeds(&sender);
             let mut seen_at = Instant::now();
@@ -119,6 +131,27 @@ impl Gatherer {
         }
     }
 
+    /// Follows the services while no page is open, so that one that is opened during an outage can name them. A node's
+    /// watches cost no messages; a witness has none.
+    async fn remember_services(&mut self) -> Infallible {
+        if let Source::Node { node, .. } = self.source.clone() {
+            let (sender, mut news) = mpsc::channel(NEWS);
+            let kv = self.source.cluster().kv();
+            let take = async {
+                while let Some(next) = news.recv().await
+                    && !node.status().witness
+                {
+                    self.take(next);
+                }
+            };
+            tokio::select! {
+                () = again(|| service_feed(kv.clone(), sender.clone())) => {}
+                () = take => {}
+            }
+        }
+        std::future::pending().await
+    }
+
     fn feeds(&self, news: &mpsc::Sender<News>) -> JoinSet<()> {
         let mut feeds = JoinSet::new();
         let kv = self.source.cluster().kv();
@@ -126,6 +159,8 @@ impl Gatherer {
             let (kv, news) = (kv.clone(), news.clone());
             feeds.spawn(again(move || queue_feed(kv.clone(), prefix, news.clone())));
         }
+        let (state, sender) = (kv.clone(), news.clone());
+        feeds.spawn(again(move || service_feed(state.clone(), sender.clone())));
         match &self.source {
             Source::Node { node, .. } => {
                 feeds.spawn(node_feed(node.clone(), news.clone()));
@@ -148,6 +183,7 @@ impl Gatherer {
             News::Changed(events) => events
                 .into_iter()
                 .for_each(|event| self.queues.on_change(event)),
+            News::Services(list) => (self.services.list, self.services.is_current) = (list, true),
             News::Agreed(nodes) => {
                 let named = nodes.into_iter().map(|node| (node.name.to_string(), node));
                 self.nodes.agreed = named.collect();
@@ -156,7 +192,10 @@ impl Gatherer {
                 Some(node) => drop(self.nodes.agreed.insert(name, node)),
                 None => drop(self.nodes.agreed.remove(&name)),
             },
-            News::Members(members) => self.nodes.members = members,
+            News::Members(members) => {
+                self.has_answer = members.is_some();
+                self.nodes.members = members;
+            }
             News::Statuses(statuses, is_connected) => self.on_statuses(statuses, is_connected),
             News::Metrics(metrics) => self.metrics = Some(metrics),
             News::Node => {}
@@ -239,7 +278,9 @@ impl Gatherer {
         let full =
             sizes.map(|sizes| sizes.state_bytes as f64 / sizes.max_state_bytes.max(1) as f64);
         let problems = problems(nodes, own.as_ref(), full);
-        let (level, text) = verdict(nodes, !problems.is_empty());
+        let verdict = verdict(nodes, !problems.is_empty());
+        let is_known = verdict.0 != "down" && self.has_answer && self.services.is_current;
+        let (level, text) = self.services.verdict(verdict, is_known);
         let rows = nodes.rows();
         let online = rows.values().filter(|row| row["online"] == true).count();
         let revisions = nodes.statuses.values().map(|status| status.revision);
@@ -274,6 +315,8 @@ impl Gatherer {
             ("problems", problems.into()),
             ("timeline", self.timeline.json()),
             ("queues", self.queues.json()),
+            ("services", self.services.json()),
+            ("known", is_known.into()),
         ];
         let text = |(name, part): (_, serde_json::Value)| (name, part.to_string().into());
         View {
@@ -300,6 +343,14 @@ async fn queue_feed(kv: Kv, prefix: &'static str, news: mpsc::Sender<News>) -> R
     say(&news, News::Listed(prefix, pairs)).await?;
     loop {
         say(&news, News::Changed(changes.next_batch().await?)).await?;
+    }
+}
+
+async fn service_feed(kv: Kv, news: mpsc::Sender<News>) -> Result<()> {
+    let mut services = kv.watch_services().await?;
+    loop {
+        say(&news, News::Services(services.list())).await?;
+        services.changed().await?;
     }
 }
 

@@ -8,6 +8,7 @@ mod gather;
 mod nodes;
 mod problems;
 mod queues;
+mod services;
 mod timeline;
 
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ use gather::Gatherer;
 /// The whole view at one moment, each part as JSON.
 #[derive(Debug, Default)]
 pub(crate) struct View {
-    /// By name: `cluster`, `problems`, `timeline`, `queues`.
+    /// By name: `cluster`, `problems`, `timeline`, `queues`, `services`, `known`.
     parts: BTreeMap<&'static str, Arc<str>>,
     nodes: BTreeMap<String, Arc<str>>,
 }

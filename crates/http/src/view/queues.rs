@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_over_mqtt::{KeyEvent, KeyValue, Queue};
+use raft_over_mqtt::{KeyEvent, KeyValue, LOCK_HOLDERS, Queue};
 use serde_json::{Value, json};
 
 /// How many queues of a kind are told of, and how many places of each.
 const MAX_QUEUES: usize = 100;
 const MAX_PLACES: usize = 20;
 
-/// Where their keys stand. Presence has its own: `nodes.rs`.
-pub(super) const PREFIXES: [&str; 4] = [
+/// Where their keys stand, in the order of `NAMES`, and the names of holders. Presence has its own: `nodes.rs`.
+pub(super) const PREFIXES: [&str; 5] = [
     Queue::Lock.root(),
     Queue::Election.root(),
     "_/group/",
     "_/barrier/",
+    LOCK_HOLDERS,
 ];
 
 const NAMES: [&str; 4] = ["locks", "elections", "groups", "barriers"];
@@ -66,7 +67,10 @@ impl Queues {
                 places.sort_by_key(|(pair, _)| pair.created);
                 let count = places.len();
                 let place = |(pair, place): &(&KeyValue, String)| {
+                    let machine = format!("{LOCK_HOLDERS}{}", pair.lease);
+                    let machine = self.pairs.get(machine.as_bytes());
                     json!({
+                        "machine": machine.map(|name| String::from_utf8_lossy(&name.value)),
                         "place": place,
                         "value": String::from_utf8_lossy(&pair.value),
                         "lease": pair.lease.0,

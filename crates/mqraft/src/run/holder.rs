@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use raft_over_mqtt::{
-    Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, Session, Transaction,
+    Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LOCK_HOLDERS, LeaseId, Queue, Session,
+    Transaction,
 };
 
 /// After how long the holder of a lock writes its machine's name.
@@ -90,7 +91,7 @@ pub(super) async fn sign_lock(session: &Session, machine: &str) -> Infallible {
 }
 
 fn machine_key(lease: LeaseId) -> Bytes {
-    format!("_/holder/{lease}").into()
+    format!("{LOCK_HOLDERS}{lease}").into()
 }
 
 struct Winners<'a> {

@@ -63,6 +63,14 @@ impl Browser {
         self.order("POST", &path, &json!({ "url": url }));
     }
 
+    /// Gives the page the screen of a phone.
+    pub(crate) fn as_phone(&self) {
+        let screen = json!({ "width": 390, "height": 760, "deviceScaleFactor": 1, "mobile": true });
+        let command = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": screen });
+        let path = format!("/session/{}/goog/cdp/execute", self.session);
+        self.order("POST", &path, &command);
+    }
+
     /// What a script returns.
     pub(crate) fn run(&self, script: &str) -> Value {
         let path = format!("/session/{}/execute/sync", self.session);

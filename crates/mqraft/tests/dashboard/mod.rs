@@ -3,6 +3,7 @@
 #![cfg(feature = "http")]
 
 mod browser;
+mod services;
 mod ui;
 
 use std::time::Duration;
@@ -205,6 +206,8 @@ fn lone_page(bench: &Bench, browser: &Browser) -> Process {
     browser.open(&format!("http://localhost:{}/", port_of(&node)));
     browser.await_text("#live", "live", PATIENCE);
     await_no_keys(browser);
+    let has_services = "return !document.querySelector('#services').hidden";
+    assert_eq!(browser.run(has_services), false);
     node
 }
 

@@ -146,7 +146,14 @@ fn the_description_fits_the_server() {
         "members?",
         "services?name=pump",
     ];
-    assert_eq!(paths.as_object().expect("paths").len(), 1 + queries.len());
+    assert_eq!(paths.as_object().expect("paths").len(), 2 + queries.len());
+    for (path, status) in [("/active/none", 503), ("/active/none?machine=", 400)] {
+        let reply = http::get(port, path);
+        assert_eq!(reply.status, status, "{reply:?}");
+        let response = &paths["/active/{name}"]["get"]["responses"][status.to_string()];
+        assert!(response["content"]["text/plain"].is_object(), "{status}");
+        assert!(reply.head.contains("text/plain"), "{reply:?}");
+    }
     for query in queries {
         let reply = http::get(port, &format!("/api/{query}"));
         assert_eq!(reply.status, 200, "{reply:?}");

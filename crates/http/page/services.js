@@ -1,0 +1,121 @@
+// The services: where each runs, how it is, and the button that moves it.
+
+import { ask } from "./ask.js";
+import { ago, clock, find, list, make, write } from "./dom.js";
+import { request } from "./server.js";
+
+/** After this long a move counts as late; and for this long its outcome is shown. */
+const PATIENCE = 60_000;
+
+/** The moves that were ordered on this page, by service: { to, at, hasArrived, before: the time of the move before }. */
+const moves = new Map();
+
+const canTake = (standby) => standby.state === "ready" || standby.state === "failed";
+
+const ADVICE = {
+  down: "It starts as soon as one of its machines is ready.",
+  stopped: "An operator has stopped it. To run it again: mqraft service start",
+  blocked: "Mend the cause, then: mqraft service start",
+};
+
+export function drawServices(view) {
+  const { services = [], unknown } = view;
+  const tiles = services.map((service) => ({
+    ...(unknown ? { name: service.name, machine: service.machine, unknown } : service),
+    operator: view.operator,
+  }));
+  const parent = find("#services");
+  parent.hidden = services.length === 0;
+  list(parent, tiles, (tile) => tile.name, (tile) => drawService(tile, view));
+  // What changes with time is written in place, so the button keeps its focus.
+  services.forEach((service, place) => {
+    if (unknown) return;
+    const tile = parent.children[place];
+    const since = find(".since", tile);
+    if (since) write(since, `for ${ago(service.since_ms)}, since ${clock(service.since_ms)}`);
+    const [level, text] = outcome(service) ?? ["", ""];
+    write(find(".outcome", tile), text).dataset.level = level;
+  });
+}
+
+function drawService(service, view) {
+  const { name, machine, unknown } = service;
+  const state = unknown ? "unknown" : service.state;
+  const level = unknown ? "unknown" : service.fault ? "down" : service.works ? "ok" : state === "stopped" ? "unknown" : "degraded";
+  const tile = make("article", { class: "card service", "data-level": level },
+    make("div", { class: "title" }, make("h2", {}, name), make("p", { class: "badge" }, state)));
+  if (unknown) {
+    tile.append(make("p", {}, `Where it runs is unknown: ${unknown}.`));
+    if (machine) tile.append(make("p", { class: "quiet" }, `Last seen on ${machine}.`));
+    return tile;
+  }
+  const place = make("div", { class: "place" }, make("p", { class: "machine" }, machine === null ? "runs nowhere" : `on ${machine}`));
+  if (service.operator && state !== "stopped" && state !== "blocked") {
+    const button = make("button", { type: "button", "aria-label": `Move ${name}`, disabled: !service.standbys.some(canTake) }, "Move");
+    if (button.disabled) button.title = "No standby can take it.";
+    button.onclick = () => askToMove(service, view);
+    place.append(button);
+  }
+  tile.append(place);
+  if (service.since_ms !== null) tile.append(make("p", { class: "since quiet" }));
+  tile.append(make("p", { class: "outcome", role: "status" }));
+  if (service.why) tile.append(make("p", { class: "why" }, service.why));
+  if (ADVICE[state]) tile.append(make("p", { class: "advice" }, ADVICE[state]));
+  tile.append(drawFacts(service));
+  return tile;
+}
+
+function drawFacts({ standbys, target, last_move: move }) {
+  const items = standbys.map(({ machine, state, why }) => make("li", { "data-state": state },
+    make("span", { class: "name" }, machine), " ", make("span", { class: "state" }, state),
+    why ? make("span", { class: "quiet" }, `: ${why}`) : null));
+  const facts = [["Standbys", items.length ? make("ul", { class: "standbys" }, ...items) : "none"]];
+  if (move) {
+    const where = move.from === move.to ? `started again on ${move.to}` : `${move.from} → ${move.to}`;
+    facts.push(["Last move", `${where} at ${clock(move.at_ms)}: ${move.text}`]);
+  }
+  if (target) facts.push(["Prefers", `${target}, by an operator's move`]);
+  return make("dl", {}, ...facts.flatMap(([name, value]) => [make("dt", {}, name), make("dd", {}, value)]));
+}
+
+function askToMove({ name, machine, standbys, last_move }, view) {
+  const label = (standby) => (standby.state === "failed" ? `${standby.machine} (it has failed there)` : standby.machine);
+  ask(
+    {
+      head: `Move ${name}`,
+      text: machine === null ? "It starts on this machine." : `It stops on ${machine} first, and does no work until it has started on the other machine.`,
+      yes: "Move it",
+      choice: { label: "To the machine", options: standbys.filter(canTake).map((standby) => [standby.machine, label(standby)]) },
+    },
+    async (to) => {
+      await request({ op: "move", name, to });
+      moves.set(name, { to, at: Date.now(), before: last_move?.at_ms });
+      drawServices(view);
+    },
+  );
+}
+
+/** What has come of this page's move of a service: [level, text]. */
+function outcome(service) {
+  const move = moves.get(service.name);
+  if (!move) return null;
+  const { to } = move;
+  const isThere = service.machine === to;
+  const waited = Date.now() - move.at;
+  const isOrdered = service.target === to;
+  if (move.hasArrived ? waited > PATIENCE || !isOrdered : waited > PATIENCE && !isOrdered) {
+    moves.delete(service.name);
+    return null;
+  }
+  if (!isOrdered) return ["degraded", `Moving to ${to}…`];
+  const arrive = (...said) => {
+    if (!move.hasArrived) Object.assign(move, { hasArrived: true, at: Date.now() });
+    return said;
+  };
+  if (isThere && service.works) return arrive("ok", `Moved to ${to}.`);
+  if (isThere && service.fault) return arrive("down", `Moved to ${to}, but it is ${service.state} there.`);
+  const hasLeft = !isThere && service.last_move?.from === to && service.last_move.at_ms !== move.before;
+  if (hasLeft) return arrive("down", `It did not stay on ${to}.`);
+  if (service.state === "blocked" || service.state === "stopped") return arrive("down", `It has not moved to ${to}: it is ${service.state}.`);
+  return ["degraded", waited > PATIENCE ? `It does not work on ${to} yet, ${ago(move.at)} after the order.` : `Moving to ${to}…`];
+}

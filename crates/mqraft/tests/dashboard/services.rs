@@ -1,0 +1,117 @@
+//! Services on the dashboard.
+
+use testkit::http::port_of;
+use testkit::{Bench, PATIENCE, Process, require_mosquitto};
+
+use super::browser::Browser;
+
+const TOKEN: &str = "a-token-for-the-tests";
+
+/// Offers a service on a machine.
+fn offer(bench: &Bench, name: &str, machine: &str, program: &str) -> Process {
+    bench.launch(&format!("run --name {name} --id {machine} -- {program}"))
+}
+
+/// A lone node, and its page with an operator's rights on a phone.
+fn operators_page(bench: &Bench, browser: &Browser) -> Process {
+    bench.write("http.token", TOKEN);
+    let flags = "--http 127.0.0.1:0 --http-token-file http.token";
+    let node = bench.process(&format!("{} {flags}", bench.lone_node("gw-1")));
+    node.expect_log("is_leader is true");
+    browser.as_phone();
+    browser.open(&format!("http://localhost:{}/#{TOKEN}", port_of(&node)));
+    node
+}
+
+#[test]
+fn an_operator_moves_a_service_on_a_phone() {
+    require_mosquitto!();
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let _node = operators_page(&bench, &browser);
+    let (name, standby) = ("<img>&amp;", "<script>\"b\"");
+    let _first = offer(&bench, name, "site-a", "sleep 600");
+    browser.await_text(".service .machine", "on site-a", PATIENCE);
+    browser.await_text(".service .badge", "running", PATIENCE);
+    browser.await_text(".service .since", "since", PATIENCE);
+    assert_eq!(browser.text(".service h2"), name);
+    let button = "document.querySelector('.service button')";
+    assert_eq!(browser.run(&format!("return {button}.disabled")), true);
+
+    let _second = offer(&bench, name, standby, "sleep 600");
+    browser.await_text(".standbys", &format!("{standby} ready"), PATIENCE);
+    let fits = "return document.querySelector('.service').getBoundingClientRect().bottom < 760
+        && document.documentElement.scrollWidth <= 390";
+    assert_eq!(browser.run(fits), true);
+    browser.run(&format!("{button}.click()"));
+    assert_eq!(browser.text("#ask option"), standby);
+    browser.run("document.querySelector('#ask-yes').click()");
+    browser.await_text(".outcome", &format!("Moved to {standby}."), PATIENCE);
+    assert_eq!(browser.text(".service .machine"), format!("on {standby}"));
+    browser.await_text(".service dl", "an operator moved it from site-a", PATIENCE);
+    let made = "return document.querySelectorAll('main img, main script').length";
+    assert_eq!(browser.run(made), 0);
+}
+
+#[test]
+fn a_fault_comes_first_and_a_lost_server_makes_all_unknown() {
+    require_mosquitto!();
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let mut node = operators_page(&bench, &browser);
+    let _works = offer(&bench, "alarms", "site-a", "sleep 600");
+    let mut lock = bench.command(&format!("lock backup {} -- sleep 600", bench.insecure()));
+    lock.env("MQRAFT_ID", "site-c");
+    let _lock = Process::start(lock, &bench);
+    browser.await_text("#queues", "held by site-c", PATIENCE);
+    browser.await_text(".service .badge", "running", PATIENCE);
+    browser.await_text("#verdict[data-level=ok]", "1 of 1 voters", PATIENCE);
+
+    let _fails = offer(&bench, "zigbee", "site-b", "false");
+    browser.await_text(".service[data-level=down]:first-child", "zigbee", PATIENCE);
+    let verdict = "#verdict[data-level=down]";
+    browser.await_text(verdict, "Service zigbee is failing", PATIENCE);
+    let height = "return document.querySelector('#alert').offsetHeight";
+    // Between its first crashes the program counts as running.
+    let is_shown = || browser.run(height).as_u64() > Some(0);
+    testkit::eventually!(is_shown, "a phone shows the verdict at the top");
+
+    node.kill();
+    browser.await_text(".service:last-child .badge", "unknown", PATIENCE);
+    browser.await_text("#verdict", "Unknown", PATIENCE);
+    browser.await_text("#queues", "The holders are unknown", PATIENCE);
+    assert!(!browser.text("#queues").contains("held by"));
+}
+
+#[test]
+fn a_page_that_is_opened_without_a_majority_names_the_services_as_unknown() {
+    require_mosquitto!();
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let mut nodes = bench.cluster(&format!("{} --http 127.0.0.1:0", bench.insecure()));
+    bench.await_leader();
+    let port = port_of(&nodes[0]);
+    let _service = offer(&bench, "collector", "site-a", "sleep 600");
+    // The page of another node: the first one has had no visitor when the others fail.
+    browser.open(&format!("http://localhost:{}/", port_of(&nodes[1])));
+    browser.await_text(".service .badge", "running", PATIENCE);
+    assert_eq!(browser.text(".service button"), "", "it needs the token");
+    let has_applied = || {
+        testkit::http::get(port, "/metrics")
+            .body
+            .contains("mqraft_state_locks 1")
+    };
+    testkit::eventually!(has_applied);
+
+    nodes[1..].iter_mut().for_each(Process::kill);
+    browser.open(&format!("http://localhost:{port}/"));
+    browser.await_text("#verdict", "No quorum", PATIENCE);
+    assert_eq!(browser.text(".service h2"), "collector");
+    assert_eq!(browser.text(".service .badge"), "unknown");
+}
