@@ -490,6 +490,8 @@ fn a_lock_that_is_waited_for_names_the_lease_of_its_holder() {
     let waiting = bench.process(&lock);
     let named = format!("\" under lease {},", leases[0]);
     waiting.expect_log(&named);
+    let shown = bench.ask_ok(&format!("lease show {}", leases[0]));
+    shown.assert_stdout_has("; it holds a lock for \"");
 }
 
 /// Two places, and a third that waits or does not; exit codes are the program's, or say that it did not run.

@@ -18,6 +18,7 @@ mod long_names;
 mod packets;
 mod reads;
 mod released;
+mod services;
 #[cfg(feature = "broker")]
 mod state;
 mod two_clusters;

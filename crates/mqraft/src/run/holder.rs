@@ -65,14 +65,24 @@ pub(super) async fn lock_holders(session: &Session, name: &str, permits: u32) ->
     queue.retain(|entry| entry.lease != session.lease());
     queue.sort_by_key(|entry| entry.created);
     let mut holders = String::new();
-    for KeyValue { lease, created, .. } in queue.iter().take(MAX_NAMED.min(permits as usize)) {
+    for entry in queue.iter().take(MAX_NAMED.min(permits as usize)) {
+        let KeyValue { lease, created, .. } = entry;
         let machine = session.kv().get(machine_key(*lease)).await.ok().flatten();
-        let by =
-            machine.map(|machine| format!("by {:?} ", String::from_utf8_lossy(&machine.value)));
+        let name = machine
+            .as_ref()
+            .map(|machine| &machine.value[..])
+            .or(owner(entry));
+        let by = name.map(|name| format!("by {:?} ", String::from_utf8_lossy(name)));
         let by = by.unwrap_or_default();
         holders += &format!("; held {by}under lease {lease}, fencing token {created}");
     }
     holders
+}
+
+/// The owner of a place that a JSON request has taken. The key of a session's place begins with its lease instead.
+fn owner(entry: &KeyValue) -> Option<&[u8]> {
+    let last = entry.key.rsplit(|byte| *byte == b'/').next()?;
+    (!last.starts_with(format!("{:016x}-", entry.lease.0).as_bytes())).then_some(last)
 }
 
 /// Says which machine holds a lock under this session, once it has done so for a moment: the entries of a lock have no

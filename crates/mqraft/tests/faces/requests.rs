@@ -127,4 +127,6 @@ fn a_late_copy_of_an_unlock_releases_nothing() {
     assert_eq!(ask(&lock("a", 600))["held"], true);
     assert_eq!(ask(&unlock)["repeated"], true);
     assert_eq!(ask(&lock("b", 600))["held"], false);
+    let refused = bench.ask("lock pass --no-wait -- true");
+    refused.expect_failure(1, "held by \"a\"");
 }

@@ -296,7 +296,9 @@ class _State(Generic[Of]):
         ttl: float | None = None,
     ) -> Candidate:
         """Make a candidate of a service, as :meth:`raft_over_mqtt.RaftNode.candidate`."""
-        making = self._inner.candidate(name, machine, priority=priority, failback=failback, permanent=permanent, ttl=ttl)
+        making = self._inner.candidate(
+            name, machine, priority=priority, failback=failback, permanent=permanent, ttl=ttl
+        )
         return Candidate(_wait(making))
 
     def campaign(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use raft_over_mqtt::{Error, Granted, Kv, LeaseId};
+use raft_over_mqtt::{Error, Granted, Kv, LOCK_HOLDERS, LeaseId};
 use serde_json::json;
 
 use crate::context::Context;
@@ -38,7 +38,7 @@ pub(crate) enum LeaseCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Shows a lease: its time left and its keys.
+    /// Shows a lease: its time left, its keys, and the machine that holds a lock under it.
     Show {
         /// The lease.
         lease: u64,
@@ -82,12 +82,21 @@ impl LeaseCommand {
             LeaseCommand::Show { lease, connection } => {
                 let kv = context.kv(connection).await?;
                 let status = kv.lease(LeaseId(lease)).await.map_err(gone(lease))?;
+                let holder = kv.get(format!("{LOCK_HOLDERS}{lease}")).await?;
+                let holder = holder.map(|name| String::from_utf8_lossy(&name.value).into_owned());
                 let time = |ms| Duration::from_millis(ms);
                 output::answer(
                     format,
                     || {
                         let (ttl, left) = (time(status.ttl_ms), time(status.remaining_ms));
-                        format!("ends in {left:?} of {ttl:?}, with {} keys", status.keys)
+                        let of = holder
+                            .as_ref()
+                            .map(|name| format!("; it holds a lock for {name:?}"));
+                        format!(
+                            "ends in {left:?} of {ttl:?}, with {} keys{}",
+                            status.keys,
+                            of.unwrap_or_default()
+                        )
                     },
                     || {
                         json!({
@@ -95,6 +104,7 @@ impl LeaseCommand {
                             "ttl_ms": status.ttl_ms,
                             "remaining_ms": status.remaining_ms,
                             "keys": status.keys,
+                            "holder": holder,
                         })
                     },
                 )?;
