@@ -22,12 +22,14 @@ jobs=${FUZZ_JOBS:-2}
 # None may hang or swallow the machine.
 limits="-timeout=10 -rss_limit_mb=1024 -malloc_limit_mb=512 -max_len=4096"
 
-# libFuzzer is C++.
-../scripts/install-debian.sh c++:g++
 if [ "$seconds" = check ]; then
+  # Nothing is linked, so libFuzzer is not compiled: any file that exists stands for it.
+  export CUSTOM_LIBFUZZER_PATH=$PWD/Cargo.toml
   CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target} RUSTFLAGS="${RUSTFLAGS:-} --cfg fuzzing" cargo check --locked
   exit
 fi
+# libFuzzer is C++.
+../scripts/install-debian.sh c++:g++
 command -v cargo-fuzz >/dev/null || cargo install --locked --debug cargo-fuzz
 
 # What is fuzzed has to be what is shipped, down to the versions of its dependencies.

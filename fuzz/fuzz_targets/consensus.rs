@@ -10,8 +10,8 @@ use fuzz::{Reader, answer, message, sessions};
 use libfuzzer_sys::fuzz_target;
 use raft::{
     ClientId, Command, Configuration, Durable, Effect, Entry, HardState, Index, Input, Message,
-    NodeKey, Options, Payload, Persist, Raft, ReadId, RequestNumber, SessionId, Sessions, Settings,
-    Term, Time,
+    NodeKey, Options, Persist, Raft, ReadId, RequestNumber, SessionId, Sessions, Settings, Term,
+    Time,
 };
 
 const ME: NodeKey = NodeKey(1);
