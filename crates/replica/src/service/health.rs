@@ -22,7 +22,7 @@ const START_INTERVAL: Duration = Duration::from_secs(1);
 /// A timeout that follows the check is so many times as long as the check has lately taken.
 const TIMEOUT_FACTOR: u32 = 3;
 
-/// It grows to this at most, which is also what a check gets that has not passed yet.
+/// It grows to this at most, which is also what a check gets in its start period.
 const SLOWEST: Duration = Duration::from_secs(10);
 
 /// A timer that is so late shows that the whole machine was held up.
@@ -127,6 +127,7 @@ pub struct Tally {
     failures: u32,
     /// A decaying maximum of how long the check took when it passed.
     slowest: Option<Duration>,
+    is_requirement: bool,
     finding: Finding,
 }
 
@@ -138,6 +139,7 @@ impl Tally {
             starts_until: Some(now + rules.start),
             failures: 0,
             slowest: None,
+            is_requirement: false,
             finding: Finding::Pending,
         }
     }
@@ -147,6 +149,7 @@ impl Tally {
         Tally {
             starts_until: None,
             failures: rules.failures.saturating_sub(1),
+            is_requirement: true,
             ..Tally::new(rules, Time(0))
         }
     }
@@ -161,14 +164,18 @@ impl Tally {
         self.failures
     }
 
-    /// How long the next attempt may take.
-    pub fn timeout(&self) -> Duration {
-        let measured = self.slowest.map_or(SLOWEST, |took| {
+    /// How long an attempt that begins `now` may take.
+    pub fn timeout(&self, now: Time) -> Duration {
+        let unmeasured = match self.is_requirement {
+            true => SLOWEST,
+            false => self.starts_until.unwrap_or(now).since(now),
+        };
+        let measured = self.slowest.map_or(unmeasured, |took| {
             let whole_ms = Duration::new(took.as_secs(), took.subsec_millis() * 1_000_000);
-            whole_ms.saturating_mul(TIMEOUT_FACTOR).min(SLOWEST)
+            whole_ms.saturating_mul(TIMEOUT_FACTOR)
         });
         match self.rules.timeout_follows {
-            true => self.rules.timeout.max(measured),
+            true => self.rules.timeout.max(measured.min(SLOWEST)),
             false => self.rules.timeout,
         }
     }
@@ -379,7 +386,7 @@ mod tests {
             tally.passed(ms(20));
             let mut now = at(0) + tally.interval();
             while tally.finding() == &Finding::Passing {
-                now = now + tally.timeout().max(tally.interval());
+                now = now + tally.timeout(now).max(tally.interval());
                 tally.failed("no answer", now);
             }
             assert!(now < at(failover), "{now:?} of {failover}");
@@ -389,18 +396,21 @@ mod tests {
     #[test]
     fn a_default_timeout_follows_a_slow_check_and_one_that_was_set_does_not() {
         let mut tally = Tally::new(rules(), at(0));
-        assert_eq!(tally.timeout(), SLOWEST);
+        assert_eq!(tally.timeout(at(0)), SLOWEST);
+        assert_eq!(tally.timeout(at(88_000)), ms(2_000));
+        assert_eq!(tally.timeout(at(90_000)), ms(500));
+        assert_eq!(Tally::of_requirement(rules()).timeout(at(90_000)), SLOWEST);
         tally.passed(ms(700));
-        assert_eq!(tally.timeout(), ms(2_100));
+        assert_eq!(tally.timeout(at(0)), ms(2_100));
         tally.passed(ms(9_000));
-        assert_eq!(tally.timeout(), SLOWEST);
+        assert_eq!(tally.timeout(at(0)), SLOWEST);
         (0..20).for_each(|_| tally.passed(ms(5)));
-        assert_eq!(tally.timeout(), ms(500));
+        assert_eq!(tally.timeout(at(0)), ms(500));
         let set = CheckRules {
             timeout_follows: false,
             ..rules()
         };
-        assert_eq!(Tally::new(set, at(0)).timeout(), ms(500));
+        assert_eq!(Tally::new(set, at(0)).timeout(at(0)), ms(500));
     }
 
     #[test]

@@ -101,7 +101,7 @@ impl Counter {
     async fn poll(mut self, mut probe: Probe) {
         loop {
             let began = Instant::now();
-            match probe.attempt(self.tally.timeout()).await {
+            match probe.attempt(self.tally.timeout(now())).await {
                 Ok(()) => self.passed(began.elapsed()).await,
                 Err(why) => self.failed(&why).await,
             }
