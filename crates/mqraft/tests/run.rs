@@ -209,6 +209,30 @@ fn renewals_keep_it_running() {
     );
 }
 
+/// The watchdog took so long to come up that its first limits are over, and a renewal waits behind the order to start.
+#[test]
+fn a_slow_watchdog_starts_under_the_newest_limits() {
+    let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
+    let mut late = Command::new("sh");
+    late.args(["-c", "kill -STOP $$; exec \"$0\" __watchdog -- sleep 600"]);
+    let late = late
+        .arg(env!("CARGO_BIN_EXE_mqraft"))
+        .stdin(OwnedFd::from(theirs));
+    let mut watchdog = Watchdog {
+        child: late.spawn().expect("it starts"),
+        control: Some(ours),
+        dir: temp_dir(),
+    };
+    let pid = Pid::from_child(&watchdog.child);
+    let stat = format!("/proc/{pid}/stat");
+    eventually!(|| fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T ")));
+    watchdog.limits(0, 0);
+    watchdog.order(5, 0, 0);
+    watchdog.limits(LONG, LONG);
+    kill_process(pid, Signal::CONT).expect("it is there");
+    watchdog.expect_started();
+}
+
 /// kill -9 of mqraft.
 #[test]
 fn when_mqraft_dies_everything_is_killed_at_once() {

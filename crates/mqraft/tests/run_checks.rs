@@ -342,4 +342,6 @@ fn a_check_that_cannot_work_is_refused() {
         let answer = bench.ask(&format!("run {flags} -- true"));
         answer.expect_exit(2).stderr.assert_contains(remedy);
     }
+    let answer = bench.ask("run --check notify --container none");
+    answer.expect_failure(2, "does not report to mqraft");
 }

@@ -168,6 +168,7 @@ impl RunArgs {
             .as_ref()
             .map(|time| raft_over_mqtt::Failover::new(time.0));
         candidacy.has_check = self.checks.checks_program();
+        let checks = self.checks.resolve(layer, self.kind.is_outside())?;
         Ok(Settings {
             claim: Wanted::Election,
             name: self.name,
@@ -180,7 +181,7 @@ impl RunArgs {
             blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(&self.kind),
             kind: self.kind,
             candidacy: Some(candidacy),
-            checks: self.checks.resolve(layer)?,
+            checks,
             failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
             grace: self.grace.map(|grace| grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),

@@ -12,9 +12,9 @@ use crate::worker::{Work, judge};
 /// How many faults last at once, at most.
 const MAX_LASTING: usize = 3;
 
-/// How long a service may take to work again. Most of it is for a service that has failed on every machine, and waits
-/// before it tries one of them again.
-const RECOVERY: Duration = Duration::from_secs(90);
+/// How long a service may take to work again. Most of it is for a service that has failed on every machine: one of them
+/// is tried again after a minute, or after two if it has failed twice in this outage.
+const RECOVERY: Duration = Duration::from_secs(135);
 
 /// A program that has worked for so long counts as working.
 const STEADY: Duration = Duration::from_millis(150);

@@ -3,6 +3,7 @@
 //! A machine on which the program kept failing cannot know that it has been repaired, short of running the program. So
 //! it becomes worth a try in two ways: once the program has worked elsewhere, which shows that the fault was the
 //! machine's; and after a pause that doubles with each failed try, so that a program that fails everywhere stays put.
+//! Failures of earlier outages delay only its failback, not its help for a service that is down.
 
 use std::time::Duration;
 
@@ -42,6 +43,10 @@ pub(super) struct Failures {
     /// How often the machine has given way without a good run in between.
     gave_way: u32,
     fit_at: Option<Time>,
+    /// How often it has given way since the program last worked on any machine.
+    in_vain: u32,
+    /// When it takes over again from a machine that fails too.
+    retry_at: Option<Time>,
 }
 
 impl Failures {
@@ -50,6 +55,7 @@ impl Failures {
         self.total += 1;
         self.in_a_row = self.in_a_row.saturating_add(1);
         self.why = Some(one_line(why));
+        self.retry_at = None;
         self.fit_at = None;
         if run < STARTED_WELL {
             self.longest_run = self.longest_run.max(run);
@@ -76,6 +82,10 @@ impl Failures {
                 self.gave_way = self.gave_way.saturating_add(1);
             }
         }
+        if self.fitness == Fitness::Failed && self.retry_at.is_none() {
+            self.retry_at = Some(now + FIRST_PAUSE * (1 << self.in_vain.min(DOUBLINGS)));
+            self.in_vain = self.in_vain.saturating_add(1);
+        }
     }
 
     /// The program has stepped down: others are to come first for a while.
@@ -87,6 +97,7 @@ impl Failures {
     /// The program has worked on this machine since then. Returns when to call again.
     pub(super) fn works_here(&mut self, since: Time, now: Time) -> Option<Time> {
         if now >= since + self.proof() {
+            self.in_vain = 0;
             self.forgive();
         }
         if now >= since + STARTED_WELL {
@@ -102,12 +113,20 @@ impl Failures {
         if self.fit_at.is_some_and(|at| now >= at) {
             self.forgive();
         }
+        let retry_at = self.retry_at.filter(|_| self.fitness == Fitness::Failed);
+        if retry_at.is_some_and(|at| now >= at) {
+            self.fitness = Fitness::Doubtful;
+        }
         let proved = works_since.map(|since| since + self.proof());
+        if self.why.is_some() && proved.is_some_and(|at| now >= at) {
+            self.in_vain = 0;
+        }
         if self.fitness == Fitness::Failed && proved.is_some_and(|at| now >= at) {
             self.fitness = Fitness::Doubtful;
         }
         let proved = proved.filter(|_| self.fitness == Fitness::Failed);
-        proved.into_iter().chain(self.fit_at).min()
+        let retry_at = retry_at.filter(|_| self.fitness == Fitness::Failed);
+        proved.into_iter().chain(self.fit_at).chain(retry_at).min()
     }
 
     /// Makes the machine fit. The length of its next pause stays.
@@ -115,8 +134,15 @@ impl Failures {
         *self = Failures {
             total: self.total,
             gave_way: self.gave_way,
+            in_vain: self.in_vain,
             ..Failures::default()
         };
+    }
+
+    /// Makes the machine fit after a repair: its next failure is the first of a new outage.
+    pub(super) fn repaired(&mut self) {
+        self.in_vain = 0;
+        self.forgive();
     }
 
     fn proof(&self) -> Duration {

@@ -170,12 +170,11 @@ impl Tally {
             true => SLOWEST,
             false => self.starts_until.unwrap_or(now).since(now),
         };
-        let measured = self.slowest.map_or(unmeasured, |took| {
-            let whole_ms = Duration::new(took.as_secs(), took.subsec_millis() * 1_000_000);
-            whole_ms.saturating_mul(TIMEOUT_FACTOR)
-        });
+        let measured = self.slowest.map(|took| took.saturating_mul(TIMEOUT_FACTOR));
+        let measured = measured.unwrap_or(unmeasured).min(SLOWEST);
+        let whole_ms = Duration::new(measured.as_secs(), measured.subsec_millis() * 1_000_000);
         match self.rules.timeout_follows {
-            true => self.rules.timeout.max(measured.min(SLOWEST)),
+            true => self.rules.timeout.max(whole_ms),
             false => self.rules.timeout,
         }
     }

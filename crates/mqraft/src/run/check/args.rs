@@ -89,8 +89,14 @@ impl CheckArgs {
         !self.check.is_empty()
     }
 
-    /// Completes the flags with defaults, and refuses checks that can never pass.
-    pub(crate) fn resolve(&self, layer: &Layer) -> Result<Checks, Failure> {
+    /// Completes the flags with defaults, and refuses checks that can never pass. `is_outside`: the program is a unit or
+    /// a container.
+    pub(crate) fn resolve(&self, layer: &Layer, is_outside: bool) -> Result<Checks, Failure> {
+        if is_outside && self.check.contains(&Spec::Notify) {
+            return Err(Failure::usage(
+                "--check notify: a unit or a container does not report to mqraft; use another kind of check, or WatchdogSec= in the unit",
+            ));
+        }
         if self.requires.contains(&Spec::Notify) {
             return Err(Failure::usage(
                 "--requires notify: a standby runs no program that could report; write --check notify",
@@ -103,7 +109,7 @@ impl CheckArgs {
         Ok(Checks {
             of_program: resolve("--check", &self.check)?,
             of_machine: resolve("--requires", &self.requires)?,
-            hears_program: true,
+            hears_program: !is_outside,
         })
     }
 

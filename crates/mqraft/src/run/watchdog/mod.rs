@@ -123,7 +123,14 @@ impl Watchdog {
     fn watch(mut self) {
         loop {
             // Orders first: a renewal that arrived while this process was held up still counts.
-            for order in self.control.orders() {
+            let mut orders = self.control.orders().into_iter().peekable();
+            while let Some(order) = orders.next() {
+                // Also for a start: on a slow machine the first limits are over before this process is up.
+                let is_renewal =
+                    |next: &Order| matches!((order, next), (Order::Start, Order::Limits(_)));
+                while let Some(renewal) = orders.next_if(is_renewal) {
+                    self.obey(renewal);
+                }
                 self.obey(order);
             }
             self.watch_program();

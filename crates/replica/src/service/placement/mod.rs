@@ -166,7 +166,7 @@ impl Placement {
     /// Declares the machine unfit for this reason, or with `None` fit again, which also forgives its failures.
     pub fn set_unfit(&mut self, why: Option<&str>) {
         if self.unfit.is_some() && why.is_none() {
-            self.failures.forgive();
+            self.failures.repaired();
         }
         self.unfit = why.map(one_line);
     }
@@ -367,7 +367,7 @@ impl Placement {
         let before = self.order_revision.replace(view.order_revision);
         if before.is_some_and(|before| before != view.order_revision) {
             // An operator who gives an order has seen to the machines.
-            self.failures.forgive();
+            self.failures.repaired();
             self.has_new_order = true;
         }
         let queued = view

@@ -298,6 +298,22 @@ fn a_machine_that_failed_is_tried_again_once_the_program_has_worked_elsewhere_bu
 }
 
 #[test]
+fn failures_of_earlier_outages_do_not_prolong_the_next() {
+    let mut plant = Plant::default();
+    plant.boot("a", preferred(Some(SECOND)));
+    plant.boot("b", |_| {});
+    plant.run(SETTLE);
+    plant.crash("a", 3, Duration::ZERO);
+    plant.run(65 * SECOND);
+    plant.crash("a", 3, Duration::ZERO);
+    plant.crash("b", 3, Duration::ZERO);
+    plant.run(55 * SECOND);
+    assert_eq!(plant.starts, "abab");
+    plant.run(10 * SECOND);
+    assert_eq!(plant.starts, "ababa");
+}
+
+#[test]
 fn a_program_that_has_recovered_is_not_moved_to_a_standby_that_comes_later() {
     let mut plant = Plant::of(&["a"]);
     plant.crash("a", 3, Duration::ZERO);
