@@ -8,6 +8,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::io::Errno;
 use rustix::process::{
@@ -29,6 +30,12 @@ pub(crate) struct Process {
     pub(crate) session: Option<Pid>,
     /// In clock ticks since the boot: tells this process from a later one with the same pid.
     started: u64,
+}
+
+/// The children that work for this process and are no part of the program. Each is listed until it is reaped.
+pub(crate) fn helpers() -> MutexGuard<'static, Vec<Pid>> {
+    static HELPERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+    HELPERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Makes every orphan below this process its child.
@@ -167,7 +174,9 @@ pub(crate) fn any_exited() -> bool {
 /// Reaps a child and returns its exit code; `None` if the child has not ended.
 pub(crate) fn reap(pid: Pid) -> Option<u8> {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
-    Some(code(&waitid(WaitId::Pid(pid), options).ok()??))
+    let status = waitid(WaitId::Pid(pid), options).ok()??;
+    helpers().retain(|helper| *helper != pid);
+    Some(code(&status))
 }
 
 /// Reaps the children that have ended, but for those to `keep`, and returns their pids. As process 1 of a

@@ -286,6 +286,7 @@ impl Guarded {
     fn kill_orphans(&self) -> io::Result<usize> {
         let mut orphans = family::children()?;
         orphans.retain(|child| !self.strangers.contains(&child.pid));
+        orphans.retain(|child| !family::helpers().contains(&child.pid));
         family::kill_with_descendants(&orphans);
         for orphan in &orphans {
             family::reap(orphan.pid);

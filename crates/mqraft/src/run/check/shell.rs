@@ -6,10 +6,12 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::Pid;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
 use super::helper::CHECK;
+use crate::run::family;
 use crate::run::watchdog::OWN_PROGRAM;
 use crate::service::VARIABLES;
 
@@ -38,7 +40,7 @@ impl Shell {
     /// Runs the command once. The error is the reason for the failure.
     pub(super) async fn attempt(&mut self, timeout: Duration) -> Result<(), String> {
         let mut answer = self.ask(timeout).await;
-        // A helper that was killed, as with the orphans of a lost watchdog, says nothing of the program.
+        // A helper that was killed says nothing of the program.
         if answer.is_err() {
             answer = self.ask(timeout).await;
         }
@@ -74,7 +76,7 @@ impl Shell {
         for variable in VARIABLES {
             helper.env_remove(variable);
         }
-        helper
+        let helper = helper
             .arg0("mqraft")
             .args([CHECK, "--", &self.line])
             .envs(self.environment.iter().cloned())
@@ -83,6 +85,7 @@ impl Shell {
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
             .spawn()?;
+        family::helpers().push(Pid::from_child(&helper));
         UnixStream::from_std(ours)
     }
 }
