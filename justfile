@@ -96,6 +96,19 @@ bench-volume:
 bench-traffic seconds="60":
     cargo bench -p mqraft --bench spine -- traffic --rounds {{seconds}}
 
+# A service beside keepalived, for seven faults (root; not optimised; BENCH_PROGRAM names a program that is built already).
+bench-keepalived rounds="10" *args="":
+    scripts/install-debian.sh keepalived:keepalived mosquitto:mosquitto ip:iproute2
+    cargo bench --profile dev -p mqraft --bench spine -- keepalived --rounds {{rounds}} {{args}}
+
+# A service with `--failover 2s` and a check for so many minutes: fails if it is restarted or moved (root).
+bench-steady minutes="60":
+    cargo bench --profile dev -p mqraft --bench spine -- steady --rounds {{minutes}}
+
+# Bytes a month at the interface of idle machines with `--failover 2m`, from so many seconds (root).
+bench-metered seconds="900":
+    cargo bench --profile dev -p mqraft --bench spine -- metered --rounds {{seconds}}
+
 # So many observers on one Mosquitto: their arrival, a quiet minute, kills, a restart of the broker.
 bench-presence observers="10000":
     cargo bench -p mqraft --bench spine -- presence --rounds {{observers}}

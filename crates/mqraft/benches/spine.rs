@@ -14,6 +14,9 @@
 //! | `brokers` | one of two brokers is killed: how long nothing is committed |
 //! | `volume` | bytes that the leader sends for each byte committed |
 //! | `traffic` | packets a second of thirty idle nodes |
+//! | `keepalived` | a service beside keepalived, fault by fault: exit code 1 if it is slower than promised, or runs twice |
+//! | `steady` | a service with `--failover 2s` for `--rounds` minutes: exit code 1 if it is restarted or moved |
+//! | `metered` | bytes a month of idle machines with `--failover 2m`: exit code 1 above 150 MB |
 //! | `presence` | `--rounds` observers arrive, idle, die, and outlast a restart of the broker |
 //! | `idle` | the cost of an idle node |
 //! | `size` | memory, restarts, snapshots, watches, leases, observers: at the usual size and at ten times it |
@@ -40,6 +43,7 @@ mod jetstream;
 mod peer;
 mod presence;
 mod product;
+mod service;
 mod setup;
 mod silence;
 mod size;
@@ -75,6 +79,15 @@ fn main() -> ExitCode {
         "brokers" => brokers::print(dir.path(), rounds.unwrap_or(20)),
         "volume" => volume::print(),
         "traffic" => traffic::print(dir.path(), rounds.unwrap_or(60)),
+        "keepalived" => {
+            return service::keepalived::run(
+                dir.path(),
+                rounds.unwrap_or(10),
+                after(&words, "--only"),
+            );
+        }
+        "steady" => return service::steady::run(dir.path(), rounds.unwrap_or(60)),
+        "metered" => return service::metered::run(dir.path(), rounds.unwrap_or(900)),
         "presence" => presence::print(dir.path(), rounds.unwrap_or(10_000)),
         "idle" => idle::print(dir.path()),
         "size" => size::print(dir.path(), rounds.unwrap_or(3), after(&words, "--only")),

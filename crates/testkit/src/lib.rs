@@ -16,6 +16,7 @@
 
 mod certificates;
 mod hosts;
+mod lan;
 mod legacy;
 mod mosquitto;
 mod namespace;
@@ -34,6 +35,7 @@ mod wait;
 pub use certificates::{Certificates, KeyPair};
 pub use fastrand::Rng;
 pub use hosts::rerun_with_hosts;
+pub use lan::Lan;
 pub use legacy::{DEFAULT_METRIC, LegacyNode, LegacyProcess, LegacyState};
 pub use mosquitto::{Builder, Mosquitto, mosquitto_available, mosquitto_or_skip};
 pub use namespace::Namespace;

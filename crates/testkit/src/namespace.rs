@@ -9,7 +9,7 @@ const LOCKS: &str = "/run/mqraft-tests";
 
 /// A network of its own with one link to ours, removed on drop.
 pub struct Namespace {
-    name: String,
+    pub(crate) name: String,
     number: u8,
     /// Reserves `number`. The kernel releases the lock when the process ends, also by SIGKILL.
     _lock: File,
@@ -104,7 +104,7 @@ fn reserve_number() -> Result<(u8, File), String> {
     Err("all 255 are in use".to_owned())
 }
 
-fn ip(words: &str) -> Result<(), String> {
+pub(crate) fn ip(words: &str) -> Result<(), String> {
     let done = Command::new("ip").args(words.split_whitespace()).output();
     let done = done.map_err(|error| format!("ip: {error}"))?;
     if done.status.success() {

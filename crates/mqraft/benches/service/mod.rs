@@ -1,0 +1,26 @@
+//! A service on machines in network namespaces: its failovers, its steadiness and its traffic.
+
+pub(crate) mod keepalived;
+pub(crate) mod metered;
+mod site;
+pub(crate) mod steady;
+mod work;
+
+use std::process::ExitCode;
+
+/// Prints the promises that were not kept, and fails if there is one.
+fn verdict(broken: &[String]) -> ExitCode {
+    for promise in broken {
+        println!("FAILED: {promise}");
+    }
+    match broken.is_empty() {
+        true => ExitCode::SUCCESS,
+        false => ExitCode::FAILURE,
+    }
+}
+
+/// The machine's load of the last minute.
+fn load() -> String {
+    let loads = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    loads.split(' ').next().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,120 @@
+//! Machines on one Ethernet switch, each a network namespace. Machine 0 holds the switch.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::namespace::{Namespace, ip};
+
+/// The machines and their switch. Dropping it ends their processes.
+pub struct Lan {
+    machines: Vec<Namespace>,
+}
+
+impl Lan {
+    /// The name of the interface on each machine but 0.
+    pub const INTERFACE: &str = "eth0";
+
+    /// Machine 0 and so many others.
+    ///
+    /// # Errors
+    ///
+    /// As [`Namespace::create`], and where the kernel has no bridges.
+    pub fn create(others: usize) -> Result<Lan, String> {
+        let machines = (0..=others).map(|_| Namespace::create());
+        let lan = Lan {
+            machines: machines.collect::<Result<_, _>>()?,
+        };
+        let (switch, eth) = (&lan.machines[0].name, Lan::INTERFACE);
+        // Without IPv6 addresses and snooping, no machine sends anything by itself but ARP.
+        ip(&format!(
+            "-n {switch} link add switch type bridge mcast_snooping 0"
+        ))?;
+        ip(&format!("-n {switch} link set switch addrgenmode none"))?;
+        ip(&format!(
+            "-n {switch} address add {}/24 dev switch",
+            Lan::address(0)
+        ))?;
+        ip(&format!("-n {switch} link set switch up"))?;
+        for (number, Namespace { name, .. }) in lan.machines.iter().enumerate().skip(1) {
+            [
+                format!("-n {switch} link add port{number} type veth peer name {eth} netns {name}"),
+                format!("-n {switch} link set port{number} addrgenmode none"),
+                format!("-n {switch} link set port{number} master switch up"),
+                format!("-n {name} link set {eth} addrgenmode none"),
+                format!(
+                    "-n {name} address add {}/24 dev {eth}",
+                    Lan::address(number)
+                ),
+                format!("-n {name} link set {eth} up"),
+            ]
+            .iter()
+            .try_for_each(|words| ip(words))?;
+        }
+        Ok(lan)
+    }
+
+    /// The address of a machine, which only the others reach.
+    pub fn address(machine: usize) -> String {
+        format!("10.214.0.{}", machine + 1)
+    }
+
+    /// A command that runs on a machine, without the caller's settings of `mqraft`.
+    pub fn command(&self, machine: usize, program: impl AsRef<Path>) -> Command {
+        let [ip, words @ ..] = self.machines[machine].prefix();
+        let mut command = Command::new(ip);
+        command.args(words).arg(program.as_ref()).env_clear();
+        command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+        command
+    }
+
+    /// Nothing passes to or from a machine any more, and its link stays up.
+    ///
+    /// # Panics
+    ///
+    /// If that cannot be done.
+    pub fn cut(&self, machine: usize) {
+        let switch = &self.machines[0].name;
+        ip(&format!("-n {switch} link set port{machine} nomaster")).expect("the cut");
+    }
+
+    /// The machine's processes end, and no other machine is told.
+    pub fn power_off(&self, machine: usize) {
+        self.cut(machine);
+        self.kill_all(machine);
+    }
+
+    /// The bytes that a machine's interface has sent and received, with all headers.
+    ///
+    /// # Panics
+    ///
+    /// For machine 0.
+    pub fn bytes(&self, machine: usize) -> u64 {
+        let counter = |name| format!("/sys/class/net/{}/statistics/{name}", Lan::INTERFACE);
+        let mut cat = self.command(machine, "cat");
+        let read = cat.args(["rx_bytes", "tx_bytes"].map(counter)).output();
+        let read = read.expect("ip runs");
+        assert!(read.status.success(), "{read:?}");
+        let counts = String::from_utf8_lossy(&read.stdout).into_owned();
+        counts
+            .lines()
+            .map(|count| count.parse::<u64>().expect("a count"))
+            .sum()
+    }
+
+    /// Stops all processes before it kills any, so that none reacts to the end of another.
+    fn kill_all(&self, machine: usize) {
+        const KILL_ALL: &str = r#"for _ in 1 2 3 4 5; do
+            pids=$(ip netns pids "$0"); [ -n "$pids" ] || break; kill -STOP $pids; kill -KILL $pids
+        done"#;
+        let name = &self.machines[machine].name;
+        let _ = Command::new("sh").args(["-c", KILL_ALL, name]).output();
+    }
+}
+
+impl Drop for Lan {
+    fn drop(&mut self) {
+        (0..self.machines.len())
+            .rev()
+            .for_each(|machine| self.kill_all(machine));
+    }
+}
