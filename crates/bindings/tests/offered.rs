@@ -192,6 +192,7 @@ connection.rs check_files         - it is done at each start
 connection.rs load_certificates   certificate
 connection.rs tls                 ca
 connection.rs keep_alive          keepAlive
+connection.rs failover            failover
 connection.rs version             mqttVersion
 connection.rs alpn                alpn
 connection.rs trust_broker        trustBroker

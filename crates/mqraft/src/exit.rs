@@ -31,6 +31,12 @@ pub(crate) enum Exit {
     Stopped = 7,
 }
 
+impl From<raft_over_mqtt::FailoverError> for Failure {
+    fn from(error: raft_over_mqtt::FailoverError) -> Failure {
+        Failure::usage(format!("--failover: {error}"))
+    }
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)

@@ -102,6 +102,8 @@ pub struct Options {
     /// How long a broker may be silent, although probed, before the session is given up. `None`,
     /// the default, means `keep_alive`. At least [`MIN_PROGRESS_TIMEOUT`].
     pub progress_timeout: Option<Duration>,
+    /// How long the answer to a ping may take, if that is to be less than half of the progress timeout.
+    pub ping_timeout: Option<Duration>,
     /// From the first packet of a connection attempt to the last SUBACK. Default 5 s.
     pub connect_timeout: Duration,
     /// How long looking up the broker's name may take before that. Default 30 s: a system whose first name server is
@@ -190,6 +192,7 @@ impl Options {
             version: Version::Auto,
             keep_alive: Duration::from_secs(5),
             progress_timeout: None,
+            ping_timeout: None,
             connect_timeout: Duration::from_secs(5),
             lookup_timeout: Duration::from_secs(30),
             max_packet: 256 * 1024,

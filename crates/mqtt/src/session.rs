@@ -877,6 +877,7 @@ const WAITING_FOR_CONNACK: &str = "waiting for CONNACK";
 /// When the broker last sent something, and when this session last did.
 struct ProgressClock {
     progress_timeout: Duration,
+    ping_timeout: Duration,
     /// `None` if the broker wants no keep-alive.
     keep_alive: Option<Duration>,
     heard: Instant,
@@ -896,6 +897,7 @@ impl ProgressClock {
         let now = Instant::now();
         Self {
             progress_timeout: options.effective_progress_timeout(),
+            ping_timeout: options.ping_timeout.unwrap_or(Duration::MAX),
             keep_alive: Some(Duration::from_secs(u64::from(options.keep_alive_secs()))),
             heard: now,
             spoke: now,
@@ -922,7 +924,7 @@ impl ProgressClock {
         let now = Instant::now();
         if !blocked {
             match self.probed {
-                Some(probed) if now >= probed + self.patience() => {
+                Some(probed) if now >= probed + self.patience().min(self.ping_timeout) => {
                     return Progress::Stalled(now - self.heard);
                 }
                 None if now >= self.heard + self.patience() => {
@@ -943,7 +945,7 @@ impl ProgressClock {
     /// it and does not touch the timer.
     fn next_check(&self, blocked: bool) -> Instant {
         let progress = match self.probed {
-            Some(probed) => probed + self.patience(),
+            Some(probed) => probed + self.patience().min(self.ping_timeout),
             None if blocked => Instant::now() + self.patience(),
             None => self.heard + self.patience(),
         };

@@ -263,6 +263,12 @@ pub enum ErrorKind {
     Unexpected,
 }
 
+impl From<replica::FailoverError> for Error {
+    fn from(error: replica::FailoverError) -> Error {
+        Error::Timing(error.to_string())
+    }
+}
+
 impl Error {
     /// The class of this error.
     pub fn kind(&self) -> ErrorKind {

@@ -61,7 +61,6 @@ mod clock;
 mod cluster;
 pub mod doctor;
 mod error;
-mod failover;
 mod files;
 mod handle;
 mod integrations;
@@ -85,7 +84,6 @@ pub use clock::{nap, now, sleep_until};
 pub use cluster::{Cluster, Leader};
 pub use doctor::probe::{Probe, Probed};
 pub use error::{Error, ErrorKind, KeyFileError, Result};
-pub use failover::Failover;
 pub use files::archive::{
     NewCluster, Recovery, is_unused_data_dir, read_snapshot, recover, replace_file,
     restore_snapshot, write_snapshot,
@@ -117,12 +115,12 @@ pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
-    ClusterKey, Comparison, Condition, Formation, FoundError, HandOver, Incarnation, KeyError,
-    KeyEvent, KeyRange, KeyRing, KeyValue, LEGACY_ROLE, LeaseGrant, LeaseId, LeaseStatus, Member,
-    MemberOperation, Members, Metric, MetricError, Name, NameError, NodeStatus, OtherPrefixError,
-    PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading, RequestError, SavedError,
-    SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target, TopicLengthError,
-    Transacted, Transaction, Value, Write, WriteAccess, Written,
+    ClusterKey, Comparison, Condition, Failover, FailoverError, Formation, FoundError, HandOver,
+    Incarnation, KeyError, KeyEvent, KeyRange, KeyRing, KeyValue, LEGACY_ROLE, LeaseGrant, LeaseId,
+    LeaseStatus, Member, MemberOperation, Members, Metric, MetricError, Name, NameError,
+    NodeStatus, OtherPrefixError, PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading,
+    RequestError, SavedError, SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target,
+    TopicLengthError, Transacted, Transaction, Value, Write, WriteAccess, Written,
 };
 pub use replica::{
     Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,

@@ -134,7 +134,31 @@ const FITTED_LEASES_MS: std::ops::RangeInclusive<u32> = 2 * LEASE_STEP_MS..=64 *
 /// How many round trips between voters such a lease lasts.
 const LEASE_ROUND_TRIPS: u32 = 4;
 
+/// A lease that follows from a failover time leaves this remainder, in milliseconds, as none does that is fitted to the
+/// link or that an operator would choose.
+const FAILOVER_STEP_MS: u32 = 50;
+const FAILOVER_REMAINDER_MS: u32 = 37;
+
 impl Settings {
+    /// The longest lease up to `most` that is known to follow from a failover time.
+    pub fn failover_lease(most: Duration) -> Duration {
+        let most = u32::try_from(most.as_millis()).unwrap_or(u32::MAX);
+        let steps = most.saturating_sub(FAILOVER_REMAINDER_MS) / FAILOVER_STEP_MS;
+        Duration::from_millis(u64::from(steps * FAILOVER_STEP_MS + FAILOVER_REMAINDER_MS))
+    }
+
+    /// Whether the lease is one that [`Settings::failover_lease`] gives.
+    pub fn has_failover_lease(self) -> bool {
+        self.lease_ms % FAILOVER_STEP_MS == FAILOVER_REMAINDER_MS
+    }
+
+    /// The same settings with another lease.
+    #[must_use]
+    pub fn with_lease(self, lease: Duration) -> Settings {
+        let lease_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
+        Settings { lease_ms, ..self }
+    }
+
     /// Whether every one of them is within its range.
     pub fn are_valid(self) -> bool {
         (10..=600_000).contains(&self.lease_ms) && self.drift_ppm < 100_000

@@ -21,7 +21,7 @@ use crate::effect::{ChangeRefusal, Effect, Refusal, Rejection};
 use crate::entry::{Command, Entry, Payload};
 use crate::id::{ChangeId, Index, LeaseEpoch, NodeKey, Round, StreamId, Time};
 use crate::message::{Acknowledge, Append, Body};
-use crate::raft::{Raft, State};
+use crate::raft::{Options, Raft, State};
 use crate::reads::Read;
 use crate::round_trip::RoundTrip;
 use crate::transfer::Transfer;
@@ -32,8 +32,8 @@ const MAX_ROUNDS: usize = 4_096;
 /// The shortest time between two heartbeats.
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The leader waits for the answers to a heartbeat for at least the heartbeat interval divided by this. Then
-/// it asks all voters.
+/// The leader waits for the answers to a heartbeat for at least the heartbeat interval divided by this, or
+/// the rest of the election timeout if that is shorter. Then it asks all voters.
 const HEARTBEAT_PATIENCE: u32 = 4;
 
 /// A learner that has answered this leader is asked with one of so many heartbeats. Nothing waits for its answer.
@@ -310,6 +310,21 @@ impl Raft {
         self.schedule_probe();
     }
 
+    /// Broadcasts the round of a read. After a long silence it stands in for a rare heartbeat, and costs as little.
+    pub(crate) fn broadcast_read_round(&mut self) {
+        let interval = self.heartbeat_interval();
+        let is_rare = self.options.follows_lease && interval >= Options::RARE_HEARTBEATS;
+        let was_idle = matches!(&self.state, State::Leader(leadership)
+            if leadership.heartbeat_at < self.now + interval / 2);
+        match (is_rare && was_idle)
+            .then(|| self.quorum_in_turn())
+            .flatten()
+        {
+            Some(members) => self.broadcast_question(members),
+            None => self.broadcast_round(),
+        }
+    }
+
     /// The members that are to answer the next heartbeat: as many of the answering voters as make a quorum
     /// with this node, those first that were asked longest ago; all silent voters; the learner whose turn it
     /// is, those that owe an answer, and those that are to vote. `None` if all voters are to answer, because more
@@ -318,10 +333,18 @@ impl Raft {
         let State::Leader(leadership) = &self.state else {
             return None;
         };
+        self.quorum_in_turn()
+            .filter(|_| !leadership.waits_for_quorum())
+    }
+
+    /// The same, whatever waits for a quorum already.
+    fn quorum_in_turn(&self) -> Option<Vec<NodeKey>> {
+        let State::Leader(leadership) = &self.state else {
+            return None;
+        };
         let configuration = self.configuration();
         let is_busy = configuration.is_joint()
             || leadership.transfer.is_some()
-            || leadership.waits_for_quorum()
             || self.commit_index < leadership.sent;
         if is_busy {
             return None;
@@ -455,7 +478,7 @@ impl Raft {
 
     /// No longer than two fifths of the lease, so that a lost heartbeat does not end it; but not
     /// without pause, whatever lease the configuration names.
-    fn heartbeat_interval(&self) -> Duration {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.options
             .heartbeat_interval
             .min(self.lease_claim() * 2 / 5)
@@ -641,6 +664,7 @@ impl Raft {
     /// the end as rarely as it sends heartbeats.
     pub(crate) fn schedule_probe(&mut self) {
         let (now, min, max) = (self.now, self.options.min_probe, self.heartbeat_interval());
+        let timeout = self.election_timeout();
         let State::Leader(leadership) = &mut self.state else {
             return;
         };
@@ -648,7 +672,7 @@ impl Raft {
         let min = if is_urgent {
             min
         } else {
-            max / HEARTBEAT_PATIENCE
+            max.min(timeout.saturating_sub(max).max(timeout / 8)) / HEARTBEAT_PATIENCE
         };
         let overdue = leadership.round_trip.overdue_after().max(min);
         let wait = overdue

@@ -10,7 +10,7 @@ impl Raft {
     // While settings change, the leader does not know which of them its successor will use. So it claims the
     // shortest lease of them, and waits out the longest.
 
-    fn possible_settings(&self) -> impl Iterator<Item = Settings> {
+    pub(crate) fn possible_settings(&self) -> impl Iterator<Item = Settings> {
         self.possible_configurations()
             .map(|configuration| configuration.settings)
     }

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::configuration::Settings;
 use crate::effect::Effect;
 use crate::id::{NodeKey, PersistSeq, Term, Time};
 use crate::raft::{Raft, State};
@@ -73,7 +74,7 @@ impl Raft {
     /// The election timeout in force: the configured one, or more where
     /// [`Options::follows_link`](crate::Options::follows_link) is set and the link is slow.
     pub fn election_timeout(&self) -> Duration {
-        let configured = self.options.election_timeout;
+        let configured = self.least_election_timeout();
         if !self.options.follows_link {
             return configured;
         }
@@ -96,6 +97,19 @@ impl Raft {
             true => timeout.max(longest),
             false => timeout,
         }
+    }
+
+    /// The election timeout on a fast link. Among nodes with other failover times, or none, it is theirs.
+    fn least_election_timeout(&self) -> Duration {
+        let own = self.options.election_timeout;
+        if !self.options.follows_lease {
+            return own;
+        }
+        let under = |settings: Settings| match settings.has_automatic_lease() {
+            true => Settings::default().lease(),
+            false => own.min(settings.lease()),
+        };
+        self.possible_settings().map(under).max().unwrap_or(own)
     }
 
     /// How long one member may take to answer before it counts as silent.
@@ -209,7 +223,12 @@ impl Raft {
 
     /// From when on a silence that began at `since` is a reason to measure the link; `None` if it never is.
     pub(crate) fn probe_due_at(&self, since: Time) -> Option<Time> {
-        let due = since + self.election_timeout() * 3 / 4;
+        let timeout = self.election_timeout();
+        let after_heartbeat = match self.options.follows_lease {
+            true => (timeout + self.heartbeat_interval()) / 2,
+            false => Duration::ZERO,
+        };
+        let due = since + after_heartbeat.max(timeout * 3 / 4);
         let is_probed = self.pace.probed_at.is_some_and(|at| at >= due);
         self.next_probe_at()
             .filter(|_| !is_probed)

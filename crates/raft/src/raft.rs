@@ -31,6 +31,9 @@ pub struct Options {
     /// Whether `election_timeout` is only the least: time limits then grow with the measured round trip and sync
     /// time. Off by default; on for a node whose user has set no election timeout.
     pub follows_link: bool,
+    /// Whether `election_timeout` yields to the cluster's lease, which tells how often the leader is heard. Off by
+    /// default; on for a node whose timing follows from a failover time.
+    pub follows_lease: bool,
     /// How long a leader stays silent at most. Below half of `election_timeout`, so that one lost
     /// publish deposes no leader; a leader never exceeds two fifths of the lease either.
     pub heartbeat_interval: Duration,
@@ -68,6 +71,9 @@ pub struct Options {
 }
 
 impl Options {
+    /// From this interval on, a cluster that follows a failover time saves messages at the price of some latency.
+    pub const RARE_HEARTBEATS: Duration = Duration::from_secs(4);
+
     /// The heartbeat interval that goes with an election timeout: two fit into it, and time for a pause.
     pub fn heartbeat_interval(election_timeout: Duration) -> Duration {
         election_timeout * 2 / 5
@@ -80,6 +86,7 @@ impl Default for Options {
         Options {
             election_timeout,
             follows_link: false,
+            follows_lease: false,
             heartbeat_interval: Options::heartbeat_interval(election_timeout),
             rank_delay: Duration::from_millis(20),
             min_probe: Duration::from_millis(3),

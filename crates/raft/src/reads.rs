@@ -42,7 +42,7 @@ impl Raft {
         let first = leadership.reads.is_empty();
         leadership.reads.push_back(Read { id, round, index });
         if first {
-            self.broadcast_round();
+            self.broadcast_read_round();
             self.schedule_probe();
         }
         self.answer_reads();

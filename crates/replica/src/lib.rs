@@ -21,6 +21,7 @@
 mod channel;
 mod client;
 mod clock;
+mod failover;
 mod formation;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -50,6 +51,7 @@ pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
 };
 pub use clock::{SteadyClock, SystemClocks};
+pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
 pub use outside::api_server::{
@@ -76,9 +78,9 @@ pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
-    Autopilot, Config, Effect, Event, HandOver, Input, LeaderTask, Limit, Part, RecordLease,
-    Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work,
-    WriteId,
+    Autopilot, Config, Effect, Event, Gatherings, HandOver, Input, LeaderTask, Limit, Part,
+    RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason,
+    VoterState, Work, WriteId,
 };
 pub use service::{
     Candidacy, CandidateRecord, DEFAULT_PRIORITY, DRAINS, Decision, Fitness, Health, Move,
@@ -107,9 +109,9 @@ pub use tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
 pub use topic::{OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics};
 pub use trouble::Trouble;
 pub use wire::{
-    Answer, Change, Export, Formation, Holds, MAX_KEY, MAX_VALUE, Member, MemberOperation, Members,
-    NodeStatus, Operation, Origin, Reading, Reply, Request, Save, SavedMeta, Transfer, Value,
-    Write, Written,
+    Answer, Change, Export, Formation, GatherHint, Holds, MAX_KEY, MAX_VALUE, Member,
+    MemberOperation, Members, NodeStatus, Operation, Origin, Reading, Reply, Request, Save,
+    SavedMeta, Transfer, Value, Write, Written,
 };
 
 /// Another name for a successful [`Answer`].

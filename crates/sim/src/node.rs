@@ -569,7 +569,7 @@ impl World {
         let has_sites = self.plan.profile.has_sites();
         match told {
             Told::Autopilot(why) => self.trace(host, || format!("autopilot: {why}")),
-            Told::LeaseFitted { lease, .. } => {
+            Told::LeaseFitted { lease, .. } | Told::LeaseFollows { lease, .. } => {
                 self.trace(host, || format!("fits the lease: {lease:?}"));
                 self.happened("lease fitted to the link");
             }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use raft_over_mqtt::input;
-use raft_over_mqtt::{KeyFile, KeyRing, Mqtt};
+use raft_over_mqtt::{Failover, KeyFile, KeyRing, Mqtt};
 
 use super::file::in_file;
 use super::layer::Layer;
@@ -39,6 +39,9 @@ pub(crate) fn mqtt(layer: Layer) -> Result<Mqtt, Failure> {
     let mut mqtt = all.tls(layer.ca, layer.cert, layer.key);
     if let Some(MqttVersion(version)) = layer.mqtt_version {
         mqtt = mqtt.version(version);
+    }
+    if let Some(time) = layer.failover {
+        mqtt = mqtt.failover(Failover::new(time.0)?);
     }
     if let Some(name) = layer.alpn {
         mqtt = mqtt.alpn(name);

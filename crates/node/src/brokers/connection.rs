@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mqtt::{BrokerUrl, Credentials, TlsFiles, Version};
+use replica::Failover;
 
 use crate::brokers::client_id::ClientId;
 use crate::brokers::setup::random;
@@ -12,6 +13,9 @@ use crate::timeout::Timeout;
 
 /// The longest pause between attempts of a command, which a person waits for.
 const SHORT_BACKOFF: Duration = Duration::from_secs(1);
+
+/// However rare pings are, a connection that has died silently is replaced this soon after one.
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A broker to meet at, or several that are used at once.
 ///
@@ -40,6 +44,8 @@ pub struct Mqtt {
     pub(crate) client_id: Option<ClientId>,
     /// The brokers are trusted in place of the cluster key.
     is_trusted: bool,
+    /// The keep-alive was set, and follows no failover time.
+    has_keep_alive: bool,
 }
 
 impl Mqtt {
@@ -56,6 +62,7 @@ impl Mqtt {
             brokers: vec![mqtt::Options::new(url)],
             client_id: None,
             is_trusted: false,
+            has_keep_alive: false,
         })
     }
 
@@ -64,16 +71,19 @@ impl Mqtt {
         self.brokers.extend(others.brokers);
         self.client_id = self.client_id.or(others.client_id);
         self.is_trusted &= others.is_trusted;
+        self.has_keep_alive |= others.has_keep_alive;
         self
     }
 
     /// Each of these brokers by itself, with what was said of all.
     pub fn split(self) -> impl Iterator<Item = Mqtt> {
         let (client_id, is_trusted) = (self.client_id, self.is_trusted);
+        let has_keep_alive = self.has_keep_alive;
         let one = move |options| Mqtt {
             brokers: vec![options],
             client_id: client_id.clone(),
             is_trusted,
+            has_keep_alive,
         };
         self.brokers.into_iter().map(one)
     }
@@ -176,8 +186,21 @@ impl Mqtt {
 
     /// The time that the broker waits for a sign of life before it publishes the will, and the
     /// client for the broker's before it connects anew. 1 s to 18 h, default 5 s.
-    pub fn keep_alive(self, keep_alive: Duration) -> Mqtt {
+    pub fn keep_alive(mut self, keep_alive: Duration) -> Mqtt {
+        self.has_keep_alive = true;
         self.each(|options| options.keep_alive = keep_alive)
+    }
+
+    /// Lets the keep-alive follow a failover time, unless it was set. For a client:
+    /// [`NodeBuilder::failover`](crate::NodeBuilder::failover) does it for a node.
+    pub fn failover(self, failover: Failover) -> Mqtt {
+        if self.has_keep_alive {
+            return self;
+        }
+        self.each(|options| {
+            options.keep_alive = failover.keep_alive();
+            options.ping_timeout = Some(PING_TIMEOUT);
+        })
     }
 
     /// MQTT 5 only or 3.1.1 only; by default 5 is tried first.
@@ -231,6 +254,7 @@ impl Mqtt {
             brokers: vec![options.clone()],
             client_id: self.client_id.clone(),
             is_trusted: self.is_trusted,
+            has_keep_alive: self.has_keep_alive,
         };
         self.brokers.iter().map(alone)
     }

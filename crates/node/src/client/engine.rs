@@ -13,6 +13,7 @@ use crate::brokers::setup::{checked, random, subscriptions};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::commit_time::CommitTime;
+use crate::state::gatherings::SharedGatherings;
 use crate::timeout::{Timeout, deadline_in};
 
 /// How long the farewell may take after the time is up: a broker that answers needs a part of it.
@@ -41,6 +42,7 @@ pub(super) struct Engine {
     reached: Reached,
     pub(super) timeout: Timeout,
     pub(super) commit_time: CommitTime,
+    pub(super) gatherings: SharedGatherings,
     /// The round trip between voters, as the cluster's lease last told it.
     agreed_round_trip: Duration,
     /// The limit on packets that the client knows of.
@@ -83,6 +85,7 @@ impl Engine {
             reached: Reached::default(),
             timeout,
             commit_time: CommitTime::default(),
+            gatherings: SharedGatherings::default(),
             agreed_round_trip: Duration::ZERO,
             told_limit: None,
             contact: watch::Sender::default(),
@@ -181,6 +184,7 @@ impl Engine {
             }
         }
         let broker = self.links.round_trip().unwrap_or_default();
+        self.gatherings.set(self.client.gatherings());
         self.commit_time.set(self.agreed_round_trip.max(2 * broker));
         if !self.contact.borrow().has_heard_a_node && self.client.has_heard_a_node() {
             self.contact

@@ -20,6 +20,7 @@ use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::state::command::Ask;
 use crate::state::commit_time::CommitTime;
+use crate::state::gatherings::SharedGatherings;
 use crate::state::kv::{Asks, FirstAnswer, Kv};
 use crate::timeout::Timeout;
 use engine::{Contact, Engine};
@@ -56,6 +57,7 @@ pub struct Client {
     contact: watch::Receiver<Contact>,
     timeout: Timeout,
     commit_time: CommitTime,
+    gatherings: SharedGatherings,
     first_answer: Option<FirstAnswer>,
     spare_ranges: Arc<Semaphore>,
 }
@@ -91,6 +93,7 @@ impl Client {
             let (orders, ordered) = mpsc::unbounded_channel();
             let contact = engine.contact();
             let (timeout, commit_time) = (engine.timeout, engine.commit_time.clone());
+            let gatherings = engine.gatherings.clone();
             tokio::spawn(Task::new(engine).run(asked, ordered));
             Ok(Client {
                 asks,
@@ -98,6 +101,7 @@ impl Client {
                 contact,
                 timeout,
                 commit_time,
+                gatherings,
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
             })
@@ -120,6 +124,7 @@ impl Client {
         kv.with_first_answer(self.first_answer.clone())
             .with_spare_ranges(&self.spare_ranges)
             .with_commit_time(&self.commit_time)
+            .with_gatherings(&self.gatherings)
     }
 
     /// The timeout that it was connected with, made longer if that [follows the link](Timeout::or_longer).

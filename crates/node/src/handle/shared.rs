@@ -16,6 +16,7 @@ use crate::log::history::History;
 use crate::metrics::Counters;
 use crate::state::agreed::AgreedMembers;
 use crate::state::commit_time::CommitTime;
+use crate::state::gatherings::SharedGatherings;
 
 /// How many changes of presence a slow reader may be behind before it misses some.
 const PRESENCE_BACKLOG: usize = 1_024;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     rejections: Mutex<BTreeMap<String, u64>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) commit_time: CommitTime,
+    pub(crate) gatherings: SharedGatherings,
     /// How many clusters the node has left, each of which had ended, for another one.
     pub(crate) clusters_left: Arc<AtomicU64>,
     pub(crate) history: Arc<History>,

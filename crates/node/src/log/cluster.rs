@@ -447,6 +447,16 @@ impl ClusterLog {
                 );
                 self.say("timing", now, Level::INFO, &message, Fields::default());
             }
+            Event::LeaseFollows { lease, shortest } => {
+                let why = match shortest {
+                    None => "as the voters' --failover asks".to_owned(),
+                    Some(voter) => format!(
+                        "since {voter} has a shorter --failover than other voters, or none: give all the same"
+                    ),
+                };
+                let message = format!("changing the lease to {lease:?}, {why}");
+                self.say("timing", now, Level::INFO, &message, Fields::default());
+            }
             Event::TooShort(short) => {
                 self.say(
                     "timing",
@@ -519,6 +529,11 @@ fn too_short(short: &TooShort) -> String {
         Limit::ElectionTimeout => format!(
             "--election-timeout {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync \
                  of the disk {} ms. Use --election-timeout {needed:?}, or leave it out to have it follow them",
+            measured.sync.as_millis()
+        ),
+        Limit::Failover => format!(
+            "--failover {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync of the \
+                 disk {} ms, so a failover takes longer. Use --failover {needed:?} on all machines",
             measured.sync.as_millis()
         ),
         Limit::Lease => format!(

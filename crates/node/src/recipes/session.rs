@@ -234,7 +234,11 @@ async fn keep_alive(
         // All of the time to live but one interval is left when it is next asked for.
         let left = end.since(now);
         let wait = left.saturating_sub(interval.saturating_mul(renewals - 1));
-        let wait = in_step(now, wait, interval / 4 * 3);
+        let gatherings = kv.gatherings.get();
+        let wait = match gatherings.and_then(|all| all.last_between(now, now + wait, interval)) {
+            Some(gathering) => gathering.since(now),
+            None => in_step(now, wait, interval / 4 * 3),
+        };
         tokio::time::sleep(wait.max(AGAIN.min(interval / 4))).await;
         renew(kv.clone(), lease, end, Arc::clone(&until)).await;
     }

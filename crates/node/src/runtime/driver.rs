@@ -192,6 +192,7 @@ impl Driver {
         }
         // A claim that is withdrawn or shortened must be so before anyone is told why.
         self.shared.set_lease(self.replica.lease());
+        self.shared.gatherings.set(self.replica.gatherings());
         self.shared.commit_time.set(self.replica.commit_time());
         self.cluster_log.campaign_timeout = self.replica.campaign_timeout();
         if std::mem::take(&mut self.state.new_keys) {

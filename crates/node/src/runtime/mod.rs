@@ -5,5 +5,6 @@ pub(crate) mod driver;
 pub(crate) mod from_clients;
 pub(crate) mod start;
 pub(crate) mod system_state;
+mod timing;
 pub(crate) mod volatile_dir;
 pub(crate) mod writer;

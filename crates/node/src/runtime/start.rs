@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use raft::NodeKey;
 use replica::{
@@ -22,7 +21,6 @@ use crate::brokers::links::Links;
 use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::failover::Failover;
 use crate::files::archive::{is_unused_data_dir, unreadable};
 use crate::handle::builder::NodeBuilder;
 use crate::handle::node::RaftNode;
@@ -33,6 +31,7 @@ use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::integrations::withdraw::HOME_ASSISTANT;
 use crate::log::{ClusterLog, Log};
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
+use crate::runtime::timing::Timing;
 use crate::runtime::volatile_dir;
 use crate::runtime::writer::{Writer, Written};
 use crate::state::command::Command;
@@ -40,10 +39,6 @@ use crate::state::kv::{Asks, Kv};
 
 /// How many commands may wait for the node before callers wait too.
 const COMMANDS: usize = 4_096;
-
-/// The bounds of [`NodeBuilder::election_timeout`].
-const ELECTION_TIMEOUTS: std::ops::RangeInclusive<Duration> =
-    Duration::from_millis(50)..=Duration::from_secs(600);
 
 /// The numbers that [`NodeBuilder::expect_voters`] takes.
 const EXPECTABLE: std::ops::RangeInclusive<u32> = 1..=9;
@@ -53,7 +48,7 @@ struct Checked {
     names: Names,
     topics: Topics,
     plan: Plan,
-    timing: raft::Options,
+    timing: Timing,
     metric: Metric,
     tags: Tags,
     ring: KeyRing,
@@ -133,7 +128,11 @@ impl NodeBuilder {
             // Whether a cluster that is stopped may come back.
             others.push((checked.topics.leader(), mqtt::Qos::AtLeastOnce));
         }
-        let connected = connect(self.mqtt.clone(), opened.replica.session_plan(), others)?;
+        let connected = connect(
+            checked.timing.mqtt.clone(),
+            opened.replica.session_plan(),
+            others,
+        )?;
         Ok(Begun {
             checked,
             opened,
@@ -161,7 +160,7 @@ impl NodeBuilder {
         let names = self.names()?;
         let checked = Checked {
             plan: self.plan(&names)?,
-            timing: self.timing()?,
+            timing: Timing::of(self)?,
             metric: self
                 .metric
                 .map(Metric::new)
@@ -213,7 +212,8 @@ impl NodeBuilder {
                 lease_ms,
                 ..raft::Settings::default()
             },
-            raft: checked.timing,
+            raft: checked.timing.raft,
+            failover: checked.timing.followed,
             ring: checked.ring.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             plan: checked.plan.clone(),
@@ -254,10 +254,14 @@ impl NodeBuilder {
             hook: self.log_function.clone(),
             history: Arc::clone(&shared.history),
         };
+        if let Some(chosen) = begun.checked.timing.chosen() {
+            log.info(&chosen);
+        }
         let handles = Handles {
             commands: command_queue,
             kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout)
-                .with_commit_time(&shared.commit_time),
+                .with_commit_time(&shared.commit_time)
+                .with_gatherings(&shared.gatherings),
             shared: Arc::clone(&shared),
             log: log.clone(),
         };
@@ -323,7 +327,7 @@ impl NodeBuilder {
                 log.clone(),
                 checked.names.cluster.to_string(),
                 &self.mqtt.urls(),
-                self.election_timeout,
+                checked.timing.raft.election_timeout,
             ),
             log: log.clone(),
             state: DriverState::default(),
@@ -450,33 +454,6 @@ impl NodeBuilder {
         ))?;
         self.mqtt.check_keys(&ring)?;
         Ok(ring)
-    }
-
-    fn timing(&self) -> Result<raft::Options> {
-        let failover = self.failover.map(Failover::new).transpose()?;
-        let election_timeout = match failover.filter(|_| self.follows_link) {
-            Some(failover) => failover.election_timeout(),
-            None => self.election_timeout,
-        };
-        if !ELECTION_TIMEOUTS.contains(&election_timeout) {
-            return Err(Error::Timing(format!(
-                "an election timeout lies between 50 ms and 10 min, not at {election_timeout:?}"
-            )));
-        }
-        let heartbeat_interval = self
-            .heartbeat_interval
-            .unwrap_or_else(|| raft::Options::heartbeat_interval(election_timeout));
-        if heartbeat_interval.is_zero() || heartbeat_interval > election_timeout / 2 {
-            return Err(Error::Timing(format!(
-                "a heartbeat interval of {heartbeat_interval:?} does not fit an election timeout of {election_timeout:?}: it is above zero and at most half of it"
-            )));
-        }
-        Ok(raft::Options {
-            election_timeout,
-            follows_link: self.follows_link,
-            heartbeat_interval,
-            ..raft::Options::default()
-        })
     }
 }
 

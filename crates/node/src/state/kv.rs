@@ -19,6 +19,7 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::commit_time::CommitTime;
+use crate::state::gatherings::SharedGatherings;
 use crate::timeout::Timeout;
 
 /// How many commit times a request gets on a slow link or disk: two to be admitted, one to the leader and back, one for
@@ -57,6 +58,7 @@ pub struct Kv {
     /// `timeout` is only the minimum.
     follows_link: bool,
     commit_time: CommitTime,
+    pub(crate) gatherings: SharedGatherings,
     first_answer: Option<FirstAnswer>,
     /// How many clusters its node has left for another one. A client has one cluster.
     clusters_left: Option<Arc<AtomicU64>>,
@@ -145,11 +147,17 @@ impl Kv {
             timeout: timeout.limit(),
             follows_link: timeout.follows_link(),
             commit_time: CommitTime::default(),
+            gatherings: SharedGatherings::default(),
             first_answer: None,
             clusters_left: None,
             cluster: None,
             spare_ranges: None,
         }
+    }
+
+    pub(crate) fn with_gatherings(self, gatherings: &SharedGatherings) -> Kv {
+        let gatherings = gatherings.clone();
+        Kv { gatherings, ..self }
     }
 
     pub(crate) fn with_commit_time(self, commit_time: &CommitTime) -> Kv {

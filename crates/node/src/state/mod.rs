@@ -3,6 +3,7 @@
 pub(crate) mod agreed;
 pub(crate) mod command;
 pub(crate) mod commit_time;
+pub(crate) mod gatherings;
 pub(crate) mod kv;
 pub(crate) mod members;
 pub(crate) mod watchers;

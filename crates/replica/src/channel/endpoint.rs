@@ -56,6 +56,8 @@ pub(crate) struct Endpoint {
     pub(crate) peers: Peers,
     /// The newest frame version that this process speaks.
     newest: u8,
+    /// The lease that follows from this node's failover time.
+    lease_ms: Option<u32>,
     /// The frame version that all receivers of broadcasts read.
     broadcast_version: u8,
     broadcast_topic: String,
@@ -124,6 +126,7 @@ impl Endpoint {
             out: Vec::new(),
             written: Vec::new(),
             gathered: BTreeMap::new(),
+            lease_ms: None,
             admitted: Vec::new(),
         }
     }
@@ -151,6 +154,12 @@ impl Endpoint {
         }
         self.ring = ring;
         self.peers.forget_openers();
+    }
+
+    /// Tells its peers which lease follows from its failover time.
+    pub(crate) fn asking_for_lease(self, lease: Option<std::time::Duration>) -> Endpoint {
+        let lease_ms = lease.map(|lease| lease.as_millis() as u32);
+        Endpoint { lease_ms, ..self }
     }
 
     /// Speaks no newer frame version than this one.

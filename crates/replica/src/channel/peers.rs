@@ -111,6 +111,8 @@ struct Process {
     takes: Option<u32>,
     /// It takes several bodies in one frame.
     several: bool,
+    /// The lease that follows from its failover time.
+    lease_ms: Option<u32>,
     /// What it was told last of the packets that reach us, and how many frames ago.
     told: (u32, u32),
     /// It said that it ends.
@@ -140,6 +142,8 @@ pub(crate) struct Echo {
     pub(crate) takes: Option<u32>,
     /// It takes several bodies in one frame.
     pub(crate) several: bool,
+    /// The lease that follows from its failover time.
+    pub(crate) lease_ms: Option<u32>,
     /// The largest that reaches us, as we said to it.
     pub(crate) told: u32,
 }
@@ -291,6 +295,7 @@ impl Peers {
             speaks,
             takes,
             several,
+            lease_ms,
             told,
         } = echo;
         let key = header.node_key;
@@ -321,6 +326,7 @@ impl Peers {
             speaks,
             takes: takes.map(|bytes| bytes.max(LEAST_PACKET)),
             several,
+            lease_ms,
             told: (told, 0),
             is_leaving: false,
             window,
@@ -410,6 +416,11 @@ impl Peers {
         let peer = self.by_name.get(name).and_then(|key| self.peers.get(key));
         let process = peer.and_then(|peer| peer.admitted.as_ref());
         process.is_some_and(|process| process.several)
+    }
+
+    /// The lease that the admitted process of `key` asks for; nothing inside where it has no failover time.
+    pub(crate) fn lease_ms(&self, key: NodeKey) -> Option<Option<u32>> {
+        Some(self.peers.get(&key)?.admitted.as_ref()?.lease_ms)
     }
 
     /// An admitted process says what reaches it.

@@ -283,6 +283,11 @@ impl Client {
         self.leader.as_ref()
     }
 
+    /// When to renew leases, if the leader gathers keep-alives.
+    pub fn gatherings(&self) -> Option<crate::Gatherings> {
+        self.requests.gatherings()
+    }
+
     /// Whether a frame of any node has come, so that an answer is probably on its way.
     pub fn has_heard_a_node(&self) -> bool {
         !self.endpoint.peers.is_empty()

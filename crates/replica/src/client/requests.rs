@@ -13,6 +13,7 @@ use raft::{ClientId, Index, NodeKey, RequestNumber, Time};
 
 use crate::channel::endpoint::TooLarge;
 use crate::name::Name;
+use crate::replica::Gatherings;
 use crate::state::leases::MAX_LEASES;
 use crate::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
 use crate::state::{MAX_ACTIONS, RESERVED};
@@ -120,6 +121,8 @@ pub(crate) struct Requests {
     line: Line,
     /// How long answers took of late.
     answered_in: Duration,
+    /// What the answer to the last keep-alive told.
+    gatherings: Option<Gatherings>,
 }
 
 /// When the writes that stand in line are tried again.
@@ -206,12 +209,17 @@ impl Requests {
             pending: BTreeMap::new(),
             line: Line::default(),
             answered_in: Duration::ZERO,
+            gatherings: None,
         }
     }
 
     /// The log has come so far: a client must know such an index, perhaps an old one, before its first write.
     pub(crate) fn learn(&mut self, index: Index) {
         self.latest = self.latest.max(Some(index));
+    }
+
+    pub(crate) fn gatherings(&self) -> Option<Gatherings> {
+        self.gatherings
     }
 
     /// Whether it knows of the log what it must to write.
@@ -393,6 +401,11 @@ impl Requests {
         }
         if !reply.answer.is_for(&pending.operation) {
             return None;
+        }
+        if let (Operation::KeepAlive(_), Answer::Granted(_)) = (&pending.operation, &reply.answer) {
+            self.gatherings = reply
+                .gather
+                .and_then(|hint| hint.for_request_at(pending.asked_at));
         }
         let was_logged = matches!(reply.answer, Answer::Written(_));
         let result = match reply.answer {

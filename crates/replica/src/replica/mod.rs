@@ -27,6 +27,7 @@ use crate::channel::endpoint::Endpoint;
 use crate::channel::keys::{Incarnation, Nonces};
 use crate::channel::link::Live;
 use crate::client::requests::Requests;
+use crate::failover::Failover;
 use crate::formation::Lobby;
 use crate::name::{Metric, Name};
 use crate::presence::Presence;
@@ -63,6 +64,7 @@ pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferRea
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
 pub use interface::{Effect, Input};
+pub use serve::gathering::Gatherings;
 pub use serve::tasks::RecordLease;
 pub use status::sizes::Sizes;
 
@@ -167,6 +169,7 @@ impl Replica {
             tags,
             settings,
             raft: options,
+            failover,
             ring,
             version,
             hand_over,
@@ -194,7 +197,8 @@ impl Replica {
         let client = ClientId(nonces.draw());
         let incarnation = Incarnation(incarnation);
         let endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
-            .speaking(frame_version);
+            .speaking(frame_version)
+            .asking_for_lease(failover.map(Failover::lease));
         Ok(Replica {
             endpoint,
             lobby: Lobby::new(name, key, plan, settings, witness, holds),
@@ -229,7 +233,7 @@ impl Replica {
             voter_reports: VoterReports::default(),
             transfers: Transfers::new(relinquish_timeout),
             hand_over: HandOverState::new(hand_over),
-            pace: Pace::default(),
+            pace: Pace::new(failover),
             leaving: None,
             serving: Serving::default(),
             lease_clock: LeaseClock::default(),
@@ -294,6 +298,7 @@ impl Replica {
             self.growth_deadline(),
             self.retirement_deadline(),
             self.leases_deadline(),
+            self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
             self.watches_deadline(),
             self.ledger_deadline(),

@@ -227,6 +227,7 @@ fn handshake(challenge: Option<u64>, echo: Option<u64>) -> Body {
         takes: None,
         leaving: false,
         several: false,
+        lease_ms: None,
     })
 }
 
@@ -238,6 +239,7 @@ fn handshake_without_parts() -> Body {
         takes: None,
         leaving: false,
         several: false,
+        lease_ms: None,
     })
 }
 
@@ -249,6 +251,7 @@ fn handshake_with_parts() -> Body {
         takes: Some(20_480),
         leaving: false,
         several: false,
+        lease_ms: None,
     })
 }
 
@@ -260,6 +263,7 @@ fn handshake_of_this_build() -> Body {
         takes: Some(20_480),
         leaving: false,
         several: true,
+        lease_ms: None,
     })
 }
 

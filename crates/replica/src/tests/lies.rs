@@ -287,6 +287,7 @@ fn other_lies() {
             takes: Some(0),
             leaving: true,
             several: true,
+            lease_ms: Some(u32::MAX),
         }),
         Body::Several(Vec::new()),
         Body::Several(vec![Value(huge.clone())]),

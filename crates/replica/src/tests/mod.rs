@@ -6,6 +6,7 @@ mod clients;
 mod compaction;
 mod delays;
 mod export;
+mod failover;
 mod formation;
 mod frames;
 mod golden;

@@ -23,7 +23,9 @@ pub(crate) use cbor::{append_to, from_slice, several, to_vec};
 pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
 pub use members::{Change, Member, MemberOperation, Members, Transfer};
-pub use request::{Answer, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written};
+pub use request::{
+    Answer, GatherHint, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written,
+};
 pub(crate) use request::{Stale, StaleRead, transaction_fits};
 pub(crate) use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
@@ -127,6 +129,9 @@ pub(crate) struct Handshake {
     /// The sender takes several bodies in one frame.
     #[cbor(n(5), with = "raft::codec::unless_default", has_nil)]
     pub(crate) several: bool,
+    /// The lease that follows from the sender's failover time, if it has one.
+    #[n(6)]
+    pub(crate) lease_ms: Option<u32>,
 }
 
 /// A part of a body; see `parts.rs`.

@@ -272,6 +272,9 @@ pub struct Reply {
     /// The answer.
     #[n(2)]
     pub answer: Answer,
+    /// With the answer to a keep-alive: when the leader gathers them.
+    #[n(3)]
+    pub gather: Option<GatherHint>,
 }
 
 impl Reply {
@@ -281,8 +284,20 @@ impl Reply {
             number,
             client,
             answer,
+            gather: None,
         }
     }
+}
+
+/// When a keep-alive reached the leader, as its answer tells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct GatherHint {
+    /// The time between two gatherings.
+    #[n(0)]
+    pub(crate) period_ms: u32,
+    /// The time since the last one.
+    #[n(1)]
+    pub(crate) phase_ms: u32,
 }
 
 /// The result of a request. A caller gets the successful answers; `Requests::on_reply` retries or makes errors of

@@ -314,6 +314,7 @@ impl Endpoint {
                 speaks,
                 takes: handshake.takes,
                 several: handshake.several,
+                lease_ms: handshake.lease_ms,
                 told: self.takes as u32,
             };
             kept = self.admit(header, &incoming.from, echo, now);

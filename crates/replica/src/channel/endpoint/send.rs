@@ -240,6 +240,7 @@ impl Endpoint {
             takes: is_new.then_some(self.takes as u32),
             leaving: false,
             several: is_new,
+            lease_ms: self.lease_ms.filter(|_| is_new),
         })
     }
 

@@ -6,6 +6,7 @@ use raft::{NodeKey, Settings};
 
 use crate::channel::frame::VERSION;
 use crate::channel::keys::{ClusterKey, KeyRing};
+use crate::failover::Failover;
 use crate::formation::Plan;
 use crate::name::{Metric, Name};
 use crate::state::bounds::Bounds;
@@ -33,6 +34,8 @@ pub struct Config {
     pub settings: Settings,
     /// The node's own timing and bounds.
     pub raft: raft::Options,
+    /// The failover time that `raft` follows from. The leader chooses the lease by those of all voters.
+    pub failover: Option<Failover>,
     /// The cluster keys.
     pub ring: KeyRing,
     /// The program's version, shown in its status.
@@ -73,6 +76,7 @@ impl Config {
                 follows_link: true,
                 ..raft::Options::default()
             },
+            failover: None,
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),

@@ -94,6 +94,13 @@ pub enum Event {
         /// The measured round trip between voters.
         round_trip: Duration,
     },
+    /// This node, the leader, has proposed the lease that follows from the voters' failover times.
+    LeaseFollows {
+        /// The new lease.
+        lease: Duration,
+        /// The voter that needs a shorter lease than others ask for, if they differ.
+        shortest: Option<String>,
+    },
     /// A limit that a user has set is too short for the link or the disk.
     TooShort(TooShort),
     /// The autopilot takes a step, for this reason.
@@ -209,6 +216,8 @@ pub enum Limit {
     ElectionTimeout,
     /// The cluster's lease.
     Lease,
+    /// This node's failover time.
+    Failover,
 }
 
 /// A limit that a user has set too short for the link or the disk.

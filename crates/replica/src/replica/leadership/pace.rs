@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft::{ChangeId, Measured, Raft, Settings, Time};
 
+use crate::failover::Failover;
 use crate::replica::{Event, Limit, Phase, Replica, TooShort};
 
 /// How often the measurements are compared with the settings, at most.
@@ -27,6 +28,16 @@ pub(crate) struct Pace {
     lease_long_since: Option<Time>,
     /// The value that was last recommended for each limit.
     recommended: BTreeMap<Limit, Duration>,
+    pub(super) failover: Option<Failover>,
+}
+
+impl Pace {
+    pub(crate) fn new(failover: Option<Failover>) -> Pace {
+        Pace {
+            failover,
+            ..Pace::default()
+        }
+    }
 }
 
 impl Replica {
@@ -65,7 +76,19 @@ impl Replica {
             let (set, sync) = (self.options.election_timeout, measured.sync);
             self.warn_if_short(Limit::ElectionTimeout, set, sync, measured);
         }
-        let follows = self.lease_follows_link(settings);
+        if let Some(failover) = self.pace.failover {
+            self.warn_if_short(
+                Limit::Failover,
+                failover.election_timeout(),
+                measured.sync,
+                measured,
+            );
+        }
+        let follows = self.lease_follows_link(settings) || self.has_failover_lease(settings);
+        if self.leads() && follows && self.follow_failover(settings, measured) {
+            (self.pace.lease_short_since, self.pace.lease_long_since) = (None, None);
+            return;
+        }
         if self.leads() && follows {
             return self.fit_lease(settings, measured);
         }
@@ -98,10 +121,17 @@ impl Replica {
         }
     }
 
-    /// A proposal that consensus refuses is made again at the next look.
     fn propose_lease(&mut self, settings: Settings, round_trip: Duration) {
+        if self.propose_settings(settings) {
+            let lease = settings.lease();
+            self.event(Event::LeaseFitted { lease, round_trip });
+        }
+    }
+
+    /// Whether consensus took the proposal. One that it refuses is made again at the next look.
+    pub(super) fn propose_settings(&mut self, settings: Settings) -> bool {
         if self.leaving.is_some() || self.is_retiring() || self.older_build().is_some() {
-            return;
+            return false;
         }
         self.consensus(raft::Input::Reconfigure {
             id: ChangeId(0),
@@ -109,10 +139,7 @@ impl Replica {
             settings: Some(settings),
         });
         let raft = self.raft.as_ref();
-        if raft.is_some_and(|raft| raft.configuration().settings == settings) {
-            let lease = settings.lease();
-            self.event(Event::LeaseFitted { lease, round_trip });
-        }
+        raft.is_some_and(|raft| raft.configuration().settings == settings)
     }
 
     /// Warns once, and again if the value that was recommended has become too short as well.
@@ -124,6 +151,13 @@ impl Replica {
         }
         let needed = rounded_up(3 * (measured.longest_round_trip + sync));
         self.pace.recommended.insert(limit, needed);
+        let (set, needed) = match self.pace.failover.filter(|_| limit == Limit::Failover) {
+            Some(failover) => (
+                failover.time(),
+                Failover::with_election_timeout(needed).time(),
+            ),
+            None => (set, needed),
+        };
         self.event(Event::TooShort(TooShort {
             limit,
             set,

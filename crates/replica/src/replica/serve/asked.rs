@@ -3,7 +3,8 @@
 use raft::{ClientId, RequestNumber};
 
 use crate::name::Name;
-use crate::wire::Operation;
+use crate::state::LeaseId;
+use crate::wire::{GatherHint, Operation};
 
 /// Where an answer goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub(crate) struct Asked {
 pub(crate) enum Read {
     /// The result of this operation, from the state as it is by then.
     Operation(Operation),
+    /// A lease lives on.
+    KeepAlive(LeaseId, Option<GatherHint>),
     /// The state has no room for a write: it holds so many bytes.
     Full(u64),
 }

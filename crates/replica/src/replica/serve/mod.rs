@@ -2,6 +2,7 @@
 
 pub(super) mod asked;
 mod confirmed_reads;
+pub(super) mod gathering;
 pub(super) mod lease_clock;
 pub(super) mod room;
 pub(super) mod tasks;
@@ -16,7 +17,7 @@ use raft::{ClientId, ReadId, Refusal, RequestNumber, Role};
 use crate::client::requests::older_leader;
 use crate::name::Name;
 use crate::replica::{Effect, Replica};
-use crate::wire::{Answer, Body, MAX_VALUE, Operation, Reply, Request, Write, command};
+use crate::wire::{Answer, Body, GatherHint, MAX_VALUE, Operation, Reply, Request, Write, command};
 use asked::{Asked, Origin, Read};
 use confirmed_reads::ConfirmedReads;
 use room::Fits;
@@ -88,6 +89,7 @@ impl Replica {
             },
             Operation::Change(change) => self.on_change(asked, &change),
             Operation::Transfer(to) => self.on_transfer(asked, &to),
+            Operation::KeepAlive(lease) => self.gather(asked, lease),
             read => self.read(asked, Read::Operation(read)),
         }
     }
@@ -157,8 +159,12 @@ impl Replica {
                 self.serving.confirmed_reads.push(asked, read);
                 continue;
             }
+            let gather = match read {
+                Read::KeepAlive(_, gather) => gather,
+                Read::Operation(_) | Read::Full(_) => None,
+            };
             let answer = self.answer_to(read);
-            self.reply(&asked, answer);
+            self.reply_with(&asked, answer, gather);
         }
     }
 
@@ -166,7 +172,7 @@ impl Replica {
     fn answer_to(&mut self, read: Read) -> Answer {
         match read {
             Read::Operation(Operation::Members) => Answer::Members(self.members()),
-            Read::Operation(Operation::KeepAlive(lease)) => self.keep_alive(lease),
+            Read::KeepAlive(lease, _) => self.keep_alive(lease),
             Read::Operation(Operation::Lease(lease)) => self.lease_status(lease),
             Read::Operation(read) => self.store.read(&read),
             Read::Full(limit) => Answer::Full(limit),
@@ -195,8 +201,15 @@ impl Replica {
     }
 
     pub(super) fn reply(&mut self, asked: &Asked, answer: Answer) {
+        self.reply_with(asked, answer, None);
+    }
+
+    fn reply_with(&mut self, asked: &Asked, answer: Answer, gather: Option<GatherHint>) {
         let (client, number) = (asked.client, asked.number);
-        let reply = |answer| Reply::new(client, number, answer);
+        let reply = |answer| Reply {
+            gather,
+            ..Reply::new(client, number, answer)
+        };
         let Origin::Remote(name) = &asked.origin else {
             return self.on_reply(reply(answer));
         };

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use raft::ReadId;
+use raft::{ReadId, Time};
 
-use crate::replica::Replica;
 use crate::replica::serve::asked::{Asked, Read};
+use crate::replica::{Phase, Replica};
 
 #[derive(Default)]
 pub(super) struct UnconfirmedReads {
     /// The reads of this step: consensus knows nothing of them yet.
     new: Vec<(Asked, Read)>,
+    /// Keep-alives that wait for others, and until when.
+    held: Option<(Time, Vec<(Asked, Read)>)>,
     asked: BTreeMap<ReadId, Vec<(Asked, Read)>>,
     count: usize,
 }
@@ -25,6 +27,13 @@ impl UnconfirmedReads {
         self.count += 1;
     }
 
+    /// The read counts as new at `until`, or with those that are held already.
+    pub(crate) fn hold(&mut self, asked: Asked, read: Read, until: Time) {
+        let (_, held) = self.held.get_or_insert((until, Vec::new()));
+        held.push((asked, read));
+        self.count += 1;
+    }
+
     /// Takes the reads that waited for this confirmation.
     pub(crate) fn take(&mut self, id: ReadId) -> Vec<(Asked, Read)> {
         let reads = self.asked.remove(&id).unwrap_or_default();
@@ -34,9 +43,19 @@ impl UnconfirmedReads {
 }
 
 impl Replica {
+    pub(crate) fn held_reads_deadline(&self) -> Option<Time> {
+        let held = self.serving.unconfirmed_reads.held.as_ref();
+        held.map(|(until, _)| *until)
+            .filter(|_| self.phase == Phase::Running)
+    }
+
     /// Asks a quorum whether we lead, if reads have come in this step.
     pub(crate) fn confirm_reads(&mut self) {
-        let new = std::mem::take(&mut self.serving.unconfirmed_reads.new);
+        let UnconfirmedReads { new, held, .. } = &mut self.serving.unconfirmed_reads;
+        if let Some((_, gathered)) = held.take_if(|(until, _)| self.now >= *until) {
+            new.extend(gathered);
+        }
+        let new = std::mem::take(new);
         if new.is_empty() {
             return;
         }

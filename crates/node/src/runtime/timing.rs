@@ -1,0 +1,118 @@
+//! A node's timing: what was set, what follows from the failover time, and the defaults.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use replica::Failover;
+
+use crate::brokers::connection::Mqtt;
+use crate::error::{Error, Result};
+use crate::handle::builder::NodeBuilder;
+
+/// The bounds of [`NodeBuilder::election_timeout`].
+const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_millis(50)..=Duration::from_secs(600);
+
+/// The timing of a node, checked.
+pub(super) struct Timing {
+    pub(super) raft: raft::Options,
+    /// The failover time, unless the election timeout was set.
+    pub(super) followed: Option<Failover>,
+    /// The brokers, with their keep-alive.
+    pub(super) mqtt: Mqtt,
+    failover: Option<Failover>,
+}
+
+impl Timing {
+    pub(super) fn of(node: &NodeBuilder) -> Result<Timing> {
+        let failover = node.failover.map(Failover::new).transpose()?;
+        let followed = failover.filter(|_| node.follows_link);
+        let election_timeout = node.election_timeout;
+        if !ELECTION_TIMEOUTS.contains(&election_timeout) {
+            return Err(Error::Timing(format!(
+                "an election timeout lies between 50 ms and 10 min, not at {election_timeout:?}"
+            )));
+        }
+        let usual = raft::Options {
+            election_timeout,
+            follows_link: node.follows_link,
+            heartbeat_interval: raft::Options::heartbeat_interval(election_timeout),
+            ..raft::Options::default()
+        };
+        let mut raft = followed.map_or(usual, Failover::options);
+        if let Some(heartbeat_interval) = node.heartbeat_interval {
+            let election_timeout = raft.election_timeout;
+            if heartbeat_interval.is_zero() || heartbeat_interval > election_timeout / 2 {
+                return Err(Error::Timing(format!(
+                    "a heartbeat interval of {heartbeat_interval:?} does not fit an election timeout of {election_timeout:?}: it is above zero and at most half of it"
+                )));
+            }
+            raft.heartbeat_interval = heartbeat_interval;
+        }
+        let mqtt = failover.into_iter().fold(node.mqtt.clone(), Mqtt::failover);
+        Ok(Timing {
+            raft,
+            followed,
+            mqtt,
+            failover,
+        })
+    }
+
+    /// The line for the log, if there is a failover time.
+    pub(super) fn chosen(&self) -> Option<String> {
+        let failover = self.failover?;
+        let timeout = self.raft.election_timeout;
+        let lease = self.followed.map_or(timeout, Failover::lease);
+        let mut line = format!(
+            "failover within {}: election timeout {}, heartbeat every {}, leader's lease {}, MQTT keep-alive {}",
+            spelled(failover.time()),
+            spelled(timeout),
+            spelled(self.raft.heartbeat_interval),
+            spelled(lease),
+            spelled(self.mqtt.first().keep_alive),
+        );
+        if timeout > failover.time() * 3 / 10 {
+            let most = spelled(failover.election_timeout());
+            line += &format!(
+                "; the election timeout that was set is too long for that: leave it out, or use {most}"
+            );
+        }
+        Some(line)
+    }
+}
+
+/// As a flag takes it: whole seconds from ten on.
+fn spelled(time: Duration) -> String {
+    match time.as_millis() {
+        millis if millis >= 10_000 || millis % 1_000 == 0 => format!("{}s", (millis + 500) / 1_000),
+        millis => format!("{millis}ms"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RaftNode;
+
+    fn chosen(mqtt: Mqtt, set: impl Fn(NodeBuilder) -> NodeBuilder) -> Option<String> {
+        Timing::of(&set(RaftNode::initialize(mqtt, "a")))
+            .unwrap()
+            .chosen()
+    }
+
+    #[test]
+    fn what_is_set_wins_over_the_failover_time() {
+        let (mqtt, secs) = (Mqtt::new("mqtt://127.0.0.1").unwrap(), Duration::from_secs);
+        assert_eq!(chosen(mqtt.clone(), |node| node), None);
+        assert_eq!(
+            chosen(mqtt.clone(), |node| node.failover(secs(120))).unwrap(),
+            "failover within 120s: election timeout 34s, heartbeat every 27s, leader's lease 67s, MQTT keep-alive 60s"
+        );
+        let set = |node: NodeBuilder| node.election_timeout(secs(5)).failover(secs(2));
+        assert_eq!(
+            chosen(mqtt.keep_alive(secs(9)), set).unwrap(),
+            "failover within 2s: election timeout 5s, heartbeat every 2s, leader's lease 5s, MQTT keep-alive 9s; the \
+             election timeout that was set is too long for that: leave it out, or use 437ms"
+        );
+    }
+}

@@ -1,0 +1,148 @@
+//! The failover time F, and the timing of a node that follows from it: docs/timing.md.
+//!
+//! ```text
+//!   the leader vanishes      a successor works                           F
+//!      │── election timeout ──│─│── it counts a claim's time to live ──│─│
+//!      └────── 0.3 F ───────────┘── or waits for the old lease ──│
+//! ```
+
+use std::time::Duration;
+
+use raft::{Options, Settings};
+
+/// Below this, an election does not fit into its share of the time on any machine.
+const LEAST: Duration = Duration::from_secs(1);
+const MOST: Duration = Duration::from_secs(15 * 60);
+
+/// What an election and its first entry may take after the election timeout, at least.
+const ELECTION: Duration = Duration::from_millis(150);
+
+/// Where heartbeats are rare, one that is not answered has this long to be repeated, at least.
+const REPEAT: Duration = Duration::from_secs(3);
+
+/// Where heartbeats are rare, answers are asked for again no sooner than this.
+const RARE_PROBE: Duration = Duration::from_millis(200);
+
+/// The default MQTT keep-alive. No broker notices a silent client much sooner.
+const LEAST_KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// How long a service may be down after its machine vanishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failover(Duration);
+
+/// A failover time that cannot work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FailoverError {
+    /// Below 1 s.
+    #[error(
+        "a failover time of {0:?} is too short to elect a leader and to stop a program: the least is 1s"
+    )]
+    TooShort(Duration),
+    /// Above 15 min.
+    #[error("a failover time of {0:?} is too long: the most is 15m")]
+    TooLong(Duration),
+}
+
+impl Failover {
+    /// Checks the time.
+    ///
+    /// # Errors
+    /// When it is not between 1 s and 15 min.
+    pub fn new(time: Duration) -> Result<Failover, FailoverError> {
+        match time {
+            _ if time < LEAST => Err(FailoverError::TooShort(time)),
+            _ if time > MOST => Err(FailoverError::TooLong(time)),
+            _ => Ok(Failover(time)),
+        }
+    }
+
+    /// The shortest time in whole seconds that has this election timeout; the longest if none has.
+    pub(crate) fn with_election_timeout(timeout: Duration) -> Failover {
+        let all = (LEAST.as_secs()..=MOST.as_secs()).map(Duration::from_secs);
+        let fitting = all
+            .map(Failover)
+            .find(|one| one.election_timeout() >= timeout);
+        fitting.unwrap_or(Failover(MOST))
+    }
+
+    /// The time itself.
+    pub fn time(self) -> Duration {
+        self.0
+    }
+
+    /// The election timeout with which a new leader works within three tenths of the time.
+    pub fn election_timeout(self) -> Duration {
+        self.longest_silence().min(self.lease())
+    }
+
+    fn longest_silence(self) -> Duration {
+        self.0 * 3 / 10 - ELECTION.max(self.0 / 50)
+    }
+
+    /// The leader's lease. A successor that has waited for it is exclusive within the time.
+    pub fn lease(self) -> Duration {
+        let silence = self.longest_silence();
+        let rare = (self.0 * 9 / 40).min(silence.saturating_sub(REPEAT));
+        Settings::failover_lease(silence.max(rare * 5 / 2))
+    }
+
+    /// How often an idle leader sends a message.
+    pub fn heartbeat_interval(self) -> Duration {
+        Options::heartbeat_interval(self.lease())
+    }
+
+    /// The MQTT keep-alive. A client pings after half of it in silence, so heartbeats make pings unnecessary.
+    pub fn keep_alive(self) -> Duration {
+        Duration::from_secs(self.0.as_secs() / 2).max(LEAST_KEEP_ALIVE)
+    }
+
+    /// The timing of consensus.
+    pub fn options(self) -> Options {
+        let usual = Options::default();
+        let is_rare = self.heartbeat_interval() >= Options::RARE_HEARTBEATS;
+        Options {
+            election_timeout: self.election_timeout(),
+            heartbeat_interval: self.heartbeat_interval(),
+            follows_link: true,
+            follows_lease: true,
+            min_probe: if is_rare { RARE_PROBE } else { usual.min_probe },
+            ..usual
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_time_leaves_room_for_an_election_and_for_the_old_lease() {
+        for millis in (1_000..=MOST.as_millis() as u64).step_by(125) {
+            let time = Duration::from_millis(millis);
+            let failover = Failover::new(time).unwrap();
+            let (timeout, heartbeat) = (failover.election_timeout(), failover.heartbeat_interval());
+            let settings = Settings::default().with_lease(failover.lease());
+            assert!(
+                settings.are_valid() && settings.has_failover_lease(),
+                "{time:?}"
+            );
+            assert!(timeout + ELECTION <= time * 3 / 10, "{time:?}");
+            assert!(time * 3 / 10 + settings.lease_wait() < time, "{time:?}");
+            assert!(
+                heartbeat <= timeout / 2 || heartbeat + REPEAT <= timeout,
+                "{time:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_bound() {
+        let refusal = |millis| {
+            Failover::new(Duration::from_millis(millis))
+                .unwrap_err()
+                .to_string()
+        };
+        assert!(refusal(0).ends_with("the least is 1s") && refusal(999).contains("999ms"));
+        assert!(refusal(u64::MAX).ends_with("the most is 15m"));
+    }
+}
