@@ -11,6 +11,7 @@ mod docs;
 mod doctor;
 mod every_broker;
 mod faces;
+mod failover;
 mod full_disk;
 mod full_pipe;
 mod full_state;

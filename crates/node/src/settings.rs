@@ -85,14 +85,14 @@ macro_rules! settings_table {
                 option data_dir => |node, dir| node.data_dir(dir);
             /// Leader preference: the voter with the lowest metric is preferred, and voters without a metric come last
             metric: f64 { value: "N", default: "none" } option metric => |node, metric| node.metric(metric);
+            /// How long a service may be down after its machine vanishes, 1s to 15m; give all machines the same. Other
+            /// times follow from it unless they are set. A longer one survives longer outages and causes less traffic
+            failover: Time { value: "TIME", default: "none" } option failover => |node, time| node.failover(time.0);
         }
         NODE {
             /// Label shown with the node in `mqraft nodes`; repeatable
             tags: BTreeMap<String, String> { value: "KEY=VALUE", flag: "tag" }
                 option tags => |node, tags| tags.into_iter().fold(node, |node, (key, value)| node.tag(key, value));
-            /// How long a service may be down after its machine vanishes, 1s to 15m; give all machines the same. Other
-            /// times follow from it unless they are set. A longer one survives longer outages and causes less traffic
-            failover: Time { value: "TIME", default: "none" } option failover => |node, time| node.failover(time.0);
             /// How long a voter waits for a silent leader before it starts an election; 40s on all voters saves
             /// messages where they cost money
             election_timeout: Time { value: "TIME", default: "1s" }

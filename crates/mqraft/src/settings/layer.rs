@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use raft_over_mqtt::{DEFAULT_CLUSTER, DEFAULT_PREFIX, NodeBuilder, WriteAccess, input};
+use raft_over_mqtt::{DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, NodeBuilder, WriteAccess, input};
 
 use super::duration::Span as Time;
 use super::mqtt_version::MqttVersion as Version;
@@ -140,6 +141,23 @@ impl Layer {
 
     pub(crate) fn is_told_voters(&self) -> bool {
         self.expect.is_some() || self.voters.is_some()
+    }
+
+    /// The election timeout that is set, or follows from `--failover`.
+    pub(crate) fn election_timeout(&self) -> Option<Duration> {
+        let set = self.election_timeout.map(|time| time.0);
+        set.or(self.followed_failover().map(Failover::election_timeout))
+    }
+
+    /// The heartbeat interval that is set, or follows from `--failover`.
+    pub(crate) fn heartbeat_interval(&self) -> Option<Duration> {
+        let set = self.heartbeat_interval.map(|time| time.0);
+        set.or(self.followed_failover().map(Failover::heartbeat_interval))
+    }
+
+    fn followed_failover(&self) -> Option<Failover> {
+        let time = self.failover.filter(|_| self.election_timeout.is_none())?;
+        Failover::new(time.0).ok()
     }
 
     pub(crate) fn brokers(&self) -> &[String] {

@@ -95,7 +95,7 @@ fn describe(doctor: Doctor, layer: &Layer, args: &DoctorArgs) -> Doctor {
         None => doctor,
     };
     let time = |span: Option<Span>| span.map(|span| span.0);
-    let doctor = match (time(layer.election_timeout), time(layer.heartbeat_interval)) {
+    let doctor = match (layer.election_timeout(), layer.heartbeat_interval()) {
         (None, None) => doctor,
         (timeout, heartbeat) => doctor.timing(timeout.unwrap_or(ELECTION_TIMEOUT), heartbeat),
     };

@@ -93,6 +93,11 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
         layer.metric.map(|metric| format!("{metric:?}")),
         "10",
     );
+    file.part(
+        "How long a service may be down after its machine vanishes; the same on all machines.",
+    );
+    let failover = layer.failover.map(|span| quoted(&span.to_string()));
+    file.set_or_show("failover", failover, "\"10s\"");
     file.set(
         "timeout",
         layer.timeout.map(|span| quoted(&span.to_string())),

@@ -51,8 +51,8 @@ impl Needs {
         }
         let each: Result<Vec<_>, _> = names.iter().map(|name| rights.node(name)).collect();
         let each = each?;
-        let election_timeout = layer.election_timeout.map_or(ELECTION_TIMEOUT, |t| t.0);
-        let heartbeat = layer.heartbeat_interval.map(|interval| interval.0);
+        let election_timeout = layer.election_timeout().unwrap_or(ELECTION_TIMEOUT);
+        let heartbeat = layer.heartbeat_interval();
         let broker = layer.brokers().first().cloned();
         Ok(Needs {
             root: rights.root().to_owned(),
