@@ -191,14 +191,15 @@ impl Mqtt {
         self.each(|options| options.keep_alive = keep_alive)
     }
 
-    /// Lets the keep-alive follow a failover time, unless it was set. For a client:
+    /// Lets reconnects follow a failover time, and the keep-alive unless it was set. For a client:
     /// [`NodeBuilder::failover`](crate::NodeBuilder::failover) does it for a node.
     pub fn failover(self, failover: Failover) -> Mqtt {
-        if self.has_keep_alive {
-            return self;
-        }
+        let has_keep_alive = self.has_keep_alive;
         self.each(|options| {
-            options.keep_alive = failover.keep_alive();
+            options.backoff_max = options.backoff_max.min(failover.time() / 4);
+            if !has_keep_alive {
+                options.keep_alive = failover.keep_alive();
+            }
             options.ping_timeout = Some(PING_TIMEOUT);
         })
     }
