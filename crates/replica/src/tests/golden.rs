@@ -1228,7 +1228,7 @@ fn added_fields_are_skipped() {
         let bytes = to_vec(&body);
         let mut refused = 0;
         for place in arrays(&bytes) {
-            let versions = [0, 1, 2, 3, 4, 5].map(|absent| extended(&bytes, place, absent));
+            let versions = [0, 1, 2, 3, 4, 5, 6].map(|absent| extended(&bytes, place, absent));
             let read = versions
                 .iter()
                 .flatten()
