@@ -65,19 +65,19 @@ WantedBy=multi-user.target
 END
 for id in gw-1 gw-2 gw-3; do
   cp /root/plain.toml "$(config_of $id)"
-  printf '[service.plant]\nunit = "plant@%s"\ngrace = "1s"\n' $id >>"$(config_of $id)"
+  printf '[service.plant]\nunit = "plant@%s"\nfailover = "10s"\n' $id >>"$(config_of $id)"
 done
 for id in gw-2 gw-3; do sed -i "s|/etc/mqraft/mqraft.toml|$(config_of $id)|" /etc/systemd/system/$id.service; done
 systemctl daemon-reload
 says "no such unit" eval 'mqraft run --unit none 2>&1'
 systemctl reload mqraft
-await logged mqraft "only root may bind a unit to the claim"
+await logged mqraft "[service.plant]: --unit plant@gw-1.service: only root may bind a unit to the claim"
 
 rm -f /etc/systemd/system/gw-3.service.d/node-only.conf
 for unit in mqraft gw-2 gw-3; do
   install -D -t /etc/systemd/system/$unit.service.d /usr/share/mqraft/as-root.conf
-  # Long enough that a killed node is not back before another machine has taken over.
-  printf '[Service]\nRestartSec=1h\n' >/etc/systemd/system/$unit.service.d/wait.conf
+  # A killed node is not to be back before another machine has taken over.
+  printf '[Service]\nRestart=no\n' >/etc/systemd/system/$unit.service.d/wait.conf
 done
 chown -R root: /etc/mqraft
 # One that runs before mqraft does is stopped by its own rules.
@@ -95,7 +95,7 @@ await says "3 of 3 voters online" mqraft status
 systemctl restart gw-3
 await has_standbys
 await runs_on gw-1
-fails systemctl start plant@gw-2
+says "dependency job" eval 'systemctl start plant@gw-2 2>&1'
 runs_on gw-1
 says "another mqraft on this machine" eval 'mqraft run --unit plant@gw-2 2>&1'
 
@@ -115,6 +115,8 @@ killed=$(now_ms)
 systemctl kill --signal KILL gw-2
 await has_ended plant@gw-2
 ended=$(($(now_ms) - killed))
+# Killed after the short grace of a failure, not after the 5 s of a move.
+[ "$(systemctl show --value --property Result plant@gw-2)" = signal ]
 await runs_but_not_on gw-2
 await has_starts 5
 echo "ok: after kill -9 of all of mqraft the unit ended in $ended ms, and ran elsewhere after $(($(now_ms) - killed)) ms"
@@ -126,6 +128,13 @@ systemctl stop "$(unit_of "$holder")"
 fails is_active "plant@$holder"
 await runs_but_not_on "$holder"
 await has_starts 6
+systemctl start "$(unit_of "$holder")"
+
+await has_standbys
+holder=$(active)
+kill -KILL "$(pid_of "$(unit_of "$holder")")"
+await runs_but_not_on "$holder"
+await has_starts 7
 systemctl start "$(unit_of "$holder")"
 
 cat /run/plant.log

@@ -149,6 +149,10 @@ fn a_child_has_the_nodes_secrets_but_not_as_flags_and_is_started_again() {
     kill_process(child, Signal::TERM).expect("a process");
     let again = ["start 1 on gw-1", "end 1", "start 1 on gw-1"];
     expect_notes(&bench, &node, "door", &again);
+    // The watchdog releases the claim, which would otherwise outlast the test.
+    kill_process(only_child(&node), Signal::KILL).expect("a process");
+    expect_notes(&bench, &node, "door", &[&again[..], &again[..1]].concat());
+    node.assert_logged("mqraft: service door: killed the program");
     let log = node.log();
     for words in ["program started", "starting it again"] {
         let line = log.lines().find(|line| line.contains(words));

@@ -43,7 +43,11 @@ impl NodeArgs {
             tokio::spawn(report(running.node.clone()));
         }
         services.iter_mut().for_each(Services::start);
-        let reload = || services.iter_mut().for_each(Services::reload);
+        let reload = async || {
+            if let Some(services) = &mut services {
+                services.reload().await;
+            }
+        };
         let ended = tokio::select! {
             stopped = running.node.stopped() => Err(stopped),
             why = ending.wait(reload) => Ok(why),
@@ -85,7 +89,7 @@ impl Ending {
     }
 
     /// Calls `reload` at each SIGHUP that does not end the node.
-    async fn wait(&mut self, mut reload: impl FnMut()) -> &'static str {
+    async fn wait(&mut self, mut reload: impl AsyncFnMut()) -> &'static str {
         let stdin_closed = async {
             match &mut self.stdin_closed {
                 Some(closed) => drop(closed.await),
@@ -100,7 +104,7 @@ impl Ending {
                 if self.terminal.has_gone().await {
                     return;
                 }
-                reload();
+                reload().await;
             }
             std::future::pending().await
         };

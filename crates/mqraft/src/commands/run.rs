@@ -147,9 +147,10 @@ impl RunArgs {
         ended
     }
 
-    /// Fails if the program is not on this machine.
-    pub(crate) fn find_program(&self) -> Result<(), Failure> {
-        run::must_exist(&self.command)
+    /// Fails if the program, unit or container cannot be used on this machine.
+    pub(crate) async fn find_program(&self) -> Result<(), Failure> {
+        run::must_exist(&self.command)?;
+        run::kind::find(&self.kind).await
     }
 
     /// How long the program and its demotion may take to end, beside a node with these settings. Fails for times
@@ -199,7 +200,7 @@ impl RunArgs {
 
 #[cfg(not(target_os = "linux"))]
 impl RunArgs {
-    pub(crate) fn find_program(&self) -> Result<(), Failure> {
+    pub(crate) async fn find_program(&self) -> Result<(), Failure> {
         Ok(())
     }
 

@@ -57,6 +57,9 @@ const LEVELS: &str = "error, warn, info, debug, trace or off";
 /// How lines are written, once that is set.
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
+/// Names the service to the processes below a node that write to stderr without a log.
+pub(crate) const SERVICE_VARIABLE: &str = "_MQRAFT_SERVICE";
+
 /// The service that all lines of this process are about.
 static SERVICE: OnceLock<String> = OnceLock::new();
 

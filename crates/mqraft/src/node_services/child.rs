@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
+use crate::log::SERVICE_VARIABLE;
 use crate::service;
 use crate::settings::{Layer, client_variables, setting_variables};
 
@@ -81,6 +82,7 @@ fn start(service: &Definition, setup: &Setup) -> io::Result<Child> {
         .args(setup.log.iter().map(|filter| format!("--log={filter}")))
         .args(&service.arguments)
         .envs(client_variables(&setup.node))
+        .env(SERVICE_VARIABLE, &service.name)
         .current_dir(&setup.dir)
         // Ctrl-C is for the node, which stops its services first.
         .process_group(0)

@@ -20,6 +20,9 @@ use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
 /// The key of the program and its arguments.
 const COMMAND: &str = "command";
 
+/// How long a reload waits to learn whether a unit or a container exists.
+const FIND_LIMIT: Duration = Duration::from_secs(10);
+
 /// Flags of `run` that make no sense in a section.
 const NOT_KEYS: [&str; 3] = ["name", "node", "once"];
 
@@ -44,43 +47,25 @@ pub(crate) struct Definition {
     pub(super) stopping_time: Duration,
 }
 
-/// Whether a program that is not there is a mistake of the file.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Program {
-    /// It may come later, as with a disk that is yet to be mounted.
-    MayBeMissing,
-    MustExist,
-}
-
 impl Definition {
     /// Checks a section of the file in `dir`, for a node with these settings. An error begins with the line.
-    pub(crate) fn of(
-        section: &Section,
-        dir: &Path,
-        node: &Layer,
-        program: Program,
-    ) -> Result<Definition, String> {
+    pub(crate) fn of(section: &Section, dir: &Path, node: &Layer) -> Result<Definition, String> {
         let name = &section.name;
-        let at = |line: usize, why: String| {
-            format!("line {line}: [service.{}]: {why}", name.escape_debug())
-        };
+        let at = |line, why| in_section(section, line, why);
         Queue::check_name(name).map_err(|why| at(section.line, why))?;
         if name.contains(char::is_control) {
             let why = "the name has a control character: remove it".to_owned();
             return Err(at(section.line, why));
         }
-        let run = RunArgs::augment_args(Command::new("run").no_binary_name(true));
-        let (mut arguments, mut command, mut command_line) = (Vec::new(), Vec::new(), section.line);
+        let run = run_command();
+        let (mut arguments, mut command) = (Vec::new(), Vec::new());
         for entry in &section.entries {
             let wrong = |why| at(entry.line, why);
             if has_nul(&entry.value) {
                 return Err(wrong(format!("`{}` has a NUL: remove it", entry.key)));
             }
             match entry.key.as_str() {
-                COMMAND => {
-                    command = words(&entry.value, dir).map_err(wrong)?;
-                    command_line = entry.line;
-                }
+                COMMAND => command = words(&entry.value, dir).map_err(wrong)?,
                 _ => arguments.extend(flags(&run, entry, dir).map_err(wrong)?),
             }
         }
@@ -88,13 +73,7 @@ impl Definition {
             arguments.push("--".into());
             arguments.extend(command);
         }
-        let parsed = run.try_get_matches_from(&arguments);
-        let parsed = parsed.and_then(|matches| RunArgs::from_arg_matches(&matches));
-        let parsed = parsed.map_err(|error| at(section.line, of_section(&error)))?;
-        if program == Program::MustExist {
-            let found = parsed.find_program();
-            found.map_err(|failure| at(command_line, failure.message))?;
-        }
+        let parsed = parse(&arguments).map_err(|why| at(section.line, why))?;
         // Warnings are left to the child, which has the right working directory and names its service.
         let stopping_time = with_default(NoSubscriber::new(), || parsed.stopping_time(node));
         Ok(Definition {
@@ -103,6 +82,37 @@ impl Definition {
             stopping_time: stopping_time.map_err(|failure| at(section.line, failure.message))?,
         })
     }
+
+    /// Fails if the program, unit or container of this service's section cannot be used on this machine now.
+    pub(super) async fn find_program(&self, section: &Section) -> Result<(), String> {
+        let mut entries = section.entries.iter();
+        let entry = entries.find(|entry| [COMMAND, "unit", "container"].contains(&&*entry.key));
+        let at = |why| in_section(section, entry.map_or(section.line, |entry| entry.line), why);
+        let parsed = parse(&self.arguments).map_err(at)?;
+        match tokio::time::timeout(FIND_LIMIT, parsed.find_program()).await {
+            Ok(found) => found.map_err(|failure| at(failure.message)),
+            Err(_) => Err(at(format!(
+                "systemd or the container engine has not answered within {FIND_LIMIT:?}"
+            ))),
+        }
+    }
+}
+
+fn in_section(section: &Section, line: usize, why: String) -> String {
+    format!(
+        "line {line}: [service.{}]: {why}",
+        section.name.escape_debug()
+    )
+}
+
+fn run_command() -> Command {
+    RunArgs::augment_args(Command::new("run").no_binary_name(true))
+}
+
+fn parse(arguments: &[OsString]) -> Result<RunArgs, String> {
+    let matches = run_command().try_get_matches_from(arguments);
+    let parsed = matches.and_then(|matches| RunArgs::from_arg_matches(&matches));
+    parsed.map_err(|error| of_section(&error))
 }
 
 fn has_nul(value: &Written) -> bool {
@@ -244,7 +254,7 @@ mod tests {
     fn read(keys: &str) -> Result<Vec<OsString>, String> {
         let layer = Layer::from_toml(&format!("id = 'gw-1'\n[service.door]\n{keys}"))?;
         let dir = Path::new("/etc/mqraft");
-        let definition = Definition::of(&layer.services[0], dir, &layer, Program::MayBeMissing);
+        let definition = Definition::of(&layer.services[0], dir, &layer);
         Ok(definition?.arguments)
     }
 

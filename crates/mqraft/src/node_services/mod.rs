@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::exit::Failure;
 use crate::settings::{Layer, read_file};
 use child::Setup;
-pub(crate) use definition::{Definition, Program};
+pub(crate) use definition::Definition;
 
 /// The services that this node runs.
 pub(crate) struct Services {
@@ -60,7 +60,8 @@ impl Services {
             children: BTreeMap::new(),
         };
         services.started_with.services.clear();
-        services.wanted = services.define(node, Program::MayBeMissing)?;
+        // A program may be missing: it can be on a disk that comes later, and the cluster needs its node.
+        services.wanted = services.define(node)?;
         Ok(Some(services))
     }
 
@@ -88,16 +89,11 @@ impl Services {
     }
 
     /// Reads the file again. A faulty one changes nothing.
-    pub(crate) fn reload(&mut self) {
+    pub(crate) async fn reload(&mut self) {
         let Some(path) = self.setup.node.file.clone().filter(|path| !is_pipe(path)) else {
             return;
         };
-        let read = read_file(&path).and_then(|mut file| {
-            let wanted = self.define(&file, Program::MustExist)?;
-            file.services.clear();
-            Ok((wanted, file))
-        });
-        let (wanted, rest) = match read {
+        let (wanted, rest) = match self.read_again(&path).await {
             Ok(read) => read,
             Err(Failure { message, .. }) => {
                 return tracing::error!(
@@ -128,19 +124,30 @@ impl Services {
         }
     }
 
-    /// The services of a file. The program of one that is not changed may always be missing.
-    fn define(&self, file: &Layer, program: Program) -> Result<Vec<Definition>, Failure> {
-        let Setup { dir, node, .. } = &*self.setup;
-        let define = |section| {
-            let service = Definition::of(section, dir, node, Program::MayBeMissing)?;
-            match self.wanted.contains(&service) {
-                true => Ok(service),
-                false => Definition::of(section, dir, node, program),
+    /// The services of the file, and its other settings. The program of a new or changed service must be there,
+    /// so that a misspelt one stops nothing.
+    async fn read_again(&self, path: &Path) -> Result<(Vec<Definition>, Layer), Failure> {
+        let mut file = read_file(path)?;
+        let wanted = self.define(&file)?;
+        for (service, section) in wanted.iter().zip(std::mem::take(&mut file.services)) {
+            if !self.wanted.contains(service) {
+                let found = service.find_program(&section).await;
+                found.map_err(|why| self.in_file(&why))?;
             }
-        };
+        }
+        Ok((wanted, file))
+    }
+
+    fn define(&self, file: &Layer) -> Result<Vec<Definition>, Failure> {
+        let Setup { dir, node, .. } = &*self.setup;
+        let define = |section| Definition::of(section, dir, node).map_err(|why| self.in_file(&why));
+        file.services.iter().map(define).collect()
+    }
+
+    fn in_file(&self, why: &str) -> Failure {
+        let Setup { dir, node, .. } = &*self.setup;
         let path = node.file.as_deref().unwrap_or(dir).display();
-        let services: Result<_, String> = file.services.iter().map(define).collect();
-        services.map_err(|why| Failure::usage(format!("{path}, {why}")))
+        Failure::usage(format!("{path}, {why}"))
     }
 
     /// Starts a child as soon as the earlier one of this name has ended.

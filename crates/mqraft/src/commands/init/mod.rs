@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::node_services::{Definition, Program};
+use crate::node_services::Definition;
 use crate::output::{self, Format};
 use crate::secret_file;
 use crate::settings::places::{self, CLUSTER_KEY, CONFIG};
@@ -196,7 +196,7 @@ fn check(text: &str, dir: &Path, key: &Key, copies: &[Copied]) -> Result<(), Fai
     let mut layer = Layer::from_toml(text)
         .map_err(|why| Failure::usage(format!("the configuration: {why}")))?;
     for section in &layer.services {
-        Definition::of(section, dir, &layer, Program::MayBeMissing)
+        Definition::of(section, dir, &layer)
             .map_err(|why| Failure::usage(format!("the configuration, {why}")))?;
     }
     // The copies are not written yet.

@@ -66,6 +66,16 @@ impl KindArgs {
     }
 }
 
+/// Fails with the remedy if the unit or container cannot be used. Changes nothing.
+pub(crate) async fn find(kind: &KindArgs) -> Result<(), Failure> {
+    let found = match (&kind.unit, &kind.container) {
+        (Some(name), _) => Unit::find(name).await.map(drop),
+        (_, Some(name)) => Container::find(name).await.map(drop),
+        (None, None) => Ok(()),
+    };
+    found.map_err(Failure::usage)
+}
+
 /// Finds the unit or container, completes its name, and makes sure that it does not run: this machine has no claim
 /// yet. Fails with the remedy for whatever is missing.
 pub(crate) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Failure> {

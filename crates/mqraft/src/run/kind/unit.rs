@@ -269,7 +269,7 @@ impl Unit {
     }
 
     /// The guard kills the unit by itself, since TimeoutStopSec= counts anew for each step of a stop, and only after
-    /// the units that depend on it have stopped.
+    /// the units that depend on it have stopped. Without `EXIT_CODE` the guard has refused to start.
     fn guard_text(&self, urgent_grace: Duration) -> String {
         // Zero would mean no limit.
         let seconds = urgent_grace.as_secs_f64().max(0.001);
@@ -287,7 +287,7 @@ impl Unit {
              UMask=0077\n\
              ExecStartPre=/bin/sh -c 'flock -n -s {lock} true; test $$? = 1'\n\
              ExecStart=/bin/sh -c 'exec flock -s {lock} true'\n\
-             ExecStopPost=-/bin/sh -c 'timeout {seconds:.3} systemctl stop \"$$0\" || systemctl kill --signal KILL \"$$0\"' {argument}\n\
+             ExecStopPost=-/bin/sh -c '[ -z \"$$EXIT_CODE\" ] || timeout {seconds:.3} systemctl stop \"$$0\" || systemctl kill --signal KILL \"$$0\"' {argument}\n\
              TimeoutStopSec=infinity\n"
         )
     }

@@ -4,6 +4,8 @@ use std::io::{self, Write};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use crate::log::SERVICE_VARIABLE;
+
 /// A line on stderr, if that takes it at once: a reader that hangs must not keep this process alive.
 pub(super) fn say(what: &str) {
     let stderr = io::stderr();
@@ -13,6 +15,8 @@ pub(super) fn say(what: &str) {
         tv_nsec: 0,
     };
     if poll(&mut fds, Some(&at_once)).is_ok_and(|ready| ready > 0) {
-        let _ = (&stderr).write_all(format!("mqraft: {what}\n").as_bytes());
+        let service = std::env::var(SERVICE_VARIABLE).map(|name| format!("service {name}: "));
+        let service = service.unwrap_or_default();
+        let _ = (&stderr).write_all(format!("mqraft: {service}{what}\n").as_bytes());
     }
 }
