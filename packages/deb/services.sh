@@ -137,6 +137,7 @@ await runs_but_not_on "$holder"
 await has_starts 7
 systemctl start "$(unit_of "$holder")"
 
+await has_standbys
 cat /run/plant.log
 fails grep twice /run/plant.log
 # Under mqraft the unit had the service's name, and a greater token on each new machine.

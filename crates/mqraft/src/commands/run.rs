@@ -122,29 +122,18 @@ impl RunArgs {
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
             );
         }
-        let mut settings = self.settings(&layer)?;
+        let settings = self.settings(&layer)?;
         if let Some(claim) = orphaned {
             claim
                 .release(&settings, &Connection::resolve(&layer)?)
                 .await?;
             return Ok(ExitCode::SUCCESS);
         }
-        // The settings first: a mistake in them must not stop a unit or a container.
-        let (taken_over, ended) = if is_node {
-            let node = NodeSettings::resolve(layer)?;
-            (
-                run::take_over(&mut settings).await?,
-                run::as_node(settings, node).await,
-            )
-        } else {
-            let connection = Connection::resolve(&layer)?;
-            (
-                run::take_over(&mut settings).await?,
-                run::as_client(settings, connection).await,
-            )
-        };
-        taken_over.give_back().await;
-        ended
+        run::kind::find(&settings.kind).await?;
+        match is_node {
+            true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
+            false => run::as_client(settings, Connection::resolve(&layer)?).await,
+        }
     }
 
     /// Fails if the program, unit or container cannot be used on this machine.

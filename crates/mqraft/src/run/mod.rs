@@ -51,7 +51,6 @@ use check::{Monitor, Verdict};
 use claim::{Claim, Farewell};
 use contact::Contact;
 use guarded::Event;
-pub(crate) use kind::take_over;
 use order::Order;
 pub(crate) use parent::end_with;
 pub(crate) use program::must_exist;
@@ -101,8 +100,22 @@ fn prepare(settings: &Settings) -> Result<(Signals, Terminal), Failure> {
     Ok((signals, terminal))
 }
 
-/// Finds the cluster, and runs the program there.
+/// Takes charge of the unit or container, if there is one, for as long as the program is supervised. Signals wait
+/// meanwhile, so that none leaves a unit half bound.
 async fn supervise(
+    mut settings: Settings,
+    contact: impl Future<Output = Result<Contact, Failure>>,
+    signals: Signals,
+    terminal: Terminal,
+) -> Result<ExitCode, Failure> {
+    let taken_over = kind::take_over(&mut settings).await?;
+    let code = run_in_cluster(settings, contact, signals, terminal).await;
+    taken_over.give_back().await;
+    code
+}
+
+/// Finds the cluster, and runs the program there.
+async fn run_in_cluster(
     settings: Settings,
     contact: impl Future<Output = Result<Contact, Failure>>,
     mut signals: Signals,

@@ -78,7 +78,7 @@ pub(crate) async fn find(kind: &KindArgs) -> Result<(), Failure> {
 
 /// Finds the unit or container, completes its name, and makes sure that it does not run: this machine has no claim
 /// yet. Fails with the remedy for whatever is missing.
-pub(crate) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Failure> {
+pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Failure> {
     let timing = settings.timing(USUAL_DRIFT_PPM)?;
     let kind = &mut settings.kind;
     if let Some(why) = kind.on_promote.as_deref().and_then(shell_line_fault) {
@@ -111,11 +111,11 @@ fn whole_seconds(time: Duration) -> u64 {
 }
 
 /// What was changed on this machine to run the program.
-pub(crate) struct TakenOver(Option<Control>);
+pub(super) struct TakenOver(Option<Control>);
 
 impl TakenOver {
     /// Undoes the changes, at the orderly end of `mqraft run`.
-    pub(crate) async fn give_back(self) {
+    pub(super) async fn give_back(self) {
         if let Some(control) = self.0
             && let Err(why) = control.give_back().await
         {
