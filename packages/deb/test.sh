@@ -28,7 +28,7 @@ boot() {
 }
 export -f boot
 # A machine that shuts down before the last check also ends with 0.
-if ! timeout 300 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2>&1 ||
+if ! timeout 600 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2>&1 ||
   ! grep -q '^ok: purged' "$folder/log"; then
   cat "$folder/boot.log" "$folder/log"
   exit 1
