@@ -272,12 +272,12 @@ mod tests {
                 "80"
             ]
         );
-        let checks = read("unit = 'door'\ncheck = ['true', 'notify']\npriority = 7").unwrap();
+        let checks = read("unit = 'door'\ncheck = ['true', 'mqtt:door']\npriority = 7").unwrap();
         assert_eq!(
             checks,
             [
                 "--check=true",
-                "--check=notify",
+                "--check=mqtt:door",
                 "--priority=7",
                 "--unit=door"
             ]
