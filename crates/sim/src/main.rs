@@ -308,17 +308,21 @@ mod tests {
             seconds: 300,
             scenario: Scenario::Plant,
         };
-        let runs =
-            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
-        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
-        for what in [
+        let mut unseen = vec![
             "node retires",
             "blackout and old image",
             "the program runs once",
             "the program runs after a power-down",
-        ] {
-            assert!(happened.contains(&what), "never seen: {what}");
+        ];
+        // One seed in twenty has a power-down without another fault right after it.
+        for seed in 0..200 {
+            let run = shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds");
+            unseen.retain(|what| !run.tally.contains_key(what));
+            if seed >= 29 && unseen.is_empty() {
+                return;
+            }
         }
+        panic!("never seen: {unseen:?}");
     }
 
     /// A leader stops, its time for handing over ends, and its vote is still being passed on.
