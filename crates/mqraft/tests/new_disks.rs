@@ -130,6 +130,12 @@ fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     await_program(&bench, Duration::ZERO, &[&a, &b]);
     // Only a disk that has the token can keep the next one above it.
     b.expect_log("is held by \"a\"");
+    b.expect_soon(|| {
+        let status: serde_json::Value =
+            serde_json::from_str(&ask(&bench, "status -o json")).unwrap_or_default();
+        let applied = |node: usize| status["nodes"][node]["applied"].as_u64();
+        applied(0).is_some() && applied(0) == applied(1)
+    });
     a.kill();
     bench.replace_disk("a");
     let (a, replaced) = (boot(&bench, "a"), now());

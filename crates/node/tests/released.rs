@@ -65,8 +65,9 @@ fn broker() -> Result<Mqtt> {
 }
 
 fn keys(key: ClusterKey) -> std::result::Result<(), KeyFileError> {
-    let bytes = [7; 32];
-    let next = ClusterKey::from_bytes(bytes);
+    // A key's id is one byte, so a random key may have the id of any fixed one.
+    let mut others = (7..).map(|byte| ClusterKey::from_bytes([byte; 32]));
+    let next = others.find(|next| next.id() != key.id()).expect("a key");
     let ring: KeyRing = KeyRing::of(key.clone()).also(next.clone());
     assert!(!ring.is_insecure() && ring.ids().len() == 2);
     assert!(KeyRing::insecure().is_insecure() && KeyRing::from(None).is_insecure());

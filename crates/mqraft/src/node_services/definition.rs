@@ -272,12 +272,13 @@ mod tests {
                 "80"
             ]
         );
-        let checks = read("unit = 'door'\ncheck = ['true', 'mqtt:door']\npriority = 7").unwrap();
+        let checks =
+            read("unit = 'door'\ncheck = ['true', 'tcp://door:80']\npriority = 7").unwrap();
         assert_eq!(
             checks,
             [
                 "--check=true",
-                "--check=mqtt:door",
+                "--check=tcp://door:80",
                 "--priority=7",
                 "--unit=door"
             ]
