@@ -133,7 +133,7 @@ fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     b.expect_soon(|| {
         let status: serde_json::Value =
             serde_json::from_str(&ask(&bench, "status -o json")).unwrap_or_default();
-        let applied = |node: usize| status["nodes"][node]["applied"].as_u64();
+        let applied = |node: usize| status["nodes"][node]["applied_index"].as_u64();
         applied(0).is_some() && applied(0) == applied(1)
     });
     a.kill();
