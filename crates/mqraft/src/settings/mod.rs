@@ -20,7 +20,7 @@ mod value;
 
 use std::path::{Path, PathBuf};
 
-#[cfg(feature = "demo")]
+#[cfg(any(feature = "demo", target_os = "linux"))]
 pub(crate) use broker::mqtt;
 pub(crate) use broker::read_key_file;
 pub(crate) use duration::Span;
