@@ -1,6 +1,6 @@
 //! `/active/NAME`: whether a service works on this machine, for load balancers.
 //!
-//! It needs no token, so an answer names no machine and no cause of a failure.
+//! The route needs no token, so an answer names no machine and no cause of a failure.
 
 use std::time::Duration;
 

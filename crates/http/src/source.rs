@@ -58,7 +58,7 @@ impl Source {
         }
     }
 
-    /// What this process lacks to reach a leader, as far as it knows without asking.
+    /// The reason why this process cannot reach a leader, if it knows one without asking.
     pub(crate) fn missing(&self) -> Option<&'static str> {
         let status = match self {
             Source::Node { node, .. } => node.status(),

@@ -1,4 +1,4 @@
-//! What the service has written: where it ran, and when it did not.
+//! The service's record of its work: where it ran, and when it did not.
 
 use std::path::Path;
 use std::time::Duration;

@@ -161,7 +161,7 @@ fn joined(parts: impl Iterator<Item = String>, separator: &str) -> String {
     parts.collect::<Vec<_>>().join(separator)
 }
 
-/// What has become of one service.
+/// The outcome of an order for one service.
 fn line(report: &OrderReport) -> String {
     let OrderReport { service, text, .. } = report;
     let needs_operator = matches!(service.state, ServiceState::Blocked | ServiceState::Down);
