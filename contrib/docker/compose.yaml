@@ -1,6 +1,6 @@
-# A site of three nodes and its broker, on one machine. The cluster key is in .env:
+# A site of three nodes and its broker, on one machine. The cluster key is in .env, which git and Docker ignore:
 #   docker compose build
-#   echo "MQRAFT_CLUSTER_KEY=$(docker run --rm mqraft keygen)" >.env
+#   (set -C; umask 077; echo "MQRAFT_CLUSTER_KEY=$(docker run --rm mqraft keygen)" >.env)
 #   docker compose up --detach
 #   docker compose exec gw-1 mqraft status
 name: mqraft

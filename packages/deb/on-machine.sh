@@ -71,6 +71,14 @@ await says "program runs" status_of mqraft-run@collector
 echo "ok: a cluster of three, and a program"
 
 node=$(pid_of mqraft) program=$(pid_of mqraft-run@collector)
+printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+chmod +x /usr/sbin/policy-rc.d
+dpkg -i /mnt/old.deb
+/var/lib/dpkg/info/mqraft.prerm remove
+[ "$(pid_of mqraft) $(pid_of mqraft-run@collector)" = "$node $program" ]
+rm /usr/sbin/policy-rc.d
+echo "ok: nothing is restarted or stopped against policy-rc.d"
+
 dpkg -i /mnt/new.deb
 is_restarted mqraft "$node"
 is_restarted mqraft-run@collector "$program"

@@ -52,7 +52,7 @@ export function askForToken(wasWrong) {
     const why = wasWrong ? "That was not the token." : "This server shows the cluster to those who have its token.";
     const text = `${why} Enter it, or open the address that mqraft ui printed last.`;
     ask(
-      { head: "Token", text, yes: "Show the cluster", cancel: false, secret: { label: "The content of its --http-token-file" } },
+      { head: "Token", text, yes: "Show the cluster", cancel: false, secret: { label: "The content of its --http-token-file or --http-read-token-file" } },
       async (token) => {
         if (!token.trim()) throw new Error("Type or paste the token.");
         if (!/^[!-~]+$/.test(token.trim())) throw new Error("A token has letters, digits and signs of ASCII only.");

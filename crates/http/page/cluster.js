@@ -11,21 +11,25 @@ let shown = PAGE;
 export function drawSummary(view) {
   const { cluster, timeline = [] } = view;
   if (!cluster) return;
-  drawTitle(cluster.leader ?? "no leader", view);
+  // Without its server, or that one's broker, the page knows nothing of the present.
+  const isKnown = view.isLive && cluster.connected;
+  const leads = isKnown ? cluster.leader : null;
+  drawTitle(leads ?? (isKnown ? "no leader" : "leader unknown"), view);
   write(find("#cluster"), cluster.name);
   const leader = find("#leader");
   const before = leader.textContent;
-  write(leader, cluster.leader ?? "none");
+  write(leader, leads ?? (isKnown ? "none" : "unknown"));
   if (before !== "…" && before !== leader.textContent) flash(leader);
-  const parts = [`term ${cluster.term}`];
-  if (cluster.leader && cluster.since) parts.unshift(`for ${ago(cluster.since)}`);
-  if (cluster.leader && cluster.exclusive !== null) parts.push(cluster.exclusive ? "confirmed as the only leader" : "not confirmed as the only leader yet");
+  const seen = timeline.find((entry) => entry.kind === "leader" && entry.leader);
+  const parts = isKnown ? [`term ${cluster.term}`] : seen ? [`last seen: ${seen.leader}, term ${seen.term}`] : [];
+  if (leads && cluster.since) parts.unshift(`for ${ago(cluster.since)}`);
+  if (leads && cluster.exclusive !== null) parts.push(cluster.exclusive ? "confirmed as the only leader" : "not confirmed as the only leader yet");
   write(find("#lead"), parts.join(", "));
-  const last = timeline.find((entry) => entry.cause);
+  const last = timeline.find((entry) => entry.cause && entry.leader === leads && entry.term === cluster.term);
   const cause = find("#cause");
-  cause.hidden = !(last && last.leader === cluster.leader);
+  cause.hidden = !last;
   if (!cause.hidden) write(cause, `Leads because ${last.cause}.`);
-  find("#transfer").hidden = !(view.operator && cluster.leader);
+  find("#transfer").hidden = !(view.operator && leads);
   const verdict = find("#verdict");
   verdict.dataset.level = view.isLive ? cluster.level : "unknown";
   write(verdict, view.isLive ? cluster.text[0].toUpperCase() + cluster.text.slice(1) : `Unknown: ${view.unknown}`);
@@ -33,17 +37,17 @@ export function drawSummary(view) {
   const alert = write(find("#alert"), verdict.textContent);
   alert.dataset.level = verdict.dataset.level;
   alert.hidden = !view.services?.length || !["degraded", "down"].includes(alert.dataset.level);
-  const figures = [["Nodes online", number(cluster.online)]];
-  if (cluster.revision !== null) figures.push(["Revision", number(cluster.revision)]);
-  if (cluster.bytes !== null) figures.push(["State", bytes(cluster.bytes)]);
-  if (cluster.brokers.length) {
+  const figures = [["Nodes online", isKnown ? number(cluster.online) : "unknown"]];
+  if (isKnown && cluster.revision !== null) figures.push(["Revision", number(cluster.revision)]);
+  if (isKnown && cluster.bytes !== null) figures.push(["State", bytes(cluster.bytes)]);
+  if (view.isLive && cluster.brokers.length) {
     const connected = cluster.brokers.filter((broker) => broker.connected).length;
     figures.push(["Brokers", `${connected} of ${cluster.brokers.length}`]);
   }
   list(find("#figures"), figures, ([name]) => name, ([name, value]) =>
     make("div", {}, make("dt", {}, name), make("dd", {}, value)));
   const from = cluster.node ? `As ${cluster.node} sees it` : "As a client of the cluster sees it";
-  const brokers = cluster.brokers.map((broker) => `${broker.url}${broker.connected ? "" : " (no session)"}`);
+  const brokers = cluster.brokers.map((broker) => `${broker.url}${broker.connected || !view.isLive ? "" : " (no session)"}`);
   write(find("#source"), [from, ...brokers].join(" · "));
 }
 
@@ -51,8 +55,8 @@ export function drawTitle(leader, { cluster }) {
   document.title = `${leader} · ${cluster.name}`;
 }
 
-export function drawProblems({ problems = [] }) {
-  find("#problems").hidden = problems.length === 0;
+export function drawProblems({ problems = [], isLive }) {
+  find("#problems").hidden = !isLive || problems.length === 0;
   list(find("#problems ul"), problems, (problem) => problem.text, (problem) => {
     const item = make("li", {}, make("strong", {}, problem.text), problem.remedy ? `: ${problem.remedy}` : null);
     if (problem.command) {
@@ -74,9 +78,9 @@ const role = (node) => (node.leads ? "leader" : node.part === "voter" && node.on
 const words = (node) => [node.name, node.part, role(node), node.online ? "" : "offline",
   ...Object.entries(node.tags ?? {}).map(([key, value]) => `${key}=${value}`)].join("\n").toLowerCase();
 
-export function drawNodes({ nodes }) {
+export function drawNodes({ nodes, isLive }) {
   const filter = find("#filter");
-  const all = [...nodes].map(([name, node]) => ({ name, ...node }));
+  const all = [...nodes].map(([name, node]) => ({ name, ...node, ...(isLive ? {} : { online: null, leads: false }) }));
   const wanted = filter.value.trim().toLowerCase();
   const found = wanted ? all.filter((node) => words(node).includes(wanted)) : all;
   found.sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name, undefined, { numeric: true }));
@@ -93,11 +97,11 @@ function drawNode(node) {
   const behind = node.behind && node.online ? ", catching up" : "";
   // Without a broker this is unknown.
   const presence = node.online === null ? "unknown" : node.online ? "" : "offline";
-  return make("tr", { class: `${presence} ${node.leads ? "leads" : ""}` },
+  return make("tr", { class: `${node.stopped ? "unknown" : presence} ${node.leads ? "leads" : ""}` },
     make("td", {}, make("span", { class: "name" }, node.name), make("div", { class: "tags" }, ...tags)),
-    make("td", { class: "state" }, presence ? `${node.part}, ${presence}` : `${role(node)}${behind}`),
+    make("td", { class: "state" }, presence ? `${node.part}, ${node.stopped && node.online === false ? "stopped" : presence}` : `${role(node)}${behind}`),
     make("td", { class: "number", "data-label": "metric" }, String(node.metric ?? "")),
-    make("td", { class: "number", "data-label": "log" }, node.log === undefined ? "" : number(node.log)),
+    make("td", { class: "number", "data-label": "log" }, node.log === undefined || node.online === null ? "" : number(node.log)),
     make("td", { class: "version", "data-label": "version" }, node.version ?? ""));
 }
 

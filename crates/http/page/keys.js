@@ -85,8 +85,9 @@ export function drawKeys(view) {
   const { operator } = view;
   write(find("#keys-count"), pairs.length ? `${number(pairs.length)}${more ? " and more" : ""}` : "");
   const empty = prefixRead ? "No key begins so." : "There is no key yet.";
-  write(find("#keys-empty"), failure === null ? empty : pairs.length ? `These keys may be old: ${failure}` : failure);
-  find("#keys-empty").hidden = failure === null && (pairs.length > 0 || prefixRead === null);
+  const doubt = failure ?? (prefixRead === null ? null : view.unknown ?? null);
+  write(find("#keys-empty"), doubt === null ? empty : pairs.length ? `These keys may be old: ${doubt}` : doubt);
+  find("#keys-empty").hidden = doubt === null && (pairs.length > 0 || prefixRead === null);
   find("#more-keys").hidden = !more || pairs.length >= MOST;
   list(find("#keys .pairs"), pairs.map((pair) => ({ ...pair, operator })), (pair) => text(pair, "key"), (pair) => {
     const key = text(pair, "key");
@@ -121,8 +122,8 @@ export function readLeases() {
 }
 
 async function drawLeases() {
-  const { leases } = await request({ op: "leases" });
-  find("#leases .empty").hidden = leases.length > 0;
+  const { leases, error } = await request({ op: "leases" }).catch((error) => ({ leases: [], error }));
+  write(find("#leases .empty"), error ? `The leases are unknown: ${error.message}` : "There is no lease.").hidden = leases.length > 0;
   const parent = find("#leases .pairs");
   // The time that is left is written in place: its row and button stay.
   list(parent, leases.map(({ lease }) => ({ lease })), (lease) => lease.lease, (lease) => {

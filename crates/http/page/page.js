@@ -24,13 +24,14 @@ function draw(...parts) {
     changed.clear();
     const any = (...names) => names.some((name) => parts.has(name));
     view.unknown = !view.isLive ? "this page has no connection to its server" : view.known ? null : "no majority of the voters has answered";
+    if (view.isLive && view.cluster?.connected === false) view.unknown = "no broker is reachable from here";
     if (any("cluster", "services", "operator", "known")) drawServices(view);
     if (any("cluster", "timeline", "services", "operator", "known")) drawSummary(view);
-    if (any("problems")) drawProblems(view);
-    if (any("nodes")) drawNodes(view);
+    if (any("problems", "known")) drawProblems(view);
+    if (any("nodes", "known")) drawNodes(view);
     if (any("timeline")) drawTimeline(view);
     if (any("queues", "known")) drawQueues(view);
-    if (any("operator")) drawKeys(view);
+    if (any("operator", "known")) drawKeys(view);
   }, 16);
 }
 
@@ -41,6 +42,9 @@ function take(change) {
   if ("operator" in change) {
     view.nodes.clear();
     view.known = false;
+    // What the last stream said stays marked as unknown until this one has said it anew.
+    view.cluster = undefined;
+    view.problems = [];
     find("#leases").hidden = !change.operator;
   }
   for (const [name, node] of Object.entries(change.nodes ?? {})) {
@@ -50,8 +54,10 @@ function take(change) {
   const { nodes, ...parts } = change;
   Object.assign(view, parts);
   draw(...Object.keys(change));
-  if (change.cluster && change.cluster.revision !== revision) {
-    revision = change.cluster.revision;
+  // The keys may have changed unseen.
+  if (change.known) revision = undefined;
+  if (view.cluster && view.cluster.revision !== revision) {
+    revision = view.cluster.revision;
     reading ??= setTimeout(() => {
       reading = null;
       // The stream that follows once the tab is shown leads to a read.

@@ -5,19 +5,30 @@ import { background, shown } from "./tab.js";
 
 const STORED = "mqraft-token";
 
-// `mqraft ui` gives the page its token behind the #, which a browser never sends.
-if (location.hash.length > 16) {
-  sessionStorage.setItem(STORED, location.hash.slice(1));
-  history.replaceState(null, "", location.pathname);
+/** Calls `use` with the tab's storage, which a browser may deny to a page in another site's frame. */
+function stored(use) {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return null;
+  }
 }
+
+let token = stored((storage) => storage.getItem(STORED));
+
+/** Returns whether the token will outlast a reload. */
+function keep(given) {
+  token = given;
+  return stored((storage) => storage.setItem(STORED, given) ?? true);
+}
+
+// `mqraft ui` gives the page its token behind the #, which a browser never sends.
+if (location.hash.length > 16 && keep(location.hash.slice(1))) history.replaceState(null, "", location.pathname);
 
 // Another run of it, opened in the same tab.
 addEventListener("hashchange", () => location.hash.length > 16 && location.reload());
 
-const headers = () => {
-  const token = sessionStorage.getItem(STORED);
-  return token ? { Authorization: `Bearer ${token}` } : {};
-};
+const headers = () => (token ? { Authorization: `Bearer ${token}` } : {});
 
 /** Below the page's own address, which may have a path of a proxy, but without a password: `fetch` takes none there. */
 const address = (path) => new URL(path, location.origin + location.pathname);
@@ -49,7 +60,8 @@ export async function follow(take, live) {
         wait = 125;
       });
       if (status === 401) {
-        sessionStorage.setItem(STORED, await askForToken(sessionStorage.getItem(STORED) !== null));
+        live("wait");
+        keep(await askForToken(token !== null));
         wait = 125;
         continue;
       }
@@ -82,7 +94,8 @@ async function listen(take, begun) {
       begun();
       await events(response.body, take, hear);
     }
-    return response.status;
+    // Among many wrong tokens, one more gets 429.
+    return response.headers.has("WWW-Authenticate") ? 401 : response.status;
   } finally {
     clearTimeout(silence);
     stop.abort();

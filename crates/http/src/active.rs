@@ -44,6 +44,7 @@ pub(crate) async fn answer(head: &Parts, source: &Source, services: &ConfirmedSe
 /// The names of the service and the machine. `own` is the node id of this process.
 fn question(head: &Parts, own: Option<String>) -> Result<(String, String), &'static str> {
     let name = head.uri.path().strip_prefix("/active/").unwrap_or_default();
+    let name = name.strip_suffix('/').unwrap_or(name);
     // Only in a query is a plus a space.
     let name = decoded(&name.replace('+', "%2B")).map(String::from);
     let name = name.filter(|name| Queue::check_name(name).is_ok());
@@ -91,6 +92,7 @@ mod tests {
     fn a_question_names_one_service_and_one_machine() {
         for (uri, own, expected) in [
             ("/active/db", Some("a"), Some("db on a")),
+            ("/active/db/", Some("a"), Some("db on a")),
             ("/active/c++%20x", Some("a"), Some("c++ x on a")),
             ("/active/db?machine=b+%26", Some("a"), Some("db on b &")),
             ("/active/db?machine=b", None, Some("db on b")),

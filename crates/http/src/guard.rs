@@ -13,103 +13,96 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
 use crate::reply::{Reply, refusal};
+use crate::token::Token;
 
 /// Requests a second, and at once.
 const RATE: f64 = 100.0;
 const BURST: f64 = 200.0;
 
-/// A wrong token counts as so many requests: it may be one of many guesses.
+/// A wrong token counts as so many requests, against the rate of wrong tokens.
 const GUESS: f64 = 20.0;
-
-/// The shortest token, in bytes.
-const MIN_TOKEN: usize = 16;
-
-/// A secret that gives its bearer the rights of an operator.
-#[derive(Clone)]
-pub struct Token(String);
-
-/// Why a text is no token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TokenError;
-
-impl std::fmt::Display for TokenError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "a token is one line of at least {MIN_TOKEN} letters, digits or signs without spaces; `openssl rand -hex 24` makes one"
-        )
-    }
-}
-
-impl std::error::Error for TokenError {}
-
-impl std::fmt::Debug for Token {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Token")
-    }
-}
-
-impl Token {
-    /// Takes a text, whatever spaces and line ends are around it.
-    ///
-    /// # Errors
-    /// When it is too short, or could not stand in a header.
-    pub fn new(text: &str) -> Result<Token, TokenError> {
-        let text = text.trim();
-        let fits = text.len() >= MIN_TOKEN && text.bytes().all(|byte| byte.is_ascii_graphic());
-        fits.then(|| Token(text.to_owned())).ok_or(TokenError)
-    }
-
-    /// Whether this is it. Takes as long for a wrong text of its length as for the right one.
-    fn is(&self, text: &[u8]) -> bool {
-        let own = self.0.as_bytes();
-        let differs = own.iter().zip(text).fold(0, |all, (a, b)| all | (a ^ b));
-        own.len() == text.len() && std::hint::black_box(differs) == 0
-    }
-}
 
 /// What an accepted client may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Access {
-    /// Has shown the token.
-    pub(crate) is_operator: bool,
+pub(crate) enum Access {
+    /// Has shown no token, where none is needed.
+    Guest,
+    /// Has shown the token that only reads.
+    Reader,
+    /// Has shown the operators' token.
+    Operator,
 }
 
+/// Each kind of client has a rate of its own, so that none can use up another's.
+#[derive(Default)]
 pub(crate) struct Guard {
     token: Option<Token>,
-    allowance: Mutex<Allowance>,
+    read_token: Option<Token>,
+    operators: Allowance,
+    readers: Allowance,
+    guests: Allowance,
+    wrong_tokens: Allowance,
 }
 
-/// What is left of the rate.
-struct Allowance {
-    left: f64,
-    at: Instant,
+/// What is left of a rate, and when that was.
+struct Allowance(Mutex<(f64, Instant)>);
+
+impl Default for Allowance {
+    fn default() -> Allowance {
+        Allowance(Mutex::new((BURST, Instant::now())))
+    }
+}
+
+impl Allowance {
+    fn take(&self, cost: f64) -> bool {
+        let (left, at) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        let more = now.duration_since(*at).min(Duration::from_secs(60));
+        (*left, *at) = ((*left + more.as_secs_f64() * RATE).min(BURST), now);
+        let enough = *left >= 1.0;
+        if enough {
+            *left -= cost;
+        }
+        enough
+    }
 }
 
 impl Guard {
-    pub(crate) fn new(token: Option<Token>) -> Guard {
+    pub(crate) fn new(token: Option<Token>, read_token: Option<Token>) -> Guard {
         Guard {
             token,
-            allowance: Mutex::new(Allowance {
-                left: BURST,
-                at: Instant::now(),
-            }),
+            read_token,
+            ..Guard::default()
         }
     }
 
-    pub(crate) fn has_token(&self) -> bool {
-        self.token.is_some()
+    fn has_token(&self) -> bool {
+        self.token.is_some() || self.read_token.is_some()
+    }
+
+    /// The token that gives this access.
+    pub(crate) fn token_of(&self, access: Access) -> Option<&Token> {
+        match access {
+            Access::Guest => None,
+            Access::Reader => self.read_token.as_ref(),
+            Access::Operator => self.token.as_ref(),
+        }
     }
 
     /// Lets a request in; `open`: what it asks for is no secret.
     pub(crate) fn check(&self, head: &Parts, open: bool) -> Result<Access, Reply> {
-        if !self.take(1.0) {
-            return Err(too_often());
-        }
         self.check_host(head)?;
         check_origin(head)?;
-        let is_operator = self.check_token(head, open)?;
-        Ok(Access { is_operator })
+        let access = self.check_token(head, open)?;
+        let allowance = match access {
+            Access::Guest => &self.guests,
+            Access::Reader => &self.readers,
+            Access::Operator => &self.operators,
+        };
+        allowance
+            .take(1.0)
+            .then_some(access)
+            .ok_or_else(|| too_often("too many requests"))
     }
 
     fn check_host(&self, head: &Parts) -> Result<(), Reply> {
@@ -124,51 +117,39 @@ impl Guard {
         ))
     }
 
-    fn check_token(&self, head: &Parts, open: bool) -> Result<bool, Reply> {
-        let Some(token) = &self.token else {
-            return Ok(false);
-        };
+    fn check_token(&self, head: &Parts, open: bool) -> Result<Access, Reply> {
         let given = header_text(head, header::AUTHORIZATION);
         let given = given.and_then(|given| {
             let (scheme, given) = given.split_once(' ')?;
             scheme.eq_ignore_ascii_case("bearer").then(|| given.trim())
         });
-        let why = match given {
-            Some(given) if token.is(given.as_bytes()) => return Ok(true),
-            _ if open => return Ok(false),
-            Some(_) => {
-                self.take(GUESS);
-                "this is not the token"
-            }
-            None => "the token is missing: send the header \"Authorization: Bearer TOKEN\"",
+        let is_shown = |access: &Access| {
+            let both = self.token_of(*access).zip(given);
+            both.is_some_and(|(token, given)| token.is(given.as_bytes()))
         };
-        let mut reply = refusal(StatusCode::UNAUTHORIZED, "unauthorized", why);
-        let scheme = HeaderValue::from_static("Bearer");
-        reply.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
+        let unauthorized = |why| refusal(StatusCode::UNAUTHORIZED, "unauthorized", why);
+        let mut reply = match [Access::Operator, Access::Reader]
+            .into_iter()
+            .find(is_shown)
+        {
+            Some(access) => return Ok(access),
+            None if open || !self.has_token() => return Ok(Access::Guest),
+            None if given.is_none() => unauthorized(
+                "the token is missing: send the header \"Authorization: Bearer TOKEN\"",
+            ),
+            None if self.wrong_tokens.take(GUESS) => unauthorized("this is not the token"),
+            None => too_often("this is not the token, and too many wrong ones have come"),
+        };
+        let headers = reply.headers_mut();
+        headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        // Clients that keep trying must not hold the connections that others need.
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         Err(reply)
-    }
-
-    fn take(&self, cost: f64) -> bool {
-        let mut allowance = self
-            .allowance
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        let more = now
-            .duration_since(allowance.at)
-            .min(Duration::from_secs(60));
-        allowance.left = (allowance.left + more.as_secs_f64() * RATE).min(BURST);
-        allowance.at = now;
-        let enough = allowance.left >= 1.0;
-        if enough {
-            allowance.left -= cost;
-        }
-        enough
     }
 }
 
-fn too_often() -> Reply {
-    let message = "too many requests: ask again in a second";
+fn too_often(why: &str) -> Reply {
+    let message = &format!("{why}: ask again in a second");
     let mut reply = refusal(StatusCode::TOO_MANY_REQUESTS, "busy", message);
     let second = HeaderValue::from_static("1");
     reply.headers_mut().insert(header::RETRY_AFTER, second);
@@ -238,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_name_that_a_stranger_points_here_is_refused() {
-        let guard = Guard::new(None);
+        let guard = Guard::new(None, None);
         for (host, expected) in [
             ("localhost", 200),
             ("LOCALHOST:7373", 200),
@@ -261,7 +242,7 @@ mod tests {
 
     #[test]
     fn pages_of_other_sites_may_link_here_and_nothing_else() {
-        let guard = Guard::new(None);
+        let guard = Guard::new(None, None);
         let host = ("host", "localhost:7373");
         let check = |headers: &[(&str, &str)], path| {
             status(&guard, &[&[host], headers].concat(), path, false)
@@ -291,7 +272,10 @@ mod tests {
 
     #[test]
     fn a_token_opens_what_is_closed_and_guesses_run_dry() {
-        let guard = Guard::new(Some(Token::new(&format!("{TOKEN}\n")).expect("a token")));
+        let guard = Guard::new(
+            Some(Token::new(&format!("{TOKEN}\n")).expect("a token")),
+            None,
+        );
         let host = ("host", "gw-1.plant.example");
         let right = format!("Bearer {TOKEN}");
         assert_eq!(
@@ -305,6 +289,9 @@ mod tests {
             .map(|_| status(&guard, &guess, "/api", false))
             .collect();
         assert_eq!((refused[0], refused[19]), (401, 429), "{refused:?}");
+        let right = [host, ("authorization", &right)];
+        assert_eq!(status(&guard, &right, "/api", false), 200);
+        assert_eq!(status(&guard, &[host], "/", true), 200);
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `server.rs` | connections, their limits, and the way of a request to its answer |
 //! | `guard.rs` | which clients may ask: host, origin, token, rate |
+//! | `token.rs`, `frame.rs` | the tokens; the sites that may frame the page |
 //! | `metrics.rs` | `/metrics`, `/healthz`, `/readyz` |
 //! | `active.rs` | `/active/NAME` |
 //! | `confirmed.rs` | the services as a majority confirms them, for both |
@@ -23,6 +24,7 @@
 
 mod active;
 mod confirmed;
+mod frame;
 mod guard;
 mod metrics;
 mod page;
@@ -31,9 +33,11 @@ mod requests;
 mod server;
 mod settings;
 mod source;
+mod token;
 mod view;
 
-pub use guard::{Token, TokenError};
+pub use frame::{Origin, OriginError};
 pub use server::{Door, open};
 pub use settings::Settings;
 pub use source::{Connect, Keys, Source};
+pub use token::{Token, TokenError};

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 /// What the dashboard may load: its own files, and nothing from elsewhere. So text of users that were taken
 /// for HTML could still do nothing.
-const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+pub(crate) const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const HEADERS: [(HeaderName, &str); 4] = [
@@ -98,6 +98,30 @@ pub(crate) fn events(pieces: mpsc::Receiver<Bytes>) -> Reply {
         .headers_mut()
         .insert(HeaderName::from_static("x-accel-buffering"), no);
     reply
+}
+
+/// Ends the stream of an answer, if it has one, when `end` is ready.
+pub(crate) fn until(reply: Reply, end: impl Future<Output = ()> + Send + 'static) -> Reply {
+    reply.map(|content| {
+        let Content::Stream(mut pieces) = content else {
+            return content;
+        };
+        let (sender, passed) = mpsc::channel(1);
+        tokio::spawn(async move {
+            let pass = async {
+                while let Some(piece) = pieces.recv().await
+                    && sender.send(piece).await.is_ok()
+                {}
+            };
+            tokio::select! {
+                biased;
+                () = end => {}
+                () = sender.closed() => {}
+                () = pass => {}
+            }
+        });
+        Content::Stream(passed)
+    })
 }
 
 /// An answer in place of what was asked, in the words of docs/mqtt-api.md.

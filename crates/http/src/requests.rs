@@ -58,7 +58,7 @@ impl Requests {
         Requests {
             api: JsonApi::new(source.cluster()),
             access: settings.access.clone(),
-            views: Views::new(source.clone(), &settings.cluster),
+            views: Views::new(source.clone(), settings),
             working: Semaphore::new(MAX_WORKING),
             streams: Arc::new(Semaphore::new(MAX_STREAMS)),
         }
@@ -72,6 +72,7 @@ impl Requests {
                 return json(StatusCode::OK, OPENAPI.trim_end().as_bytes());
             }
             (&Method::GET, op) if READS.contains(&op) => from_query(op, head),
+            (&Method::HEAD, op) if READS.contains(&op) && op != "watch" => from_query(op, head),
             (&Method::POST, "") => read(body).await,
             _ => {
                 let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, elected, leader, members or services; /api/openapi.json describes them";
@@ -85,12 +86,22 @@ impl Requests {
         let Ok(_working) = self.working.try_acquire() else {
             return busy();
         };
-        let everywhere = WriteAccess::everywhere();
-        let writes = match access.is_operator {
-            true => &everywhere,
-            false => &self.access,
+        let writes = match access {
+            Access::Operator => &WriteAccess::everywhere(),
+            Access::Reader => &WriteAccess::read_only(),
+            Access::Guest => &self.access,
         };
         match self.api.request(&request, writes).await {
+            JsonReply::Answer {
+                json: text,
+                error: Some(error @ "read_only"),
+            } if access == Access::Reader => {
+                let mut answer: Map<String, Value> =
+                    serde_json::from_slice(&text).unwrap_or_default();
+                let why = "this token only reads: writes need the one of --http-token-file";
+                answer.insert("message".to_owned(), why.into());
+                json(status(error), Value::Object(answer).to_string().as_bytes())
+            }
             JsonReply::Answer { json: text, error } => {
                 json(error.map_or(StatusCode::OK, status), &text)
             }
@@ -103,7 +114,7 @@ impl Requests {
 
     fn view(&self, access: Access) -> Reply {
         match Arc::clone(&self.streams).try_acquire_owned() {
-            Ok(place) => self.views.stream(access.is_operator, place),
+            Ok(place) => self.views.stream(access == Access::Operator, place),
             Err(_) => busy(),
         }
     }
@@ -158,7 +169,13 @@ fn from_query(op: &str, head: &Parts) -> Result<Bytes, Reply> {
             );
             return Err(refusal(StatusCode::BAD_REQUEST, "bad_request", &message));
         };
-        fields.insert(name.clone().into_owned(), typed(&name, &value));
+        if fields
+            .insert(name.clone().into_owned(), typed(&name, &value))
+            .is_some()
+        {
+            let message = format!("the query has {name:?} twice: give it once");
+            return Err(refusal(StatusCode::BAD_REQUEST, "bad_request", &message));
+        }
     }
     // As a browser says where it was when a watch broke off.
     let last = head
@@ -265,6 +282,7 @@ mod tests {
             r#"{"key":"door/1 ä%","op":"get"}"#
         );
         assert_eq!(asked("get", "/api/get?key=%FF", None), "", "another key");
+        assert_eq!(asked("get", "/api/get?key=a&key=b", None), "", "which one?");
         assert_eq!(
             asked("list", "/api/list?prefix=&limit=5&keys_only=true", None),
             r#"{"keys_only":true,"limit":5,"op":"list","prefix":""}"#

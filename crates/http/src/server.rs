@@ -8,21 +8,25 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use hyper::body::Incoming;
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::active;
 use crate::confirmed::ConfirmedServices;
+use crate::frame;
 use crate::guard::Guard;
 use crate::metrics::Sampler;
 use crate::page;
-use crate::reply::{Reply, refusal};
+use crate::reply::{Reply, refusal, until};
 use crate::requests::Requests;
 use crate::settings::Settings;
 use crate::source::Source;
+use crate::token::Token;
 
 /// How many connections there may be at once; more wait until one ends.
 const MAX_CONNECTIONS: usize = 128;
@@ -115,7 +119,12 @@ async fn serve(listener: TcpListener, settings: Settings, source: Source) {
                 let service = Arc::clone(&service);
                 async move { Ok::<_, Infallible>(service.answer(request).await) }
             });
+            let Ok(is_check) = tokio::time::timeout(HEAD_TIMEOUT, begins_with_check(&stream)).await
+            else {
+                return;
+            };
             let connection = http1::Builder::new()
+                .half_close(is_check)
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEAD_TIMEOUT)
                 .max_buf_size(MAX_HEAD)
@@ -128,7 +137,21 @@ async fn serve(listener: TcpListener, settings: Settings, source: Source) {
     }
 }
 
+/// Whether a connection's first request is a health check or a scrape. Their senders may close their side before the
+/// answer, as `nc` does. For any other request that means that the reader has gone, which ends a watch.
+async fn begins_with_check(stream: &TcpStream) -> bool {
+    let mut first = [0; 32];
+    let length = stream.peek(&mut first).await.unwrap_or(0);
+    let first = String::from_utf8_lossy(&first[..length]);
+    let path = first.split([' ', '?']).nth(1).unwrap_or_default();
+    first.starts_with("OPTIONS ")
+        || active::is_path(path)
+        || ["/healthz", "/readyz", "/metrics"].contains(&path.trim_end_matches('/'))
+}
+
 struct Service {
+    /// The content security policy of the page.
+    policy: HeaderValue,
     guard: Guard,
     sampler: Sampler,
     services: ConfirmedServices,
@@ -140,7 +163,8 @@ impl Service {
     fn new(settings: Settings, source: Source) -> Service {
         Service {
             requests: Requests::new(&settings, &source),
-            guard: Guard::new(settings.token),
+            policy: frame::policy(&settings.allow_frame),
+            guard: Guard::new(settings.token, settings.read_token),
             sampler: Sampler::default(),
             services: ConfirmedServices::default(),
             source,
@@ -151,11 +175,14 @@ impl Service {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
         let reads = head.method == Method::GET || head.method == Method::HEAD;
-        // Health checks and scrapes are answered in a flood as well; the figures are at most fetched
+        // Health checks are answered in a flood as well; the figures are at most fetched
         // four times a second.
-        match path {
-            "/healthz" if reads => return self.sampler.health(&self.source).await,
-            "/readyz" if reads => return self.sampler.readiness(&self.source).await,
+        // HAProxy checks with OPTIONS, and for the path /, unless it is told otherwise.
+        let options = head.method == Method::OPTIONS;
+        match path.trim_end_matches('/') {
+            "/healthz" if reads || options => return self.sampler.health(&self.source).await,
+            "" | "*" if options => return self.sampler.health(&self.source).await,
+            "/readyz" if reads || options => return self.sampler.readiness(&self.source).await,
             _ if active::is_path(path) => {
                 return active::answer(&head, &self.source, &self.services).await;
             }
@@ -167,10 +194,19 @@ impl Service {
             Err(refusal) => return refusal,
         };
         match path {
-            _ if let Some(file) = file => file,
+            _ if let Some(mut file) = file => {
+                file.headers_mut()
+                    .insert(CONTENT_SECURITY_POLICY, self.policy.clone());
+                file
+            }
             "/metrics" if reads => self.sampler.exposition(&self.source, &self.services).await,
             _ if path == "/api" || path.starts_with("/api/") => {
-                self.requests.answer(&head, body, access).await
+                let replaced = self.guard.token_of(access).map(Token::replaced);
+                let reply = self.requests.answer(&head, body, access).await;
+                match replaced {
+                    Some(replaced) => until(reply, replaced),
+                    None => reply,
+                }
             }
             _ => refusal(
                 StatusCode::NOT_FOUND,

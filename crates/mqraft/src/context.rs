@@ -85,7 +85,7 @@ impl Context {
             return done;
         };
         let (not_formed, disconnect) = (client.not_formed(), client.last_disconnect());
-        client.close().await;
+        client.clone().close().await;
         let Err(mut failure) = done else { return done };
         let is_unanswered = failure.exit == Exit::NoAnswer;
         if is_unanswered && let Some(waits) = not_formed.iter().next() {
@@ -97,7 +97,7 @@ impl Context {
         if is_unanswered {
             match too_short(connection.timeout, commit_time) {
                 Some(advice) => failure.message += &advice,
-                None => add_problem(&mut failure.message, &ask_again(&connection).await),
+                None => find_cause(&mut failure, &client, &connection).await,
             }
         }
         Err(failure)
@@ -128,14 +128,22 @@ fn add_problem(message: &mut String, statuses: &[NodeStatus]) {
     };
 }
 
-/// The statuses of the nodes that answer a new client at once.
-async fn ask_again(connection: &Connection) -> Vec<NodeStatus> {
+/// Adds to a failure why no answer came: from the statuses that the broker retains, or else from the nodes.
+async fn find_cause(failure: &mut Failure, closed: &Client, connection: &Connection) {
     // The command's own time is over, and nodes that are online answer within a moment.
     let moment = Timeout::overall(2 * STATUS_WAIT);
     let timeout = match connection.timeout.follows_link() {
         true => moment.or_longer(),
         false => moment,
     };
+    match closed.survey().await.cause() {
+        Some(cause) => failure.explain(&cause),
+        None => add_problem(&mut failure.message, &ask_again(connection, timeout).await),
+    }
+}
+
+/// The statuses of the nodes that answer a new client at once.
+async fn ask_again(connection: &Connection, timeout: Timeout) -> Vec<NodeStatus> {
     let Ok(client) = connection.client(timeout).await else {
         return Vec::new();
     };

@@ -37,6 +37,12 @@ impl From<raft_over_mqtt::FailoverError> for Failure {
     }
 }
 
+impl From<raft_over_mqtt::Excess> for Failure {
+    fn from(excess: raft_over_mqtt::Excess) -> Failure {
+        Failure::usage(excess.to_string())
+    }
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)
@@ -58,6 +64,15 @@ impl Failure {
 
     pub(crate) fn usage(message: impl Into<String>) -> Failure {
         Failure::new(Exit::Usage, message)
+    }
+
+    /// Names the cause of a missing answer, in the place of the usual list of guesses.
+    pub(crate) fn explain(&mut self, cause: &str) {
+        let (what, guesses) = self.message.rsplit_once(": ").unwrap_or_default();
+        self.message = match guesses.contains("cluster key") {
+            true => format!("{what}: {cause}"),
+            false => format!("{}; {cause}", self.message),
+        };
     }
 
     /// Succeeds if the answer that was printed is yes.
@@ -133,6 +148,11 @@ static HINT: OnceLock<String> = OnceLock::new();
 /// Adds a hint to a broker's refusal. Also logs it, since a node may keep waiting for the broker.
 pub(crate) fn hint_at_refusal(hint: String) {
     tracing::warn!("{hint}");
+    hint_only_at_refusal(hint);
+}
+
+/// Adds a hint to a broker's refusal, for something that is most often as it was meant.
+pub(crate) fn hint_only_at_refusal(hint: String) {
     let _ = HINT.set(hint);
 }
 

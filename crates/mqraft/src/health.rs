@@ -143,7 +143,9 @@ pub(crate) fn problems(statuses: &[NodeStatus]) -> Vec<String> {
             None => found.push((problem, vec![&status.node])),
         }
     }
-    let line = |(problem, nodes): (&String, Vec<&str>)| format!("{}: {problem}", nodes.join(", "));
+    let line = |(problem, nodes): (&String, Vec<&str>)| {
+        output::field(format!("{}: {problem}", nodes.join(", ")))
+    };
     found.into_iter().map(line).collect()
 }
 

@@ -1,15 +1,18 @@
 //! The HTTP server of a node that was started with `--http`.
 
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqraft_http::{Connect, Door, Settings, Source, Token};
+use mqraft_http::{Connect, Door, Origin, Settings, Source, Token};
 use raft_over_mqtt::{RaftNode, Timeout, WriteAccess, input};
+use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
 
+use crate::commands::init::paths::for_shell;
 use crate::exit::Failure;
+use crate::interrupt::listen;
 use crate::settings::{Connection, HttpSettings, NodeSettings, places, read_key_file};
 
 /// How long a request of the server to the cluster may take.
@@ -19,25 +22,99 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
 
 impl HttpSettings {
-    pub(crate) fn token(&self) -> Result<Option<Token>, Failure> {
-        let Some(file) = &self.token_file else {
-            return Ok(None);
+    /// The settings of a server that lets requests without the operators' token write nothing.
+    pub(crate) fn for_server(&self, connection: &Connection) -> Result<Settings, Failure> {
+        let origin = |text: &String| {
+            let origin = Origin::new(text);
+            origin.map_err(|error| Failure::usage(format!("--http-allow-frame {text:?}: {error}")))
         };
-        let wrong =
-            |why: String| Failure::usage(format!("the token file {}: {why}", file.display()));
-        let text = input::read_text(file).map_err(|error| wrong(error.to_string()))?;
-        if places::is_readable_by_all(file) {
-            let file = file.display();
-            tracing::warn!("every user of this machine can read {file}: chmod 600 {file}");
+        let [token, read_token] = self.tokens()?;
+        Ok(Settings {
+            address: self.address,
+            token,
+            read_token,
+            allow_frame: self
+                .allow_frame
+                .iter()
+                .map(origin)
+                .collect::<Result<_, _>>()?,
+            access: WriteAccess::read_only(),
+            cluster: connection.cluster.clone(),
+            doctor: self.doctor(connection),
+        })
+    }
+
+    /// The command that examines this process's brokers.
+    fn doctor(&self, connection: &Connection) -> String {
+        if let Some(file) = &self.config {
+            let file = std::path::absolute(file).unwrap_or_else(|_| file.clone());
+            return format!(
+                "mqraft doctor --config {}",
+                for_shell(&file.to_string_lossy())
+            );
         }
-        let token = Token::new(&text).map_err(|error| wrong(error.to_string()))?;
-        Ok(Some(token))
+        let brokers = connection.mqtt.clone().split();
+        let brokers: String = brokers
+            .map(|one| format!(" --broker {}", for_shell(&one.url())))
+            .collect();
+        format!(
+            "mqraft doctor{brokers} --cluster {}",
+            for_shell(&connection.cluster)
+        )
+    }
+
+    /// The operators' token and the one that only reads, as their files have them now.
+    fn tokens(&self) -> Result<[Option<Token>; 2], Failure> {
+        let read = |file: &Option<PathBuf>| file.as_deref().map(read_token).transpose();
+        match [read(&self.token_file)?, read(&self.read_token_file)?] {
+            [Some(one), Some(other)] if one == other => Err(Failure::usage(
+                "--http-token-file and --http-read-token-file hold the same token, which would allow writes: give each its own",
+            )),
+            tokens => Ok(tokens),
+        }
+    }
+
+    /// Reads the token files again at each SIGHUP, for the server with these settings.
+    pub(crate) fn reload_tokens(
+        &self,
+        server: &Settings,
+    ) -> Result<impl Future<Output = ()> + use<>, Failure> {
+        let listening = self.has_token_files().then(|| listen(SignalKind::hangup()));
+        let (mut hangup, files) = (listening.transpose()?, self.clone());
+        let in_use = [server.token.clone(), server.read_token.clone()];
+        Ok(async move {
+            while let Some(hangup) = &mut hangup
+                && hangup.recv().await.is_some()
+            {
+                match files.tokens() {
+                    Ok(read) => {
+                        let pairs = in_use.iter().flatten().zip(read.iter().flatten());
+                        pairs.for_each(|(in_use, read)| in_use.replace(read));
+                        tracing::info!("HTTP tokens reloaded");
+                    }
+                    Err(failure) => tracing::error!(
+                        "HTTP tokens not reloaded, the old ones stay in use: {}",
+                        failure.message
+                    ),
+                }
+            }
+        })
     }
 
     pub(crate) fn cannot_listen(&self, why: &io::Error) -> Failure {
         let address = self.address;
         Failure::usage(format!("--http: cannot listen on {address}: {why}"))
     }
+}
+
+fn read_token(file: &Path) -> Result<Token, Failure> {
+    let wrong = |why: String| Failure::usage(format!("the token file {}: {why}", file.display()));
+    let text = input::read_text(file).map_err(|error| wrong(error.to_string()))?;
+    if places::is_readable_by_all(file) {
+        let file = file.display();
+        tracing::warn!("every user of this machine can read {file}: chmod 600 {file}");
+    }
+    Token::new(&text).map_err(|error| wrong(error.to_string()))
 }
 
 /// The server of a node, which may still wait for its address. Ends when dropped.
@@ -49,7 +126,7 @@ pub(crate) struct Server {
 /// The settings that a node's server needs.
 pub(crate) struct ForNode {
     http: HttpSettings,
-    access: Option<WriteAccess>,
+    server: Settings,
     connection: Connection,
     key_file: Option<PathBuf>,
     one_session: bool,
@@ -63,9 +140,12 @@ impl ForNode {
         };
         let mut connection = settings.connection.clone();
         connection.mqtt = connection.mqtt.beside()?;
+        let mut server = http.for_server(&connection)?;
+        server.access = settings.requests.clone().unwrap_or(server.access);
+        tokio::spawn(http.reload_tokens(&server)?);
         Ok(Some(ForNode {
             http,
-            access: settings.requests.clone(),
+            server,
             connection,
             key_file: settings.key_file.clone(),
             one_session: settings.one_session,
@@ -76,17 +156,11 @@ impl ForNode {
     pub(crate) fn open(self, node: &RaftNode, name: &str) -> Result<Server, Failure> {
         let ForNode {
             http,
-            access,
+            server: settings,
             connection,
             key_file,
             one_session,
         } = self;
-        let settings = Settings {
-            address: http.address,
-            token: http.token()?,
-            access: access.unwrap_or_else(WriteAccess::read_only),
-            cluster: connection.cluster.clone(),
-        };
         let connect: Connect = Arc::new(move || {
             let connection = connection.clone();
             Box::pin(async move { connection.client(Timeout::each(TIMEOUT).or_longer()).await })

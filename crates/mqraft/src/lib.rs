@@ -11,9 +11,11 @@ mod bench;
 mod cli;
 mod commands;
 mod context;
+mod escape;
 mod exit;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod habits;
 mod health;
 #[cfg(feature = "http")]
 mod http;
@@ -25,6 +27,7 @@ mod log;
 mod node;
 mod node_services;
 mod output;
+mod pasted;
 #[cfg(target_os = "linux")]
 mod run;
 #[cfg(feature = "demo")]
@@ -37,7 +40,7 @@ mod statuses;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use tracing::level_filters::LevelFilter;
 
 use cli::{Cli, Command, General};
@@ -47,13 +50,14 @@ use output::Format;
 
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
+    let words = habits::own_words();
     let Cli { general, command } = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(said) if said.kind() == clap::error::ErrorKind::ValueValidation => {
-            eprint!("{}", exit::plain_words(&said.render().to_string()));
+        Err(said) if said.use_stderr() => {
+            log::raw_line(&refusal(&words, &said));
             return Exit::Usage.into();
         }
-        // Includes `--help`, whose text is an answer.
+        // The text of `--help` is an answer.
         Err(said) => {
             return match said.print() {
                 Ok(()) => {
@@ -78,10 +82,25 @@ pub fn main() -> ExitCode {
         Command::StopStage(args) => return run::kind::stop(args),
         command => command,
     };
+    if let Some(mistake) = habits::mistake(&words, Cli::command) {
+        return end(format, &Failure::usage(mistake));
+    }
     let _flush = log::FlushAtEnd;
     match execute(general, command) {
         Ok(code) => code,
         Err(failure) => end(format, &failure),
+    }
+}
+
+/// The parser's message. A tip of ours replaces the parser's own, which only go by spelling.
+fn refusal(words: &[String], said: &clap::Error) -> String {
+    let text = exit::plain_words(&said.render().to_string());
+    match habits::tip(words, said) {
+        Some(tip) => format!(
+            "{}\n\n  tip: {tip}",
+            text.split("\n\n").next().unwrap_or_default()
+        ),
+        None => text.trim_end().to_owned(),
     }
 }
 

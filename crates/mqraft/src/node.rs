@@ -134,7 +134,11 @@ async fn wait_or_longer(node: &RaftNode, least: Duration) {
 
 /// Whether there is anything to read again on SIGHUP.
 pub(crate) fn reads_files(settings: &NodeSettings) -> bool {
-    settings.key_file.is_some() || settings.connection.mqtt.has_files()
+    let has_tokens = settings
+        .http
+        .as_ref()
+        .is_some_and(|http| http.has_token_files());
+    settings.key_file.is_some() || settings.connection.mqtt.has_files() || has_tokens
 }
 
 /// Reads files again on SIGHUP, and the key file also by itself. Without any file SIGHUP ends the process, as

@@ -1,13 +1,19 @@
 //! Answers go to stdout, as text or JSON; everything else goes to stderr.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::LazyLock;
 
 use base64::Engine;
 use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 
+use crate::escape;
+pub(crate) use crate::escape::printable;
 use crate::exit::{Exit, Failure};
 use crate::log;
+
+/// Whether stdout is a terminal.
+static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
 
 /// The format of answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -35,26 +41,26 @@ pub(crate) fn answer(
     })
 }
 
-/// Prints one line.
+/// Prints one line, or several. A terminal gets no control character but line ends and tabs.
 ///
 /// # Errors
 /// As [`answer`].
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
-    write(|stdout| writeln!(stdout, "{text}"))
+    write(|stdout| match *IS_TERMINAL {
+        true => writeln!(stdout, "{}", escape::lines(text)),
+        false => writeln!(stdout, "{text}"),
+    })
 }
 
-/// Prints bytes as they are; a terminal gets a line end after them.
+/// Prints bytes as they are; a terminal gets them as a [`line()`].
 ///
 /// # Errors
 /// As [`answer`].
 pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
-    write(|stdout| {
-        stdout.write_all(bytes)?;
-        match stdout.is_terminal() {
-            true => writeln!(stdout),
-            false => Ok(()),
-        }
-    })
+    match *IS_TERMINAL {
+        true => line(&String::from_utf8_lossy(bytes)),
+        false => write(|stdout| stdout.write_all(bytes)),
+    }
 }
 
 /// Writes to stdout, and out of its buffer.
@@ -129,17 +135,19 @@ pub(crate) fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: &
     object.insert(name, Value::String(text));
 }
 
-/// Escapes control characters, so that another machine's text cannot steer the terminal.
-pub(crate) fn printable(text: &str) -> String {
-    let shown = |letter: char| match letter.is_control() {
-        true => letter.escape_debug().to_string(),
-        false => letter.to_string(),
-    };
-    text.chars().map(shown).collect()
+/// A user's text as a part of a line. On a terminal it cannot pass for another column or row; a pipe gets it as it is.
+pub(crate) fn field(text: impl AsRef<[u8]>) -> String {
+    let text = String::from_utf8_lossy(text.as_ref());
+    match *IS_TERMINAL {
+        true => printable(&text),
+        false => text.into_owned(),
+    }
 }
 
 /// Lines up columns; the first row is the head.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
+    let fields = |row: &Vec<String>| row.iter().map(field).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(fields).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));

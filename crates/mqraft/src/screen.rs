@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use crate::escape;
 use crate::output::Format;
 
 /// How what goes on is shown.
@@ -43,7 +44,11 @@ impl Screen {
             let _ = write!(stdout, "\x1b[{above}A");
         }
         // Without automatic wrapping a line of the picture is a line of the terminal.
-        let _ = writeln!(stdout, "\x1b[J\x1b[?7l{}\x1b[?7h", self.drawn);
+        let _ = writeln!(
+            stdout,
+            "\x1b[J\x1b[?7l{}\x1b[?7h",
+            escape::lines(&self.drawn)
+        );
         let _ = stdout.flush();
     }
 }

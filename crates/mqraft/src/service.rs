@@ -4,9 +4,17 @@
 //! Up is a process whose settings and data are in order, with or without a broker: a machine that boots before its
 //! broker, clock or name service must not take the service for failed.
 
+use std::io;
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
 use raft_over_mqtt::{RaftNode, Role, Status};
 use sd_notify::NotifyState;
 use tokio::sync::watch;
+
+use crate::escape::printable;
 
 /// The variable with systemd's socket.
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -33,7 +41,7 @@ pub(crate) fn ready(node: Option<RaftNode>) {
 
 /// Sets the text that `systemctl status` shows.
 pub(crate) fn status(text: &str) {
-    notify(&[NotifyState::Status(text)]);
+    notify(&[NotifyState::Status(&printable(text))]);
 }
 
 /// This process has begun to end.
@@ -74,7 +82,22 @@ fn in_words(status: &Status, cluster: &str) -> String {
 
 /// Errors are ignored: a missing or deaf service manager changes nothing for the node.
 fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+    if let Err(error) = send(state) {
         tracing::debug!("systemd was not told: {error}");
     }
+}
+
+/// Not `sd_notify::notify`, which takes every address for a path.
+fn send(state: &[NotifyState<'_>]) -> io::Result<()> {
+    let Some(socket) = std::env::var_os(SOCKET) else {
+        return Ok(());
+    };
+    let address = match socket.as_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(&socket)?,
+    };
+    let message: String = state.iter().map(|line| format!("{line}\n")).collect();
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)?;
+    Ok(())
 }

@@ -306,7 +306,8 @@ fn a_configuration_that_cannot_be_meant_names_the_remedy() {
     }
 }
 
-/// A setting that stands below `[tags]` by mistake is told, unless it is also set.
+/// A setting that stands below `[tags]` by mistake is told, also where the file has the default above, as
+/// `mqraft init` writes it.
 #[test]
 fn a_setting_among_the_tags_is_told() {
     let bench = bench_or_skip!();
@@ -316,11 +317,19 @@ fn a_setting_among_the_tags_is_told() {
     );
     let file = bench.path("mqraft.toml");
     let tags = "[tags]\nsite = 'north'\ntimeout = 'never'\ncluster = 'plant-a'\n";
-    for (set, is_told) in [("", true), ("cluster = 'default'\n", false)] {
+    for (set, is_told) in [
+        ("", true),
+        ("cluster = 'default'\n", true),
+        ("cluster = 'plant-a'\n", false),
+    ] {
+        let _ = fs::remove_dir_all(bench.path("data"));
         fs::write(&file, format!("{head}{set}{tags}")).expect("a file");
         let node = bench.process("node --config mqraft.toml");
         node.expect_log("became leader");
-        let told = "`cluster` stands below [tags]: move it above the first table";
+        let told = match set {
+            "" => "`cluster` stands below [tags]: move it above the first table",
+            _ => "`cluster` stands below [tags]: it is a tag there",
+        };
         assert_eq!(node.log().contains(told), is_told, "{}", node.log());
         node.assert_not_logged("`timeout`");
     }

@@ -4,8 +4,9 @@
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 use std::time::Duration;
 
@@ -66,6 +67,22 @@ impl Manager {
         let found = found.unwrap_or_else(|| panic!("only {:?}", self.told));
         self.told.drain(..=found).next_back().expect("a line")
     }
+}
+
+#[test]
+fn a_socket_in_the_abstract_namespace_is_told_too() {
+    let bench = bench_or_skip!();
+    let name = format!("mqraft-test-{}", std::process::id());
+    let address = SocketAddr::from_abstract_name(&name).expect("a name");
+    let socket = UnixDatagram::bind_addr(&address).expect("a socket");
+    socket.set_nonblocking(true).expect("a socket of ours");
+    let told = Vec::new();
+    let mut manager = Manager { socket, told };
+    let mut command = bench.command(&bench.lone_node("gw-1"));
+    command.env("NOTIFY_SOCKET", format!("@{name}"));
+    let _node = Process::start(command, &bench);
+    manager.await_line(|line| line == "READY=1");
+    manager.await_line(|line| line.starts_with("STATUS=leader of default"));
 }
 
 #[test]

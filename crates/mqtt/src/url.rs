@@ -147,6 +147,11 @@ pub enum UrlError {
     /// The part before `@` is not `user` or `user:password`.
     #[error("write the user as user:password@host, with %40 for @, %3A for : and %2F for /")]
     Credentials,
+    /// A `%` in the user or the password that begins no code of a character.
+    #[error(
+        "the user or password in the broker URL has a % that begins no code such as %40: write %25 for % itself, or give the password apart from the URL"
+    )]
+    Percent,
 }
 
 impl BrokerUrl {
@@ -237,8 +242,13 @@ impl FromStr for BrokerUrl {
             ),
             None => (host, path),
         };
-        let (host, port) = parse_host(host)?;
-        let (path, query) = parse_path(scheme, path)?;
+        // A slash in a password has ended the host early.
+        let cause = |error| match path.contains('@') {
+            true => UrlError::Credentials,
+            false => error,
+        };
+        let (host, port) = parse_host(host).map_err(cause)?;
+        let (path, query) = parse_path(scheme, path).map_err(cause)?;
         Ok(Self {
             scheme,
             host,
@@ -309,13 +319,13 @@ fn percent_decode(text: &str) -> Result<String, UrlError> {
                 .and_then(|digit| u8::try_from(digit).ok())
         });
         let [Some(high), Some(low)] = digits else {
-            return Err(UrlError::Credentials);
+            return Err(UrlError::Percent);
         };
         bytes.push(high << 4 | low);
     }
-    let text = String::from_utf8(bytes).map_err(|_| UrlError::Credentials)?;
+    let text = String::from_utf8(bytes).map_err(|_| UrlError::Percent)?;
     if text.contains('\0') {
-        return Err(UrlError::Credentials);
+        return Err(UrlError::Percent);
     }
     Ok(text)
 }
@@ -425,7 +435,7 @@ mod tests {
 
     #[test]
     fn bad_urls_are_refused_with_the_part_at_fault() {
-        use UrlError::{Credentials, Host, NoScheme, OtherScheme, Path, Port, Scheme};
+        use UrlError::{Credentials, Host, NoScheme, OtherScheme, Path, Percent, Port, Scheme};
         let other = |theirs, ours| OtherScheme { theirs, ours };
         let table = [
             ("", NoScheme),
@@ -460,10 +470,12 @@ mod tests {
             ("ws://b/a\r\nHost: c", Path),
             ("mqtt://@b", Credentials),
             ("mqtt://:secret@b", Credentials),
-            ("mqtt://a:%zz@b", Credentials),
-            ("mqtt://a:%4@b", Credentials),
-            ("mqtt://a:%ff@b", Credentials),
-            ("mqtt://a:%00@b", Credentials),
+            ("mqtt://a:%zz@b", Percent),
+            ("mqtt://a:%4@b", Percent),
+            ("mqtt://a:%ff@b", Percent),
+            ("mqtt://a:%00@b", Percent),
+            ("mqtt://a:b/c@d", Credentials),
+            ("mqtt://a:12/c@d", Credentials),
         ];
         for (text, fault) in table {
             assert_eq!(text.parse::<BrokerUrl>(), Err(fault), "{text:?}");

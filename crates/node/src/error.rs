@@ -263,6 +263,12 @@ pub enum ErrorKind {
     Unexpected,
 }
 
+impl From<replica::Excess> for Error {
+    fn from(_: replica::Excess) -> Error {
+        Error::TooLarge(RequestError::TooLarge)
+    }
+}
+
 impl From<replica::FailoverError> for Error {
     fn from(error: replica::FailoverError) -> Error {
         Error::Timing(error.to_string())

@@ -85,8 +85,8 @@ pub use cluster::{Cluster, Leader};
 pub use doctor::probe::{Probe, Probed};
 pub use error::{Error, ErrorKind, KeyFileError, Result};
 pub use files::archive::{
-    NewCluster, Recovery, is_unused_data_dir, read_snapshot, recover, replace_file,
-    restore_snapshot, write_snapshot,
+    NewCluster, Recovery, check_snapshot_path, is_unused_data_dir, read_snapshot, recover,
+    replace_file, restore_snapshot, write_snapshot,
 };
 pub use files::key_file::KeyFile;
 pub use getrandom::Error as RandomError;
@@ -130,8 +130,10 @@ pub use replica::{CheckRules, Finding, Pulse, Tally, short_line};
 pub use replica::{
     Data, MAX_LOCK_NAME, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument,
 };
+pub use replica::{Excess, KeyLine, LEASE_TTL_MS, LineError, MAX_VALUE, Survey};
 pub use replica::{Order, OrderReport, Outcome};
 pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
+pub use state::import::Imported;
 pub use state::kv::{Granted, Kv, Watch};
 pub use store::{OpenError, WriteError, leave_to_owner};
 pub use timeout::Timeout;

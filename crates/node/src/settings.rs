@@ -141,6 +141,10 @@ macro_rules! settings_table {
             http: String { value: "ADDRESS", default: "off; for `mqraft ui` 127.0.0.1:7373" };
             /// File with the token that HTTP clients must send; required if other machines can reach the address
             http_token_file: PathBuf { value: "FILE" };
+            /// File with a second token that only reads, as for Prometheus or a screen on the wall
+            http_read_token_file: PathBuf { value: "FILE" };
+            /// Site that may show the dashboard in a frame, such as http://homeassistant.local:8123; repeatable
+            http_allow_frame: Vec<String> { value: "ORIGIN", default: "none" };
         }
         LOG {
             /// Format of the log on stderr

@@ -61,10 +61,10 @@ pub use outside::api_server::{
 pub use outside::copies::{Arrival, Copies};
 pub use outside::homeassistant::{HomeAssistant, HomeView, Withdrawal};
 pub use outside::json_api::{
-    Answer as ApiAnswer, ApiError, ApiRequest, Call, Data, MAX_ANSWER, MAX_CORRELATION,
-    MAX_REQUEST, MAX_REQUEST_ID, MAX_RESPONSE_TOPIC, OwnedPlace, Question, TransactionDocument,
-    WATCH_LASTS, WATCH_SECONDS, WriteAccess, answer_topic, check_response_topic, fit_answer,
-    request_filter, request_sender,
+    Answer as ApiAnswer, ApiError, ApiRequest, Call, Data, KeyLine, LineError, MAX_ANSWER,
+    MAX_CORRELATION, MAX_REQUEST, MAX_REQUEST_ID, MAX_RESPONSE_TOPIC, OwnedPlace, Question,
+    TransactionDocument, WATCH_LASTS, WATCH_SECONDS, WriteAccess, answer_topic,
+    check_response_topic, fit_answer, request_filter, request_sender,
 };
 pub use outside::legacy::{
     LEGACY_ROLE, Legacy, LegacyEffect, LegacyEvent, LegacyLeader, MAX_LEGACY_NODES,
@@ -76,6 +76,7 @@ pub use outside::service_topics::{Knowledge, ServiceMessage, ServiceTopics};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
+pub use presence::survey::Survey;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
     Autopilot, Config, Effect, Event, Gatherings, HandOver, Input, LeaderTask, Limit, Part,
@@ -109,9 +110,9 @@ pub use tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
 pub use topic::{OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics};
 pub use trouble::Trouble;
 pub use wire::{
-    Answer, Change, Export, Formation, GatherHint, Holds, MAX_KEY, MAX_VALUE, Member,
-    MemberOperation, Members, NodeStatus, Operation, Origin, Reading, Reply, Request, Save,
-    SavedMeta, Transfer, Value, Write, Written,
+    Answer, Change, Excess, Export, Formation, GatherHint, Holds, MAX_KEY, MAX_TRANSACTION,
+    MAX_VALUE, Member, MemberOperation, Members, NodeStatus, Operation, Origin, Reading, Reply,
+    Request, Save, SavedMeta, Transfer, Value, Write, Written,
 };
 
 /// Another name for a successful [`Answer`].

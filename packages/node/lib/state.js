@@ -10,6 +10,14 @@ const APART = 2500;
 
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose');
 
+/** A field of a transaction that is undefined counts as left out. The library could not tell it from null, which it refuses. */
+function withoutUndefined(value) {
+  if (Array.isArray(value)) return value.map(withoutUndefined);
+  if (value?.constructor?.name !== 'Object') return value;
+  const fields = Object.entries(value).filter(([, field]) => field !== undefined);
+  return Object.fromEntries(fields.map(([name, field]) => [name, withoutUndefined(field)]));
+}
+
 /** Warnings that were given. */
 const warned = new Set();
 
@@ -236,7 +244,7 @@ class State extends EventEmitter {
   }
 
   async txn(transaction, options) {
-    return this._ask({ op: 'transact', transaction }, options, ['timeout']);
+    return this._ask({ op: 'transact', transaction: withoutUndefined(transaction) }, options, ['timeout']);
   }
 
   watch(range, options) {

@@ -1,6 +1,7 @@
 //! Gathers what the dashboard shows: from the node's own status, log and presence, from watches of the
 //! state, and by asking the leader and the nodes now and then.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use super::nodes::{Nodes, texts};
 use super::problems::{problems, verdict};
 use super::queues::{PREFIXES, Queues};
 use super::services::Services;
-use super::timeline::Timeline;
+use super::timeline::{STOPPED, Timeline};
+use crate::settings::Settings;
 use crate::source::Source;
 
 /// Changes within this time are shown together.
@@ -47,6 +49,9 @@ const LATER: Duration = Duration::from_secs(30);
 /// How long gathering goes on after the last page has closed: a page may be loaded anew.
 const LINGER: Duration = Duration::from_secs(20);
 
+/// How long a cluster may be without a leader before the page calls that a failure.
+const ELECTION: Duration = Duration::from_secs(2);
+
 /// How much news waits to be taken.
 const NEWS: usize = 64;
 
@@ -58,6 +63,8 @@ enum News {
     AgreedChange(String, Option<AgreedNode>),
     Members(Option<Members>),
     Statuses(Vec<NodeStatus>, bool),
+    /// The voters that were stopped, and why no node answers: it precedes the statuses that lack them.
+    Surveyed(BTreeSet<String>, Option<String>),
     Metrics(Box<Metrics>),
     /// The node's own status or log has changed.
     Node,
@@ -66,6 +73,7 @@ enum News {
 pub(super) struct Gatherer {
     source: Source,
     cluster: String,
+    doctor: String,
     timeline: Timeline,
     /// The last line of the node's log that the timeline has.
     line: u64,
@@ -76,10 +84,14 @@ pub(super) struct Gatherer {
     has_answer: bool,
     metrics: Option<Box<Metrics>>,
     term: u64,
+    /// Since when the leader that was seen last is gone.
+    leaderless_since: Option<Instant>,
+    /// Whether a client has had its first statuses.
+    has_statuses: bool,
 }
 
 impl Gatherer {
-    pub(super) fn new(source: Source, cluster: String) -> Gatherer {
+    pub(super) fn new(source: Source, settings: &Settings) -> Gatherer {
         Gatherer {
             nodes: Nodes {
                 own: source.name(),
@@ -88,13 +100,16 @@ impl Gatherer {
             },
             timeline: Timeline::of(source.name()),
             source,
-            cluster,
+            cluster: settings.cluster.clone(),
+            doctor: settings.doctor.clone(),
             line: 0,
             queues: Queues::default(),
             services: Services::default(),
             has_answer: false,
             metrics: None,
             term: 0,
+            leaderless_since: None,
+            has_statuses: false,
         }
     }
 
@@ -109,6 +124,9 @@ impl Gatherer {
                 }
             }
             (self.has_answer, self.services.is_current) = (false, false);
+            // They are of the time when a page was last open.
+            (self.nodes.members, self.nodes.leader, self.metrics) = (None, None, None);
+            self.nodes.statuses.clear();
             let (sender, mut news) = mpsc::channel(NEWS);
             let mut feeds = self.feeds(&sender);
             let mut seen_at = Instant::now();
@@ -119,7 +137,9 @@ impl Gatherer {
                 while let Ok(more) = news.try_recv() {
                     self.take(more);
                 }
-                newest.send_replace(Arc::new(self.view()));
+                if self.has_statuses || !always {
+                    newest.send_replace(Arc::new(self.view()));
+                }
                 if always || newest.receiver_count() > 0 {
                     seen_at = Instant::now();
                 } else if seen_at.elapsed() > LINGER {
@@ -197,6 +217,9 @@ impl Gatherer {
                 self.nodes.members = members;
             }
             News::Statuses(statuses, is_connected) => self.on_statuses(statuses, is_connected),
+            News::Surveyed(stopped, silence) => {
+                (self.nodes.stopped, self.nodes.silence) = (stopped, silence)
+            }
             News::Metrics(metrics) => self.metrics = Some(metrics),
             News::Node => {}
         }
@@ -210,7 +233,8 @@ impl Gatherer {
         if self.nodes.own.is_some() {
             return;
         }
-        self.nodes.is_connected = is_connected;
+        self.has_statuses = true;
+        self.on_broker(is_connected);
         if !is_connected {
             return;
         }
@@ -221,20 +245,51 @@ impl Gatherer {
         for voter in &self.nodes.voters {
             let is_online = statuses.contains_key(voter);
             if !before.is_empty() && before.contains_key(voter) != is_online {
-                self.timeline.on_voter(voter, is_online);
+                self.timeline
+                    .on_voter(voter, is_online, self.nodes.stopped.contains(voter));
             }
         }
         let named = statuses
             .values()
             .filter_map(|status| Some((status.term, status.leader.clone()?)));
         match named.max_by_key(|(term, _)| *term) {
-            Some((term, leader)) if self.nodes.leader.as_ref() != Some(&leader) => {
-                self.timeline.on_leader(&leader, term);
-                (self.term, self.nodes.leader) = (term, Some(leader));
+            Some((term, leader)) => {
+                if (self.term, self.nodes.leader.as_ref()) != (term, Some(&leader)) {
+                    self.timeline.on_leader(&leader, term);
+                }
+                self.term = term;
+                self.set_leader(Some(leader));
             }
-            Some((term, _)) => self.term = term,
-            None if self.nodes.leader.take().is_some() => self.timeline.on_no_leader(),
-            None => {}
+            None => {
+                self.set_leader(None);
+                if self
+                    .leaderless_since
+                    .take_if(|since| since.elapsed() >= ELECTION)
+                    .is_some()
+                {
+                    self.timeline.on_no_leader();
+                }
+            }
+        }
+    }
+
+    fn set_leader(&mut self, leader: Option<String>) {
+        match (&self.nodes.leader, &leader) {
+            (_, Some(_)) => self.leaderless_since = None,
+            (Some(_), None) => self.leaderless_since = Some(Instant::now()),
+            (None, None) => {}
+        }
+        self.nodes.leader = leader;
+    }
+
+    /// Notes whether a client has a broker. Without one, what the nodes last said is no longer known to hold.
+    fn on_broker(&mut self, is_connected: bool) {
+        if std::mem::replace(&mut self.nodes.is_connected, is_connected) != is_connected {
+            self.timeline.on_broker(is_connected);
+        }
+        if !is_connected {
+            self.nodes.leader = None;
+            self.nodes.statuses.clear();
         }
     }
 
@@ -242,6 +297,12 @@ impl Gatherer {
     fn look_at(&mut self, node: &RaftNode) -> Status {
         for line in node.log_lines(self.line) {
             self.line = line.number;
+            if let ("voter", Some(voter)) = (line.kind.as_str(), &line.peer) {
+                match line.reason.as_deref() == Some(STOPPED) {
+                    true => self.nodes.stopped.insert(voter.clone()),
+                    false => self.nodes.stopped.remove(voter),
+                };
+            }
             self.timeline.on_line(line);
         }
         let status = node.status();
@@ -257,7 +318,7 @@ impl Gatherer {
             .map(|node| (node.name.to_string(), node.clone()));
         self.nodes.agreed = named.collect();
         self.nodes.voters = status.voters.iter().cloned().collect();
-        self.nodes.leader.clone_from(&status.leader);
+        self.set_leader(status.leader.clone().filter(|_| status.connected));
         self.term = status.term;
         self.nodes.is_connected = status.connected;
         status
@@ -268,8 +329,16 @@ impl Gatherer {
             Source::Node { node, name, .. } => {
                 (Some(self.look_at(&node)), Some(name), node.is_leader())
             }
-            Source::Client(_) => (None, None, false),
+            Source::Client(client) => {
+                if !client.is_connected() {
+                    self.on_broker(false);
+                }
+                (None, None, false)
+            }
         };
+        self.nodes.is_electing = self
+            .leaderless_since
+            .is_some_and(|since| since.elapsed() < ELECTION);
         let (nodes, leader) = (&self.nodes, self.nodes.leader.as_ref());
         // A witness has no copy of the state.
         let is_witness = own.as_ref().is_some_and(|own| own.witness);
@@ -277,9 +346,10 @@ impl Gatherer {
         let sizes = metrics.map(|metrics| metrics.sizes);
         let full =
             sizes.map(|sizes| sizes.state_bytes as f64 / sizes.max_state_bytes.max(1) as f64);
-        let problems = problems(nodes, own.as_ref(), full);
+        let problems = problems(nodes, own.as_ref(), full, &self.doctor);
         let verdict = verdict(nodes, !problems.is_empty());
-        let is_known = verdict.0 != "down" && self.has_answer && self.services.is_current;
+        let is_known =
+            verdict.0 != "down" && leader.is_some() && self.has_answer && self.services.is_current;
         let (level, text) = self.services.verdict(verdict, is_known);
         let rows = nodes.rows();
         let online = rows.values().filter(|row| row["online"] == true).count();
@@ -304,7 +374,8 @@ impl Gatherer {
             "exclusive": is_exclusive,
             "level": level,
             "text": text,
-            "online": online,
+            "connected": nodes.is_connected,
+            "online": nodes.is_connected.then_some(online),
             "brokers": brokers.collect::<Vec<_>>(),
             "revision": sizes.map(|sizes| sizes.revision).or_else(|| revisions.max()),
             "bytes": sizes.map(|sizes| sizes.state_bytes),
@@ -402,6 +473,7 @@ async fn status_feed(source: Source, news: mpsc::Sender<News>) -> Result<()> {
         tokio::time::sleep(LATER).await;
         return Ok(());
     };
+    let mut answered = None;
     loop {
         if !source.allows_sessions().await {
             say(&news, News::Statuses(Vec::new(), false)).await?;
@@ -415,6 +487,25 @@ async fn status_feed(source: Source, news: mpsc::Sender<News>) -> Result<()> {
         let statuses = client.statuses_after_first(FIRST_WAIT, STATUS_WAIT).await?;
         let nodes = u32::try_from(statuses.len()).unwrap_or(u32::MAX);
         let connected = client.is_connected();
+        if connected && matches!(source, Source::Client(_)) {
+            let voters: BTreeSet<&String> = statuses.iter().flat_map(|it| &it.voters).collect();
+            let names = statuses.iter().map(|status| &status.node);
+            let now: BTreeSet<String> = names
+                .filter(|name| voters.contains(name))
+                .cloned()
+                .collect();
+            let is_whole = !statuses.is_empty() && now.len() == voters.len();
+            let now = Some((now, statuses.is_empty()));
+            if is_whole {
+                say(&news, News::Surveyed(BTreeSet::new(), None)).await?;
+            } else if answered != now {
+                // Only the statuses on the broker tell a voter that was stopped from one that has failed.
+                let survey = client.survey().await;
+                let silence = survey.cause().filter(|_| statuses.is_empty());
+                say(&news, News::Surveyed(survey.stopped(), silence)).await?;
+            }
+            answered = now;
+        }
         say(&news, News::Statuses(statuses, connected)).await?;
         client
             .leader_changed(ASK + PER_NODE.saturating_mul(nodes))

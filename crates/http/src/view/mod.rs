@@ -20,6 +20,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 
 use crate::reply::KEEP_ALIVE;
 use crate::reply::{Reply, events};
+use crate::settings::Settings;
 use crate::source::Source;
 use gather::Gatherer;
 
@@ -63,9 +64,9 @@ pub(crate) struct Views {
 }
 
 impl Views {
-    pub(crate) fn new(source: Source, cluster: &str) -> Views {
+    pub(crate) fn new(source: Source, settings: &Settings) -> Views {
         let newest = Arc::new(watch::Sender::new(Arc::default()));
-        let gatherer = Gatherer::new(source, cluster.to_owned());
+        let gatherer = Gatherer::new(source, settings);
         let looked = Arc::new(Notify::new());
         tokio::spawn(gatherer.run(Arc::clone(&newest), Arc::clone(&looked)));
         Views { newest, looked }

@@ -26,6 +26,12 @@ pub(super) struct Nodes {
     pub(super) own: Option<String>,
     /// Whether a broker is reached. Without one nothing is known of the others.
     pub(super) is_connected: bool,
+    /// The voters that were stopped in good order.
+    pub(super) stopped: BTreeSet<String>,
+    /// Why no node answers a client, if that is known.
+    pub(super) silence: Option<String>,
+    /// There was a leader a moment ago: an election or a transfer takes that long.
+    pub(super) is_electing: bool,
 }
 
 impl Nodes {
@@ -35,6 +41,8 @@ impl Nodes {
             true => self.seen.contains(name),
             // What is agreed may be behind: voters are asked.
             false if self.voters.contains(name) => self.statuses.contains_key(name),
+            // Without a leader the agreed list stands still.
+            false if self.leader.is_none() => self.statuses.contains_key(name),
             false => self.agreed.contains_key(name) || self.statuses.contains_key(name),
         }
     }
@@ -115,6 +123,9 @@ impl Nodes {
             let is_known = self.is_connected || self.own.as_ref() == Some(&name);
             let online = is_known.then(|| self.is_online(&name));
             row.entry("online").or_insert(online.into());
+            if online == Some(false) && self.stopped.contains(&name) {
+                row.insert("stopped".to_owned(), true.into());
+            }
             if self.leader.as_ref() == Some(&name) {
                 row.insert("leads".to_owned(), true.into());
             }

@@ -15,11 +15,15 @@ pub(super) fn verdict(nodes: &Nodes, has_problems: bool) -> (&'static str, Strin
     let count = format!("{online} of {voters} voters online");
     match &nodes.leader {
         _ if !nodes.is_connected => ("down", "no broker is reachable from here".to_owned()),
+        _ if nodes.own.is_none() && nodes.statuses.is_empty() => {
+            ("down", "no node answers".to_owned())
+        }
         _ if voters == 0 => ("down", "the cluster is not formed yet".to_owned()),
         _ if online < quorum => (
             "down",
             format!("no quorum, {count}: writes are unavailable"),
         ),
+        None if nodes.is_electing => ("degraded", format!("the leader is changing, {count}")),
         None => (
             "down",
             format!("no leader, {count}: writes are unavailable"),
@@ -33,15 +37,24 @@ pub(super) fn verdict(nodes: &Nodes, has_problems: bool) -> (&'static str, Strin
     }
 }
 
-/// `own`: the status of this process's node; `full`: how full the state is, where that is known.
-pub(super) fn problems(nodes: &Nodes, own: Option<&Status>, full: Option<f64>) -> Vec<Value> {
+/// `own`: the status of this process's node; `full`: how full the state is, where that is known; `doctor`: the
+/// command that examines the brokers.
+pub(super) fn problems(
+    nodes: &Nodes,
+    own: Option<&Status>,
+    full: Option<f64>,
+    doctor: &str,
+) -> Vec<Value> {
     if !nodes.is_connected {
         // Whatever was known of the others may have changed.
         return vec![json!({
             "text": "no broker is reachable from here",
-            "remedy": "check that it runs; the doctor says what is wrong",
-            "command": "mqraft doctor --config /etc/mqraft/mqraft.toml",
+            "remedy": "check that it runs; the doctor says what is wrong, given the login and the cluster key of this process",
+            "command": doctor,
         })];
+    }
+    if let Some(cause) = &nodes.silence {
+        return vec![json!({ "text": "no node answers", "remedy": cause })];
     }
     let told = told(nodes, own).into_iter().map(|(text, names)| {
         // What to do about it stands behind the colon.
@@ -52,6 +65,10 @@ pub(super) fn problems(nodes: &Nodes, own: Option<&Status>, full: Option<f64>) -
     let offline = offline.map(|voter| {
         let text = format!("voter {voter} is offline");
         match nodes.leader {
+            _ if nodes.stopped.contains(voter) => json!({
+                "text": format!("voter {voter} was stopped"),
+                "remedy": "its vote is missing until it is started again",
+            }),
             Some(_) => json!({
                 "text": text,
                 "remedy": "start it again; if it is lost for good, give its vote to another node",
@@ -106,24 +123,34 @@ mod tests {
     #[test]
     fn a_remedy_is_one_that_can_work() {
         let degraded = nodes(&["b"], Some("a"));
-        let found = problems(&degraded, None, None);
+        let found = problems(&degraded, None, None, "");
         assert_eq!(found[0]["command"], "mqraft member replace c NEW");
         assert_eq!(verdict(&degraded, true).0, "degraded");
         // Without a majority no vote can be moved.
         let down = nodes(&[], None);
-        let found = problems(&down, None, None);
+        let found = problems(&down, None, None, "");
         assert_eq!(found.len(), 2);
         assert!(
             found.iter().all(|problem| problem["command"].is_null()),
             "{found:?}"
         );
         assert_eq!(verdict(&down, true).0, "down");
+        let electing = Nodes {
+            is_electing: true,
+            stopped: ["c".to_owned()].into(),
+            ..nodes(&["b"], None)
+        };
+        assert_eq!(verdict(&electing, true).0, "degraded");
+        assert_eq!(
+            problems(&electing, None, None, "")[0]["text"],
+            "voter c was stopped"
+        );
         // Without a broker nothing is said of the others.
         let cut_off = Nodes {
             is_connected: false,
             ..nodes(&[], None)
         };
-        assert_eq!(problems(&cut_off, None, None).len(), 1);
+        assert_eq!(problems(&cut_off, None, None, "").len(), 1);
         let rows = cut_off.rows();
         assert_eq!(
             (&rows["a"]["online"], &rows["b"]["online"]),

@@ -14,6 +14,12 @@ const MAX_ENTRIES: usize = 256;
 /// How long before a change of leader its cause is looked for, in milliseconds.
 const CAUSE_WITHIN: u64 = 60_000;
 
+/// A leader that is stopped hands over first, and ends within this time.
+const STOP_WITHIN: u64 = 5_000;
+
+/// The reason of a voter that has left in good order.
+pub(super) const STOPPED: &str = "stopped";
+
 #[derive(Clone, Debug)]
 struct Entry {
     /// Milliseconds since 1970.
@@ -88,20 +94,26 @@ impl Timeline {
         self.see("warn", "no", text, |_| {});
     }
 
-    /// A client sees a voter come or go.
-    pub(super) fn on_voter(&mut self, name: &str, is_online: bool) {
-        let (level, state) = match is_online {
-            true => ("info", "online"),
-            false => ("warn", "offline"),
+    /// A client loses its brokers, or reaches one again.
+    pub(super) fn on_broker(&mut self, is_connected: bool) {
+        let (level, text) = match is_connected {
+            true => ("info", "a broker is reachable again"),
+            false => ("warn", "no broker is reachable from here"),
         };
-        self.see(
-            level,
-            "voter",
-            format!("voter {name} is {state}"),
-            |entry| {
-                entry.peer = Some(name.to_owned());
-            },
-        );
+        self.see(level, "problem", text.to_owned(), |_| {});
+    }
+
+    /// A client sees a voter come or go.
+    pub(super) fn on_voter(&mut self, name: &str, is_online: bool, was_stopped: bool) {
+        let (level, state, reason) = match (is_online, was_stopped) {
+            (true, _) => ("info", "is online", None),
+            (false, true) => ("info", "was stopped", Some(STOPPED.to_owned())),
+            (false, false) => ("warn", "is offline", None),
+        };
+        self.see(level, "voter", format!("voter {name} {state}"), |entry| {
+            entry.peer = Some(name.to_owned());
+            entry.reason = reason;
+        });
     }
 
     fn see(
@@ -136,6 +148,15 @@ impl Timeline {
             self.led_since = is_news.then_some(entry.at);
             entry.cause = self.cause(entry.at);
         }
+        if entry.reason.as_deref() == Some(STOPPED)
+            && let Some(former) = self.former.as_ref().filter(|_| entry.peer == self.former)
+            && let Some(change) = self.entries.iter_mut().rev().find(|it| {
+                it.kind == "leader" && (&it.leader, it.term) == (&self.leader, self.term)
+            })
+            && change.at + STOP_WITHIN >= entry.at
+        {
+            change.cause.get_or_insert(format!("{former} was stopped"));
+        }
         self.entries.push_front(entry);
         self.entries.truncate(MAX_ENTRIES);
     }
@@ -152,7 +173,7 @@ impl Timeline {
                 Some(format!("{former} transferred leadership: {why}"))
             }
             ("voter", Some(peer)) if peer == former => {
-                match entry.reason.as_deref() == Some("stopped") {
+                match entry.reason.as_deref() == Some(STOPPED) {
                     true => Some(format!("{former} was stopped")),
                     false if entry.level == "warn" => Some(format!("{former} went offline")),
                     false => None,
@@ -163,12 +184,10 @@ impl Timeline {
             }
             _ => None,
         };
+        // Only the former leader knows of a transfer. A guess would make one look like a failure.
+        let again = self.leader.as_deref() == Some(former);
         let cause = { recent }.find_map(told);
-        let unknown = || match self.leader.as_deref() == Some(former) {
-            true => "it was elected again".to_owned(),
-            false => format!("{former} transferred leadership or lost its majority"),
-        };
-        Some(cause.unwrap_or_else(unknown))
+        cause.or_else(|| again.then(|| "it was elected again".to_owned()))
     }
 
     pub(super) fn json(&self) -> Value {
@@ -207,12 +226,14 @@ mod tests {
         let mut timeline = Timeline::default();
         timeline.on_leader("a", 2);
         assert_eq!(cause(&timeline), None);
-        timeline.on_voter("a", false);
+        timeline.on_voter("a", false, false);
         timeline.on_leader("b", 3);
         assert_eq!(cause(&timeline), Some("a went offline"));
         timeline.on_leader("c", 4);
-        let unknown = "b transferred leadership or lost its majority";
-        assert_eq!(cause(&timeline), Some(unknown));
+        assert_eq!(cause(&timeline), None, "it may have been a transfer");
+        timeline.on_voter("b", false, true);
+        assert_eq!(timeline.entries[0].level, "info");
+        assert_eq!(timeline.entries[1].cause.as_deref(), Some("b was stopped"));
         timeline.on_leader("c", 5);
         assert_eq!(cause(&timeline), Some("it was elected again"));
     }
@@ -220,16 +241,13 @@ mod tests {
     /// A follower that was paused says nothing of the leader that was replaced meanwhile.
     #[test]
     fn only_the_node_itself_stood_still() {
-        for (own, expected) in [
-            ("a", "a stood still"),
-            ("b", "a transferred leadership or lost its majority"),
-        ] {
+        for (own, expected) in [("a", Some("a stood still")), ("b", None)] {
             let mut timeline = Timeline::of(Some(own.to_owned()));
             timeline.on_leader("a", 2);
             let text = "this process stood still for 3 s".to_owned();
             timeline.see("warn", "stalled", text, |_| {});
             timeline.on_leader("c", 3);
-            assert_eq!(cause(&timeline), Some(expected));
+            assert_eq!(cause(&timeline), expected);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{output, secret_file};
 /// Creates a cluster key: the secret that all nodes and clients share.
 #[derive(Args)]
 pub(crate) struct Keygen {
-    /// Writes it to a new file that only its owner can read [default: stdout]
+    /// Writes it to a new file that only its owner can read [default: `-`, which is stdout]
     file: Option<PathBuf>,
 }
 
@@ -20,7 +20,7 @@ impl Keygen {
     pub(crate) fn run(self, context: &Context) -> Result<(), Failure> {
         let format = context.format;
         let key = raft_over_mqtt::generate_cluster_key()?.to_text();
-        let Some(path) = self.file else {
+        let Some(path) = self.file.filter(|file| file.as_os_str() != "-") else {
             return output::answer(format, || key.clone(), || json!({ "cluster_key": key }));
         };
         secret_file::write_key(&path, &key)?;

@@ -102,7 +102,14 @@ impl IsLeader {
             let client = context.connect(&layer).await?;
             let wait = client.status_wait(client.timeout().left().min(NODE_WAIT));
             let status = client.status_of(&node, wait).await?;
-            status.ok_or_else(|| Failure::usage(format!("no answer from {node} in {wait:?}")))
+            let Some(status) = status else {
+                let mut failure = Failure::usage(format!("no answer from {node} in {wait:?}"));
+                if let Some(cause) = client.survey().await.cause() {
+                    failure.explain(&cause);
+                }
+                return Err(failure);
+            };
+            Ok(status)
         };
         // Every failure means "unknown", which is exit code 2.
         let status = asked

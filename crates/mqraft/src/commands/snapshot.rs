@@ -1,5 +1,6 @@
 //! `mqraft snapshot` and `mqraft recover`: the state as a file, and a new cluster from that or from one node's data.
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -23,7 +24,7 @@ left of the old cluster and add --unsafe";
 pub(crate) enum SnapshotCommand {
     /// Saves the state of a running cluster, with every write acknowledged before.
     Save {
-        /// The file; it appears when it is complete, and replaces an older file.
+        /// The file; it appears when it is complete, and replaces only a snapshot. `-` is stdout.
         file: PathBuf,
         /// The node to copy from [default: an up-to-date node other than the leader, if there is one]
         #[arg(long, value_name = "NODE")]
@@ -36,12 +37,12 @@ pub(crate) enum SnapshotCommand {
     },
     /// Checks a snapshot file and prints what it contains.
     Inspect {
-        /// The file.
+        /// The file; `-` is stdin.
         file: PathBuf,
     },
     /// Creates a data directory from a snapshot: a new cluster with one voter.
     Restore {
-        /// The file.
+        /// The file; `-` is stdin.
         file: PathBuf,
         /// The new cluster's data directory: empty, or not there yet.
         #[arg(long, value_name = "DIR")]
@@ -65,6 +66,7 @@ impl SnapshotCommand {
                 stale,
                 connection,
             } => {
+                check_target(&file)?;
                 let client = context.client(connection).await?.with_one_deadline();
                 save(&client, file, from, stale, format).await
             }
@@ -77,6 +79,30 @@ impl SnapshotCommand {
             } => restore(&file, &data_dir, &id, cluster.as_deref(), format),
         }
     }
+}
+
+fn is_dash(file: &Path) -> bool {
+    file.as_os_str() == "-"
+}
+
+/// Refuses a place where a snapshot would do harm, before anything is fetched.
+fn check_target(file: &Path) -> Result<(), Failure> {
+    match is_dash(file) {
+        true if io::stdout().is_terminal() => Err(Failure::usage(
+            "a snapshot is binary, and stdout is a terminal: name a file, or redirect the output",
+        )),
+        true => Ok(()),
+        false => Ok(raft_over_mqtt::check_snapshot_path(file)?),
+    }
+}
+
+fn read(file: &Path) -> Result<SavedSnapshot, Failure> {
+    let stdin = Path::new("/dev/stdin");
+    Ok(raft_over_mqtt::read_snapshot(if is_dash(file) {
+        stdin
+    } else {
+        file
+    })?)
 }
 
 async fn save(
@@ -98,6 +124,9 @@ async fn save(
         ),
         (error, _) => error.into(),
     })?;
+    if is_dash(&file) {
+        return output::bytes(&saved.to_bytes());
+    }
     if stale {
         refuse_to_replace_newer(&file, &saved)?;
     }
@@ -146,7 +175,7 @@ fn refuse_to_replace_newer(file: &Path, saved: &SavedSnapshot) -> Result<(), Fai
 }
 
 fn inspect(file: &Path, format: Format) -> Result<(), Failure> {
-    let saved = raft_over_mqtt::read_snapshot(file)?;
+    let saved = read(file)?;
     output::answer(
         format,
         || {
@@ -202,7 +231,7 @@ fn restore(
     cluster: Option<&str>,
     format: Format,
 ) -> Result<(), Failure> {
-    let saved = raft_over_mqtt::read_snapshot(file)?;
+    let saved = read(file)?;
     let new = raft_over_mqtt::restore_snapshot(&saved, data_dir, id, cluster)?;
     let was = saved.meta().formation.digest();
     output::answer(

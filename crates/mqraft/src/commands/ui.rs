@@ -6,14 +6,14 @@
 use std::io::ErrorKind;
 
 use clap::Args;
-use mqraft_http::{Settings, Source, Token};
-use raft_over_mqtt::{Timeout, WriteAccess, generate_cluster_key};
+use mqraft_http::{Source, Token};
+use raft_over_mqtt::{Timeout, generate_cluster_key};
 use tokio::signal::unix::SignalKind;
 
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::http::TIMEOUT;
-use crate::interrupt::listen;
+use crate::interrupt::{Terminal, listen};
 use crate::output;
 use crate::settings::{Connection, HttpSettings, Reader, UiFlags};
 
@@ -29,29 +29,28 @@ pub(crate) struct Ui {
 
 impl Ui {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let mut layer = context.settings(self.flags.layer(), Reader::Client)?;
-        let (address, token_file) = (layer.http.take(), layer.http_token_file.take());
-        let http = HttpSettings::of(address.as_deref().unwrap_or(USUAL), token_file.as_deref())?;
-        let (token, fragment) = match http.token()? {
-            Some(token) => (token, String::new()),
-            None => {
-                let drawn = generate_cluster_key()?.to_text();
-                // Only the digits, so that the token does not look like a cluster key.
-                let drawn = drawn.rsplit(':').next().unwrap_or_default();
-                let token = Token::new(drawn).map_err(|error| Failure::usage(error.to_string()))?;
-                (token, format!("#{drawn}"))
-            }
-        };
+        let layer = context.settings(self.flags.layer(), Reader::Client)?;
+        let address = layer.http.as_deref();
+        let http = HttpSettings::of(address.unwrap_or(USUAL), &layer)?;
         let connection = Connection::resolve(&layer)?;
+        let mut settings = http.for_server(&connection)?;
+        let mut fragment = String::new();
+        if !http.has_token_files() {
+            let drawn = generate_cluster_key()?.to_text();
+            // Only the digits, so that the token does not look like a cluster key.
+            let drawn = drawn.rsplit(':').next().unwrap_or_default();
+            let token = Token::new(drawn).map_err(|error| Failure::usage(error.to_string()))?;
+            (settings.token, fragment) = (Some(token), format!("#{drawn}"));
+        }
+        let terminal = Terminal::at_start();
+        tokio::spawn(http.reload_tokens(&settings)?);
+        let mut hangup = http
+            .has_token_files()
+            .then(|| listen(SignalKind::hangup()))
+            .transpose()?;
         let client = connection
             .client(Timeout::each(TIMEOUT).or_longer())
             .await?;
-        let mut settings = Settings {
-            address: http.address,
-            token: Some(token),
-            access: WriteAccess::read_only(),
-            cluster: connection.cluster.clone(),
-        };
         let source = Source::Client(client.clone());
         let opened = match mqraft_http::open(settings.clone(), source.clone()) {
             Err(error) if address.is_none() && error.kind() == ErrorKind::AddrInUse => {
@@ -71,7 +70,19 @@ impl Ui {
             listen(SignalKind::interrupt())?,
             listen(SignalKind::terminate())?,
         );
+        // Where SIGHUP reloads tokens, it ends this process only once the terminal has gone.
+        let terminal_gone = async {
+            while let Some(hangup) = &mut hangup
+                && hangup.recv().await.is_some()
+            {
+                if terminal.has_gone().await {
+                    return;
+                }
+            }
+            std::future::pending().await
+        };
         tokio::select! {
+            () = terminal_gone => {}
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }

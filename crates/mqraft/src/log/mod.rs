@@ -24,6 +24,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::escape;
 use crate::exit::{Exit, Failure};
 use queue::Queue;
 
@@ -66,14 +67,17 @@ static SERVICE: OnceLock<String> = OnceLock::new();
 /// Set in a process that must not wait for stderr.
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
-/// Stderr, through the queue where there is one. Each write is to be whole lines.
+/// Stderr, through the queue where there is one. Control characters are escaped also for a file, since logs are read
+/// on terminals. Each write is to be whole lines.
 struct Stderr;
 
 impl io::Write for Stderr {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(lines);
+        let text = escape::lines(&text);
         match QUEUE.get() {
-            Some(queue) => queue.push(lines),
-            None => io::stderr().write_all(lines)?,
+            Some(queue) => queue.push(text.as_bytes()),
+            None => io::stderr().write_all(text.as_bytes())?,
         }
         Ok(lines.len())
     }
@@ -109,7 +113,7 @@ pub(crate) fn never_block() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a line to stderr as it is, after the lines of the log so far.
+/// Writes a line to stderr without time and level, after the lines of the log so far.
 pub(crate) fn raw_line(line: &str) {
     let _ = Stderr.write_all(format!("{line}\n").as_bytes());
 }
@@ -196,6 +200,8 @@ pub(crate) fn last_words(message: &str) {
         true => tracing::error!("{message}"),
         false => {
             let level = if is_journal() { "<3>" } else { "" };
+            // No line of it can pass for one of the log.
+            let message = message.replace('\n', "\n  ");
             raw_line(&format!("{level}mqraft: {}{message}", service_label()));
         }
     }
@@ -284,7 +290,8 @@ where
             SystemTime.format_time(&mut writer)?;
             write!(writer, " {:>5} ", metadata.level())?;
         }
-        writeln!(writer, "{node}{service}{message}{fields}")
+        let text = format!("{node}{service}{message}{fields}");
+        writeln!(writer, "{}", escape::printable(&text))
     }
 }
 

@@ -72,8 +72,8 @@ impl Contact {
         let timeout = connection.map(|connection| connection.timeout);
         let patience =
             timeout.filter(|_| matches!(settings.claim, Wanted::Lock { wait: false, .. }));
-        let attempt = async |left| {
-            let cluster = open(left).await?;
+        let attempt = async |left, asked: &mut Option<Cluster>| {
+            let cluster = asked.insert(open(left).await?).clone();
             let kv = match patience {
                 Some(patience) if !patience.follows_link() => cluster.kv().with_timeout(left),
                 _ => cluster.kv().with_timeout_or_longer(left),
@@ -96,15 +96,19 @@ impl Contact {
                 (None, _) => REQUEST,
             };
             tries = u32::saturating_add(tries, 1);
-            let error = match attempt(left).await {
+            let mut asked = None;
+            let error = match attempt(left, &mut asked).await {
                 Ok(contact) => return Ok(contact),
                 Err(error) => error,
             };
             let failure = Failure::from(&error);
             if !error.is_transient() || patience.is_some_and(|patience| patience.left() <= AGAIN) {
-                return Err(failure);
+                return Err(explained(failure, asked).await);
             }
             if let Some(why) = outage.tell(&failure.message) {
+                let why = explained(Failure::new(failure.exit, why), asked.take())
+                    .await
+                    .message;
                 let may_need_node = connection.is_some() && failure.exit == Exit::NoAnswer;
                 let hint = match settings.claim {
                     Wanted::Election if may_need_node && !settings.is_child_of_node => {
@@ -114,6 +118,7 @@ impl Contact {
                 };
                 tracing::warn!("waiting for the cluster: {why}{hint}");
             }
+            drop(asked);
             tokio::time::sleep(AGAIN).await;
         }
     }
@@ -170,4 +175,14 @@ async fn connect(
         connection.keys = file.ring();
     }
     Ok(Cluster::Client(connection.client(left).await?))
+}
+
+/// Names a wrong cluster or cluster key, if that is why a client got no answer.
+async fn explained(mut failure: Failure, asked: Option<Cluster>) -> Failure {
+    if let (Exit::NoAnswer, Some(Cluster::Client(client))) = (failure.exit, asked)
+        && let Some(cause) = client.survey().await.cause()
+    {
+        failure.explain(&cause);
+    }
+    failure
 }

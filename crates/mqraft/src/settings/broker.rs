@@ -54,15 +54,22 @@ pub(crate) fn mqtt(layer: Layer) -> Result<Mqtt, Failure> {
     if let Some(file) = layer.password_file {
         mqtt = mqtt.password_file(file);
     }
-    match (layer.username, password) {
-        (Some(username), password) => {
-            Ok(mqtt.credentials(&username, password.as_deref().unwrap_or_default()))
-        }
-        (None, None) => Ok(mqtt),
-        (None, Some(_)) => Err(Failure::usage(
-            "a password without a user name: add --username NAME",
-        )),
+    if password.is_none() && brokers.iter().any(|url| has_code_in_login(url)) {
+        exit::hint_only_at_refusal(
+            "in the URL's user and password % begins the code of a character: write %25 for % itself".to_owned(),
+        );
     }
+    let login = mqtt.login(layer.username.as_deref(), password.as_deref());
+    login.map_err(|error| {
+        Failure::usage(format!(
+            "{error}: add --username NAME, or write the user into each broker URL"
+        ))
+    })
+}
+
+fn has_code_in_login(url: &str) -> bool {
+    let login = url.rsplit_once('@');
+    login.is_some_and(|(login, _)| login.contains('%'))
 }
 
 fn password(layer: &Layer) -> Result<Option<String>, Failure> {

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use raft_over_mqtt::input::{self, InputError};
+use raft_over_mqtt::{DEFAULT_CLUSTER, DEFAULT_PREFIX};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -12,14 +13,15 @@ use super::section::{self, SERVICE, line_at};
 use super::spec::{InFile, SETTINGS};
 use super::spelling;
 use crate::exit::{Failure, plain_words};
+use crate::pasted;
 
 /// A configuration file that has been read.
 #[derive(Default)]
 pub(super) struct File {
     pub(super) layer: Layer,
     path: PathBuf,
-    /// Keys below `[tags]` that may be misplaced settings.
-    doubtful_tags: Vec<String>,
+    /// Keys below `[tags]` that may be misplaced settings, and whether each is set above as well.
+    doubtful_tags: Vec<(String, bool)>,
 }
 
 impl File {
@@ -50,6 +52,7 @@ impl File {
                     file.layer.no_broker = format!("; {shown} names no broker");
                     // `mqraft ui` cannot listen on the address of this machine's node.
                     (file.layer.http, file.layer.http_token_file) = (None, None);
+                    (file.layer.http_read_token_file, file.layer.http_allow_frame) = (None, None);
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => {
@@ -63,30 +66,52 @@ impl File {
         Ok(file)
     }
 
-    /// Logs settings that seem to have slipped below `[tags]` and that flags and environment do not set.
+    /// Logs settings that seem to have slipped below `[tags]`, unless flags or environment set them.
     pub(super) fn warn_of_doubtful_tags(&self, given: &Layer) {
-        for key in &self.doubtful_tags {
+        let own = &self.layer;
+        for (key, is_set_above) in &self.doubtful_tags {
             let is_given = match key.as_str() {
                 "cluster" => given.cluster.is_some(),
                 "id" => given.id.is_some(),
                 "prefix" => given.prefix.is_some(),
-                "voters" => given.names_voters() || self.layer.names_voters(),
+                "voters" => given.names_voters(),
                 _ => false,
             };
             if is_given {
                 continue;
             }
-            tracing::error!(
-                "{}, `{key}` stands below [tags]: move it above the first table, unless it is meant as a tag",
-                self.path.display()
+            // `mqraft init` writes the default out.
+            let is_chosen = match key.as_str() {
+                "cluster" => own.cluster() != DEFAULT_CLUSTER,
+                "prefix" => own.prefix() != DEFAULT_PREFIX,
+                "voters" => own.names_voters(),
+                _ => *is_set_above,
+            };
+            let remedy = match is_set_above {
+                true => format!(
+                    "it is a tag there, and the `{key}` above the first table applies. Change that one"
+                ),
+                false => "move it above the first table".to_owned(),
+            };
+            let path = self.path.display();
+            let message = format!(
+                "{path}, `{key}` stands below [tags]: {remedy}, unless it is meant as a tag"
             );
+            // Commands log errors only.
+            match is_chosen {
+                true => tracing::warn!("{message}"),
+                false => tracing::error!("{message}"),
+            }
         }
     }
 
     /// An error has the line's number but not its text, which may hold a secret.
     fn parse(text: &str) -> Result<File, String> {
-        let with_line =
-            |Mistake { offset, message }| format!("line {}: {message}", line_at(text, offset));
+        let with_line = |Mistake { offset, message }| {
+            let line = line_at(text, offset);
+            let hint = pasted::hint_for_code(text.lines().nth(line - 1).unwrap_or_default());
+            format!("line {line}: {message}{hint}")
+        };
         let mut top = DeTable::parse(text).map_err(|error| with_line(Mistake::of(&error, 0)))?;
         let services = top.get_mut().remove(SERVICE);
         let mut file = File {
@@ -221,24 +246,27 @@ fn unknown(key: &str, table: Option<&str>) -> String {
 
 /// Refuses top-level settings that stand below a table's header. Returns those that are valid both as a tag and as
 /// a setting.
-fn misplaced(top: &DeTable<'_>) -> Result<Vec<String>, String> {
+fn misplaced(top: &DeTable<'_>) -> Result<Vec<(String, bool)>, String> {
     let mut doubtful = Vec::new();
     for (table, content) in top {
         let table: &str = table.get_ref();
         for (spanned, value) in content.get_ref().as_table().into_iter().flatten() {
             let key: &str = spanned.get_ref();
             let is_own = keys(Some(table)).contains(&key);
-            if is_own || top.contains_key(key) || !keys(None).contains(&key) {
+            let above = top.get(key).map(Spanned::get_ref);
+            let is_same = above.is_some_and(|above| above.as_str() == value.get_ref().as_str());
+            if is_own || is_same || !keys(None).contains(&key) {
                 continue;
             }
-            if table != "tags" || !value.get_ref().is_str() || key.contains('-') {
+            let may_be_tag = table == "tags" && value.get_ref().is_str() && !key.contains('-');
+            if !may_be_tag && above.is_none() {
                 return Err(format!(
                     "`{key}` stands below [{table}]: move it above the first table"
                 ));
             }
             let alone = DeTable::from_iter([(spanned.clone(), value.clone())]);
-            if Layer::default().read_table(None, &alone).is_ok() {
-                doubtful.push(key.to_owned());
+            if table == "tags" && Layer::default().read_table(None, &alone).is_ok() {
+                doubtful.push((key.to_owned(), above.is_some()));
             }
         }
     }

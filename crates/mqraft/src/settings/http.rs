@@ -1,35 +1,44 @@
 //! Settings of the HTTP server.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::layer::Layer;
 use crate::exit::Failure;
 
-/// The address to listen on, and the file with the operators' token.
+/// The address to listen on, the files with the tokens, and the sites that may frame the page.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "http"), expect(dead_code))]
 pub(crate) struct HttpSettings {
-    #[cfg_attr(not(feature = "http"), expect(dead_code))]
     pub(crate) address: SocketAddr,
-    #[cfg_attr(not(feature = "http"), expect(dead_code))]
     pub(crate) token_file: Option<PathBuf>,
+    pub(crate) read_token_file: Option<PathBuf>,
+    pub(crate) allow_frame: Vec<String>,
+    /// The configuration file, if it names the broker.
+    pub(crate) config: Option<PathBuf>,
 }
 
 impl HttpSettings {
     /// `None` if the settings ask for no server.
     pub(crate) fn resolve(layer: &Layer) -> Result<Option<HttpSettings>, Failure> {
-        let token_file = layer.http_token_file.as_deref();
-        match (&layer.http, token_file) {
-            (Some(_), _) if cfg!(not(feature = "http")) => Err(Failure::usage(
+        let needs = |flag| Err(Failure::usage(format!("{flag} needs --http ADDRESS")));
+        match &layer.http {
+            Some(_) if cfg!(not(feature = "http")) => Err(Failure::usage(
                 "this build has no HTTP server: build it with the feature `http`",
             )),
-            (Some(address), token_file) => HttpSettings::of(address, token_file).map(Some),
-            (None, Some(_)) => Err(Failure::usage("--http-token-file needs --http ADDRESS")),
-            (None, None) => Ok(None),
+            Some(address) => HttpSettings::of(address, layer).map(Some),
+            None if layer.http_token_file.is_some() => needs("--http-token-file"),
+            None if layer.http_read_token_file.is_some() => needs("--http-read-token-file"),
+            None if layer.http_allow_frame.is_some() => needs("--http-allow-frame"),
+            None => Ok(None),
         }
     }
 
-    pub(crate) fn of(address: &str, token_file: Option<&Path>) -> Result<HttpSettings, Failure> {
+    pub(crate) fn has_token_files(&self) -> bool {
+        self.token_file.is_some() || self.read_token_file.is_some()
+    }
+
+    pub(crate) fn of(address: &str, layer: &Layer) -> Result<HttpSettings, Failure> {
         let full = match address.parse::<u16>() {
             Ok(port) => format!("127.0.0.1:{port}"),
             Err(_) => address.replacen("localhost:", "127.0.0.1:", 1),
@@ -39,15 +48,21 @@ impl HttpSettings {
                 "--http: {address:?} is not an address with a port, such as 127.0.0.1:7373"
             ))
         })?;
-        if !address.ip().is_loopback() && token_file.is_none() {
+        let from = layer.broker_from.as_deref().unwrap_or_default();
+        let names_broker = |file: &PathBuf| from.starts_with(&file.display().to_string());
+        let settings = HttpSettings {
+            address,
+            token_file: layer.http_token_file.clone(),
+            read_token_file: layer.http_read_token_file.clone(),
+            allow_frame: layer.http_allow_frame.clone().unwrap_or_default(),
+            config: layer.file.clone().filter(names_broker),
+        };
+        if !address.ip().is_loopback() && !settings.has_token_files() {
             return Err(Failure::usage(format!(
-                "--http {address} can be reached from other machines: it needs --http-token-file FILE (`openssl rand -hex 24` makes one)"
+                "--http {address} can be reached from other machines: it needs --http-token-file FILE or --http-read-token-file FILE (`openssl rand -hex 24` makes one)"
             )));
         }
-        Ok(HttpSettings {
-            address,
-            token_file: token_file.map(Path::to_owned),
-        })
+        Ok(settings)
     }
 }
 
@@ -56,7 +71,11 @@ mod tests {
     use super::*;
 
     fn address(text: &str, token_file: Option<&str>) -> Result<String, String> {
-        let settings = HttpSettings::of(text, token_file.map(Path::new));
+        let layer = Layer {
+            http_token_file: token_file.map(PathBuf::from),
+            ..Layer::default()
+        };
+        let settings = HttpSettings::of(text, &layer);
         let settings = settings.map_err(|failure| failure.message)?;
         Ok(settings.address.to_string())
     }

@@ -99,6 +99,27 @@ impl Mqtt {
         self.each(|options| options.credentials = Some(Credentials::new(username, password)))
     }
 
+    /// As [`Mqtt::credentials`], where either may be left to each broker's URL. A URL's password is used for that URL's
+    /// user only.
+    ///
+    /// # Errors
+    /// When there is a password, and a broker has no user.
+    pub fn login(mut self, username: Option<&str>, password: Option<&str>) -> Result<Mqtt> {
+        for options in &mut self.brokers {
+            let in_url = options.broker.credentials();
+            let Some(username) = username.or(in_url.map(Credentials::username)) else {
+                match password {
+                    Some(_) => return Err(Error::Missing("a password without a user name")),
+                    None => continue,
+                }
+            };
+            let in_url = in_url.filter(|url| url.username() == username);
+            let password = password.or(in_url.map(Credentials::password));
+            options.credentials = Some(Credentials::new(username, password.unwrap_or_default()));
+        }
+        Ok(self)
+    }
+
     /// The MQTT client id, for brokers that know their clients by it. It is that of the session with the
     /// first broker; the others have it with `-b2` to `-b4` behind it, and the second session of a node
     /// that leads with `-out`. Give no two processes the same: each would end the other's sessions.

@@ -6,17 +6,19 @@
 mod engine;
 mod nodes;
 pub(crate) mod remote;
+mod survey;
 mod task;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Change, KeyRing, Members};
+use replica::{Change, KeyRing, Members, Survey};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::Boxed;
 use crate::brokers::connection::Mqtt;
+use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
 use crate::state::command::Ask;
 use crate::state::commit_time::CommitTime;
@@ -24,6 +26,7 @@ use crate::state::gatherings::SharedGatherings;
 use crate::state::kv::{Asks, FirstAnswer, Kv};
 use crate::timeout::Timeout;
 use engine::{Contact, Engine};
+use survey::Surveyor;
 use task::{Order, Task};
 
 /// How many questions may wait for the task before callers wait too.
@@ -60,6 +63,7 @@ pub struct Client {
     gatherings: SharedGatherings,
     first_answer: Option<FirstAnswer>,
     spare_ranges: Arc<Semaphore>,
+    surveyor: Surveyor,
 }
 
 impl Client {
@@ -88,6 +92,8 @@ impl Client {
         timeout: Timeout,
     ) -> Boxed<'a, Result<Client>> {
         Box::pin(async move {
+            let survey = Survey::new(prefix, checked("cluster", cluster)?, ring.clone());
+            let surveyor = Surveyor::new(mqtt.clone(), survey);
             let engine = Engine::connect(mqtt, prefix, cluster, ring, timeout).await?;
             let (asks, asked) = mpsc::channel(ASKS);
             let (orders, ordered) = mpsc::unbounded_channel();
@@ -104,6 +110,7 @@ impl Client {
                 gatherings,
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
+                surveyor,
             })
         })
     }
@@ -214,8 +221,9 @@ impl Client {
     /// When there is no key: a client does not become insecure.
     pub async fn set_keys(&self, keys: impl Into<KeyRing>) -> Result<()> {
         let (taken, is_taken) = oneshot::channel();
-        let order = Order::SetKeys(replacing(keys.into())?, taken);
-        self.order(order)?;
+        let keys = replacing(keys.into())?;
+        self.surveyor.set_keys(keys.clone());
+        self.order(Order::SetKeys(keys, taken))?;
         is_taken.await.map_err(|_| Error::Closed)
     }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replica::{
-    ClientEvent, ClientInput, Download, Export, Name, NodeStatus, Reading, Save, SavedSnapshot,
+    ClientEvent, ClientInput, Download, Export, KeyRange, Name, NodeStatus, Reading, Save,
+    SavedSnapshot,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -41,6 +42,7 @@ impl Client {
         node: Option<&str>,
     ) -> Result<(String, Reading)> {
         let wanted: Bytes = key.into();
+        KeyRange::Key(wanted.clone()).check_size()?;
         let node = node.map(|node| checked("node id", node)).transpose()?;
         let ask = ClientInput::AskStale {
             key: wanted.clone(),

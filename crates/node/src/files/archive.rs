@@ -7,13 +7,13 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Persist};
-use replica::{Founder, Founding, SavedSnapshot, Survivor};
+use replica::{Founder, Founding, SavedError, SavedSnapshot, Survivor};
 use store::{OpenError, RealDisk, Store, StoreOptions, WriteError};
 
 use crate::brokers::setup::{checked, random};
@@ -28,19 +28,57 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
 /// [`Error::File`] when it cannot be read, [`Error::Snapshot`] when it is no snapshot or damaged.
 pub fn read_snapshot(path: impl AsRef<Path>) -> Result<SavedSnapshot> {
     let path = path.as_ref();
-    let bytes = fs::read(path).map_err(file_error(path, "read"))?;
+    let read = File::open(path).and_then(|mut file| {
+        // The path may lead to a device without an end.
+        let mut bytes = beginning(&mut file)?;
+        if !is_foreign(&bytes) {
+            file.read_to_end(&mut bytes)?;
+        }
+        Ok(bytes)
+    });
+    let bytes = read.map_err(file_error(path, "read"))?;
     SavedSnapshot::from_bytes(&bytes.into()).map_err(|source| Error::Snapshot {
         path: path.to_path_buf(),
         source,
     })
 }
 
+/// Enough of a file to tell whether it is a snapshot.
+fn beginning(file: &mut File) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(8).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+fn is_foreign(beginning: &[u8]) -> bool {
+    let read = SavedSnapshot::from_bytes(&Bytes::copy_from_slice(beginning));
+    matches!(read, Err(SavedError::Foreign))
+}
+
+/// Checks that a snapshot at this path would replace nothing but a snapshot or an empty file.
+///
+/// # Errors
+/// [`Error::File`] for any other file, and for one that cannot be read.
+pub fn check_snapshot_path(path: impl AsRef<Path>) -> Result<()> {
+    let path = path.as_ref();
+    if !fs::metadata(path).is_ok_and(|there| there.is_file() && there.len() > 0) {
+        return Ok(());
+    }
+    let read = File::open(path).and_then(|mut file| beginning(&mut file));
+    if is_foreign(&read.map_err(file_error(path, "read"))?) {
+        let why = "the file exists and is no snapshot; choose another name, or remove it first";
+        let exists = io::Error::new(io::ErrorKind::AlreadyExists, why);
+        return Err(file_error(path, "replace")(exists));
+    }
+    Ok(())
+}
+
 /// Writes a snapshot to a file, see [`replace_file`]: one of that name stays until the new one is
 /// complete on disk. Returns its size in bytes.
 ///
 /// # Errors
-/// [`Error::File`].
+/// [`Error::File`], also if the file is something else than a snapshot: [`check_snapshot_path`].
 pub fn write_snapshot(path: impl AsRef<Path>, snapshot: &SavedSnapshot) -> Result<u64> {
+    check_snapshot_path(&path)?;
     let bytes = snapshot.to_bytes();
     replace_file(path.as_ref(), &bytes)?;
     Ok(bytes.len() as u64)

@@ -588,6 +588,7 @@ impl Watch {
     }
 
     async fn fetch(&mut self) -> Result<()> {
+        self.range.check_size()?;
         let answered = match &mut self.answer {
             Some(answered) => answered,
             None => {

@@ -3,7 +3,9 @@
 pub(crate) mod agreed;
 pub(crate) mod command;
 pub(crate) mod commit_time;
+mod expiring;
 pub(crate) mod gatherings;
+pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod members;
 pub(crate) mod watchers;

@@ -17,7 +17,7 @@ use crate::replica::Gatherings;
 use crate::state::leases::MAX_LEASES;
 use crate::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
 use crate::state::{MAX_ACTIONS, RESERVED};
-use crate::wire::{Answer, MAX_KEY, MAX_VALUE, Operation, Reply, Request, Write};
+use crate::wire::{Answer, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Operation, Reply, Request, Write};
 
 /// How long the first answer may take before the request is sent again.
 const FIRST_RETRY: Duration = Duration::from_millis(250);
@@ -73,8 +73,8 @@ pub enum RequestError {
     TimedOut,
     /// Key or value is too large; nothing was sent.
     #[error(
-        "too large: a key has at most {MAX_KEY} bytes, a value {MAX_VALUE}, and a transaction \
-         {MAX_ACTIONS} steps in a frame's length"
+        "too large: a key has at most {MAX_KEY} bytes, a value {MAX_VALUE} (those of a compare-and-swap \
+         together), and a transaction {MAX_ACTIONS} steps in each list and {MAX_TRANSACTION} bytes"
     )]
     TooLarge,
     /// This client has too many requests under way, or the leader has: nothing was changed.

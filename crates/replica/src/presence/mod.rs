@@ -24,6 +24,7 @@ pub(crate) mod observer;
 pub(crate) mod session_plan;
 mod sessions;
 mod status;
+pub(crate) mod survey;
 pub(crate) mod window;
 
 use std::borrow::Borrow;

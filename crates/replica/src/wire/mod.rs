@@ -5,6 +5,7 @@
 mod cbor;
 pub(crate) mod command;
 mod formation;
+mod limits;
 mod members;
 mod request;
 mod snapshot;
@@ -22,11 +23,13 @@ pub use cbor::Value;
 pub(crate) use cbor::{append_to, from_slice, several, to_vec};
 pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
+pub use limits::{Excess, MAX_TRANSACTION};
+pub(crate) use limits::{key_fits, value_fits};
 pub use members::{Change, Member, MemberOperation, Members, Transfer};
 pub use request::{
     Answer, GatherHint, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written,
 };
-pub(crate) use request::{Stale, StaleRead, transaction_fits};
+pub(crate) use request::{Stale, StaleRead};
 pub(crate) use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
 pub use status::NodeStatus;

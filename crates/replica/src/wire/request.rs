@@ -6,10 +6,9 @@ use raft::{Index, RequestNumber};
 
 use crate::channel::frame::MAX_BODY;
 use crate::state::{
-    Action, Condition, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, RangeReading, RangeRequest,
-    Target, Transacted, Transaction,
+    Action, LeaseGrant, LeaseId, LeaseStatus, RangeReading, RangeRequest, Transacted, Transaction,
 };
-use crate::wire::{Change, Members, Transfer, Value, to_vec};
+use crate::wire::{Change, Members, Transfer, Value};
 
 /// A client's request, answered by the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -94,75 +93,6 @@ impl Operation {
             | Operation::Leases(_) => 2,
         }
     }
-
-    /// Whether keys and values are within bounds.
-    pub(crate) fn fits(&self) -> bool {
-        let value_fits =
-            |value: &Option<Value>| value.as_ref().is_none_or(|v| v.0.len() <= MAX_VALUE);
-        match self {
-            Operation::Get(key) | Operation::Write(Write::Delete { key }) => key.len() <= MAX_KEY,
-            Operation::Range(request) => {
-                let after = request.after.as_ref();
-                request.range.keys_fit(MAX_KEY)
-                    && after.is_none_or(|after| after.0.len() <= MAX_KEY)
-            }
-            Operation::Change(change) => change.members.len() <= MAX_STEPS,
-            Operation::Transfer(_)
-            | Operation::Members
-            | Operation::KeepAlive(_)
-            | Operation::Lease(_)
-            | Operation::Leases(_)
-            | Operation::Write(Write::Grant { .. } | Write::Revoke(_)) => true,
-            // Never a client's.
-            Operation::Write(Write::Expire(_) | Write::Own(_)) => false,
-            Operation::Write(Write::Transaction(transaction)) => transaction_fits(transaction),
-            Operation::Write(Write::Put { key, value, .. }) => {
-                key.len() <= MAX_KEY && value.len() <= MAX_VALUE
-            }
-            Operation::Write(Write::CompareAndSwap {
-                key,
-                expected,
-                value,
-            }) => {
-                let together = [expected, value]
-                    .into_iter()
-                    .flatten()
-                    .map(|v| v.0.len())
-                    .sum::<usize>();
-                key.len() <= MAX_KEY
-                    && value_fits(expected)
-                    && value_fits(value)
-                    && together <= MAX_VALUE
-            }
-        }
-    }
-}
-
-/// Whether a transaction's parts are within bounds, and the whole fits a frame.
-pub(crate) fn transaction_fits(transaction: &Transaction) -> bool {
-    let Transaction {
-        conditions,
-        then,
-        otherwise,
-    } = transaction;
-    let condition_fits = |condition: &Condition| {
-        let value_fits = match &condition.target {
-            Target::Value(value) => value.len() <= MAX_VALUE,
-            _ => true,
-        };
-        condition.key.len() <= MAX_KEY && value_fits
-    };
-    let action_fits = |action: &Action| match action {
-        Action::Put { key, value, .. } => key.len() <= MAX_KEY && value.len() <= MAX_VALUE,
-        Action::Delete(range) | Action::Get { range, .. } => range.keys_fit(MAX_KEY),
-        Action::Add { key, .. } => key.len() <= MAX_KEY,
-    };
-    [conditions.len(), then.len(), otherwise.len()]
-        .into_iter()
-        .all(|steps| steps <= MAX_ACTIONS)
-        && conditions.iter().all(condition_fits)
-        && transaction.actions().all(action_fits)
-        && to_vec(transaction).len() <= MAX_BODY - 1_024
 }
 
 /// A change of the replicated state.
@@ -463,9 +393,6 @@ pub(crate) struct Stale {
     #[n(1)]
     pub(crate) reading: Reading,
 }
-
-/// How many steps one change may have.
-const MAX_STEPS: usize = 64;
 
 /// The largest key, in bytes.
 pub const MAX_KEY: usize = 1 << 10;

@@ -47,6 +47,12 @@ pub(super) fn print(mut layer: Layer, print: DoctorArgs, format: Format) -> Resu
         true => format!("{CONFIGURATION}.new"),
         false => CONFIGURATION.to_owned(),
     };
+    // The access list may have been edited since it was written.
+    let (list, old) = (dir.join(ACL), dir.join(format!("{ACL}.old")));
+    if std::fs::read(&list).is_ok_and(|text| text != acl.as_bytes()) {
+        std::fs::copy(&list, &old).map_err(|error| cannot_write(&old, &error))?;
+        written.push(old.display().to_string());
+    }
     for (name, text) in [(ACL, acl), (&name, configuration)] {
         let path = dir.join(name);
         std::fs::write(&path, text).map_err(|error| cannot_write(&path, &error))?;

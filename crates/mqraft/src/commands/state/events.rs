@@ -72,7 +72,7 @@ fn print_node(event: &KeyEvent, initially: bool, format: Format) -> Result<(), F
     let revision = event.revision();
     output::answer(
         format,
-        || format!("{kind}\t{node}\trevision {revision}"),
+        || format!("{kind}\t{}\trevision {revision}", output::field(&node)),
         || json!({ "event": kind, "node": node, "revision": revision, "record": record }),
     )
 }

@@ -1,21 +1,22 @@
 //! Commands for keys and prefixes: `put`, `get`, `delete`, `cas`, `list` and `add`.
 
 use std::ffi::OsString;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use raft_over_mqtt::{
-    Action, ActionResult, Bytes, Error, KeyRange, Kv, LeaseId, RangeReading, RangeRequest, Reading,
-    Transaction, Written, input,
+    Action, ActionResult, Bytes, Error, KeyRange, Kv, LeaseId, MAX_VALUE, RangeReading,
+    RangeRequest, Reading, Transaction, Write, Written,
 };
 use serde_json::{Map, Value, json};
 
+use super::export::{Export, Import};
 use super::show;
+use super::source::{check_key, read_bytes};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::ConnectionArgs;
+use crate::settings::{ConnectionArgs, Span};
 
 /// How many keys one transaction of `delete --all` removes.
 const DELETED_AT_ONCE: u32 = 1_000;
@@ -29,6 +30,8 @@ pub(crate) enum KeysCommand {
     Cas(Cas),
     List(List),
     Add(Add),
+    Export(Export),
+    Import(Import),
 }
 
 impl KeysCommand {
@@ -40,6 +43,8 @@ impl KeysCommand {
             KeysCommand::Cas(args) => args.run(context).await,
             KeysCommand::List(args) => args.run(context).await,
             KeysCommand::Add(args) => args.run(context).await,
+            KeysCommand::Export(args) => args.run(context).await,
+            KeysCommand::Import(args) => args.run(context).await,
         }
     }
 }
@@ -58,6 +63,9 @@ pub(crate) struct Put {
     /// Deletes the key when this lease ends; see `lease grant`.
     #[arg(long, value_name = "LEASE")]
     lease: Option<u64>,
+    /// Deletes the key after this time, 100ms to 365d; the next `put --ttl` starts it anew.
+    #[arg(long, value_name = "TIME", conflicts_with = "lease", value_parser = super::lease::ttl)]
+    ttl: Option<Span>,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -66,13 +74,16 @@ impl Put {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         // Read before connecting: a slow pipe must not use up the timeout.
         let value = match self.file {
-            Some(path) => read_bytes(&path)?.into(),
+            Some(path) => read_bytes(&path, "a value", MAX_VALUE)?.into(),
             None => bytes(self.value.unwrap_or_default()),
         };
+        let put = Write::put_with(self.key.clone(), value.clone(), self.lease.map(LeaseId));
+        put.check_size()?;
         let kv = context.kv(self.connection).await?;
-        let written = kv
-            .put_with(self.key.clone(), value, self.lease.map(LeaseId))
-            .await?;
+        let written = match self.ttl {
+            Some(ttl) => kv.put_with_ttl(self.key.clone(), value, ttl.0).await?,
+            None => kv.propose(put).await?,
+        };
         show_write(&self.key, written, "", context.format)
     }
 }
@@ -95,6 +106,7 @@ pub(crate) struct Get {
 impl Get {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (key, from) = (self.key, self.from.as_deref());
+        check_key(&key)?;
         let client = context.client(self.connection).await?;
         if !self.stale {
             let reading = client.kv().read(key.clone()).await?;
@@ -127,6 +139,7 @@ pub(crate) struct Delete {
 
 impl Delete {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        check_key(&self.key)?;
         let kv = context.kv(self.connection).await?;
         if self.all {
             return delete_prefix(&kv, self.key, context.format).await;
@@ -161,11 +174,10 @@ pub(crate) struct Cas {
 
 impl Cas {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let kv = context.kv(self.connection).await?;
         let (expected, value) = (self.expect.map(bytes), Some(bytes(self.value)));
-        let written = kv
-            .compare_and_swap(self.key.clone(), expected, value)
-            .await?;
+        let swap = Write::compare_and_swap(self.key.clone(), expected, value);
+        swap.check_size()?;
+        let written = context.kv(self.connection).await?.propose(swap).await?;
         show_write(&self.key, written, "it has another value", context.format)
     }
 }
@@ -191,7 +203,8 @@ pub(crate) struct List {
 
 impl List {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (format, limit) = (context.format, self.limit);
+        let (format, limit) = (context.format, self.limit.filter(|limit| *limit > 0));
+        check_key(&self.keys)?;
         let kv = context.kv(self.connection).await?;
         let mut request = RangeRequest {
             keys_only: self.keys_only,
@@ -254,6 +267,7 @@ pub(crate) struct Add {
 
 impl Add {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        check_key(&self.key)?;
         let kv = context.kv(self.connection).await?;
         let sum = kv.add(self.key.clone(), self.delta).await?;
         let json = || json!({ "key": self.key, "value": sum });
@@ -298,20 +312,6 @@ async fn delete_prefix(kv: &Kv, prefix: String, format: Format) -> Result<(), Fa
 
 fn bytes(text: OsString) -> Bytes {
     text.into_encoded_bytes().into()
-}
-
-/// Reads a file, or stdin for `-`.
-pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
-    let read = if path.as_os_str() == "-" {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
-    } else {
-        std::fs::read(path)
-    };
-    read.map_err(|error| {
-        let why = input::why_unreadable(&error);
-        Failure::usage(format!("cannot read {}: {why}", path.display()))
-    })
 }
 
 /// Prints the result of a write. If it changed nothing, the answer is negative and `why` is the reason.

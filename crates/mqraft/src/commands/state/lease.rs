@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use raft_over_mqtt::{Error, Granted, Kv, LOCK_HOLDERS, LeaseId};
+use raft_over_mqtt::{Error, Granted, Kv, LEASE_TTL_MS, LOCK_HOLDERS, LeaseId};
 use serde_json::json;
 
 use crate::context::Context;
@@ -16,7 +16,8 @@ use crate::settings::{ConnectionArgs, Span};
 pub(crate) enum LeaseCommand {
     /// Creates a lease and prints its number.
     Grant {
-        /// Time to live without a keep-alive, 100ms to a year.
+        /// Time to live without a keep-alive, 100ms to 365d.
+        #[arg(value_parser = ttl)]
         ttl: Span,
         #[command(flatten)]
         connection: ConnectionArgs,
@@ -124,6 +125,15 @@ impl LeaseCommand {
             }
         }
         Ok(())
+    }
+}
+
+/// Parses a time to live. The cluster would take the nearest bound for one beyond them.
+pub(super) fn ttl(text: &str) -> Result<Span, String> {
+    let span = text.parse::<Span>().map_err(|error| error.to_string())?;
+    match u64::try_from(span.0.as_millis()) {
+        Ok(ms) if LEASE_TTL_MS.contains(&ms) => Ok(span),
+        _ => Err("a time to live is 100ms to 365d".to_owned()),
     }
 }
 

@@ -1,10 +1,12 @@
 //! Commands that read and change the replicated state.
 
 mod events;
+mod export;
 mod key;
 mod lease;
 mod recipes;
 mod show;
+mod source;
 mod transaction;
 mod watch;
 

@@ -46,7 +46,7 @@ impl Election {
                     format,
                     || match winner {
                         Some((value, token)) => {
-                            format!("{}\ttoken {token}", String::from_utf8_lossy(value))
+                            format!("{}\ttoken {token}", output::field(value))
                         }
                         None => "none".to_owned(),
                     },
@@ -81,7 +81,7 @@ pub(crate) struct Barrier {
     #[arg(long, conflicts_with = "parties")]
     reset: bool,
     /// How long a party still counts after it disappeared [default: 10s, more on a slow link]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = super::lease::ttl)]
     ttl: Option<Span>,
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -123,7 +123,7 @@ pub(crate) struct Work {
     #[arg(long, value_name = "ID")]
     id: Option<String>,
     /// How long a process still counts after it disappeared [default: 10s, more on a slow link]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = super::lease::ttl)]
     ttl: Option<Span>,
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -144,7 +144,13 @@ impl Work {
             let assignment = unless_interrupted(&session, work.next()).await?;
             output::answer(
                 format,
-                || format!("{}\t{}", assignment.revision, assignment.mine.join(",")),
+                || {
+                    format!(
+                        "{}\t{}",
+                        assignment.revision,
+                        output::field(assignment.mine.join(","))
+                    )
+                },
                 || {
                     json!({
                         "revision": assignment.revision,

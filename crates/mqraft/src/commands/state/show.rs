@@ -7,10 +7,10 @@ use crate::output;
 
 /// `key<TAB>value`, or the key alone; invalid UTF-8 is shown as replacement characters.
 pub(super) fn pair_line(pair: &KeyValue, key_only: bool) -> String {
-    let key = String::from_utf8_lossy(&pair.key);
+    let key = output::field(&pair.key);
     match key_only {
-        true => key.into_owned(),
-        false => format!("{key}\t{}", String::from_utf8_lossy(&pair.value)),
+        true => key,
+        false => format!("{key}\t{}", output::field(&pair.value)),
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn event_line(event: &KeyEvent) -> String {
     match event {
         KeyEvent::Put(pair) => format!("{revision}\tput\t{}", pair_line(pair, false)),
         KeyEvent::Delete { key, .. } => {
-            format!("{revision}\tdelete\t{}", String::from_utf8_lossy(key))
+            format!("{revision}\tdelete\t{}", output::field(key))
         }
     }
 }

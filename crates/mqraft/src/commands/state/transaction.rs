@@ -6,25 +6,26 @@ use clap::Args;
 use raft_over_mqtt::{ActionResult, Transaction, TransactionDocument, input};
 use serde_json::{Value, json};
 
-use super::key::read_bytes;
 use super::show;
+use super::source::read_text;
 use crate::context::Context;
 use crate::exit::Failure;
-use crate::output;
 use crate::settings::ConnectionArgs;
+use crate::{output, pasted};
 
 /// Reads a document's file, or stdin for `-`.
 fn read(path: &Path) -> Result<Transaction, Failure> {
-    let wrong = |error: String| Failure::usage(format!("the transaction: {error}"));
-    let text = match path.as_os_str() == "-" {
-        true => {
-            let bytes = read_bytes(path)?;
-            let text = input::text(&bytes).map_err(|error| wrong(format!("stdin: {error}")))?;
-            text.into_owned()
-        }
-        false => input::read_text(path).map_err(|error| wrong(error.to_string()))?,
-    };
-    TransactionDocument::parse(text.as_bytes()).map_err(wrong)
+    let text = read_text(
+        path,
+        "the document of a transaction",
+        input::MAX_FILE as usize,
+    )?;
+    let transaction = TransactionDocument::parse(text.as_bytes()).map_err(|error| {
+        let hint = pasted::hint_for_code(&text);
+        Failure::usage(format!("the transaction: {error}{hint}"))
+    })?;
+    transaction.check_size()?;
+    Ok(transaction)
 }
 
 /// Runs a transaction from a JSON document; exit code 1 if its conditions did not hold.

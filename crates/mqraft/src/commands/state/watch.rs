@@ -8,6 +8,7 @@ use raft_over_mqtt::{Bytes, Error, KeyEvent, KeyRange};
 use tokio::io::AsyncWriteExt;
 
 use super::show;
+use super::source::check_key;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -42,6 +43,7 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let format = context.format;
+        check_key(&self.keys)?;
         let kv = context.kv(self.connection).await?;
         let range = match self.exact {
             true => KeyRange::Key(self.keys.into()),

@@ -172,5 +172,6 @@ fn finish(stage: impl Future<Output = Result<u8, String>>) -> ExitCode {
 
 fn say(words: &str) {
     let name = std::env::var("MQRAFT_NAME").unwrap_or_default();
-    let _ = io::stderr().write_all(format!("mqraft: service {name}: {words}\n").as_bytes());
+    let line = format!("mqraft: service {name}: {words}\n");
+    let _ = io::stderr().write_all(crate::escape::lines(&line).as_bytes());
 }

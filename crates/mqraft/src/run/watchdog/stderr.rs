@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use crate::escape::printable;
 use crate::log::SERVICE_VARIABLE;
 
 /// A line on stderr, if that takes it at once: a reader that hangs must not keep this process alive.
@@ -17,6 +18,7 @@ pub(super) fn say(what: &str) {
     if poll(&mut fds, Some(&at_once)).is_ok_and(|ready| ready > 0) {
         let service = std::env::var(SERVICE_VARIABLE).map(|name| format!("service {name}: "));
         let service = service.unwrap_or_default();
-        let _ = (&stderr).write_all(format!("mqraft: {service}{what}\n").as_bytes());
+        let line = printable(&format!("mqraft: {service}{what}")) + "\n";
+        let _ = (&stderr).write_all(line.as_bytes());
     }
 }

@@ -40,6 +40,7 @@ struct ConditionForm {
     modified: Option<u64>,
     lease: Option<u64>,
     absent: Option<bool>,
+    #[serde(default, deserialize_with = "not_null")]
     is: Option<String>,
 }
 
@@ -53,7 +54,9 @@ struct ActionForm {
     add: Option<Data>,
     value: Option<Data>,
     value_base64: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
     lease: Option<u64>,
+    #[serde(default, deserialize_with = "not_null")]
     delta: Option<i64>,
     #[serde(default)]
     prefix: bool,
@@ -76,8 +79,11 @@ impl TransactionDocument {
                     .to_owned(),
             );
         }
-        let document = serde_json::from_slice::<TransactionDocument>(json);
-        document.map_err(|error| error.to_string())?.read()
+        let mut text = serde_json::Deserializer::from_slice(json);
+        let document: TransactionDocument =
+            serde_path_to_error::deserialize(&mut text).map_err(|error| error.to_string())?;
+        text.end().map_err(|error| error.to_string())?;
+        document.read()
     }
 
     /// The transaction that the document describes.
@@ -157,6 +163,15 @@ impl ActionForm {
     }
 }
 
+/// Reads a field that has a default. Tools such as jq write null for a value that they did not find, and a write must not
+/// go ahead with the default then.
+pub(super) fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    let null = || de::Error::custom("it is null: give a value, or leave the field out");
+    Option::deserialize(field)?.map(Some).ok_or_else(null)
+}
+
 fn value(data: Option<Data>, base64: Option<String>) -> Result<Option<Bytes>, String> {
     text_or_base64("value", data.map(|data| data.0), base64)
 }
@@ -230,6 +245,7 @@ mod tests {
             r#"{"then": [{"put": "a", "get": "b", "value": "x"}]}"#,
             r#"{"then": [{"get": "a", "value": "x"}]}"#,
             r#"{"than": []}"#,
+            r#"{"then": []} {"then": []}"#,
             "[]",
             "",
         ] {
@@ -237,6 +253,31 @@ mod tests {
                 TransactionDocument::parse(wrong.as_bytes()).is_err(),
                 "{wrong}"
             );
+        }
+    }
+
+    #[test]
+    fn null_is_not_taken_for_a_default() {
+        for (document, field) in [
+            (
+                r#"{"then": [{"add": "a", "delta": null}]}"#,
+                "then[0].delta",
+            ),
+            (
+                r#"{"else": [{"put": "a", "value": "", "lease": null}]}"#,
+                "else[0].lease",
+            ),
+            (
+                r#"{"if": [{"key": "a", "value": "", "is": null}]}"#,
+                "if[0].is",
+            ),
+            (
+                r#"{"then": [{"delete": "a", "prefix": null}]}"#,
+                "then[0].prefix",
+            ),
+        ] {
+            let why = TransactionDocument::parse(document.as_bytes()).expect_err(document);
+            assert!(why.starts_with(field) && why.contains("null"), "{why}");
         }
     }
 

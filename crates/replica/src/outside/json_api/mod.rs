@@ -8,6 +8,7 @@ mod access;
 mod answer;
 mod document;
 mod fitting;
+mod lines;
 mod request;
 mod service;
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub use access::WriteAccess;
 pub use answer::{Answer, ApiError, MAX_ANSWER};
 pub use document::{Data, TransactionDocument};
 pub use fitting::fit_answer;
+pub use lines::{KeyLine, LineError};
 pub use request::{
     ApiRequest, Call, MAX_REQUEST, MAX_REQUEST_ID, OwnedPlace, Question, WATCH_LASTS, WATCH_SECONDS,
 };

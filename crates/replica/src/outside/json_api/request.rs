@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json};
 
 use super::access::WriteAccess;
 use super::answer::{Answer, ApiError};
-use super::document::{TransactionDocument, text_or_base64};
+use super::document::{TransactionDocument, not_null, text_or_base64};
 use super::service::{MachineForm, MoveForm, ServiceForm, ServicesForm};
 use crate::service::Order;
 use crate::state::queue::Queue;
@@ -18,7 +18,7 @@ use crate::state::{
     Action, Comparison, Condition, Cursor, KeyRange, LeaseId, MAX_ACTIONS, RESERVED, RangeRequest,
     Target, Transaction,
 };
-use crate::wire::{MAX_KEY, MAX_VALUE, Value, transaction_fits};
+use crate::wire::{Excess, Value, key_fits, value_fits};
 
 /// The longest request, in bytes: one that puts the largest value fits, whatever its bytes are.
 pub const MAX_REQUEST: usize = 96 << 10;
@@ -315,6 +315,7 @@ struct PutForm {
     key_base64: Option<String>,
     value: Option<String>,
     value_base64: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
     if_modified: Option<u64>,
 }
 
@@ -332,6 +333,7 @@ impl PutForm {
 struct DeleteForm {
     key: Option<String>,
     key_base64: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
     if_modified: Option<u64>,
 }
 
@@ -448,6 +450,7 @@ struct LockForm {
     name: String,
     owner: String,
     seconds: u64,
+    #[serde(default, deserialize_with = "not_null")]
     permits: Option<u32>,
 }
 
@@ -470,6 +473,7 @@ struct CampaignForm {
     name: String,
     owner: String,
     seconds: u64,
+    #[serde(default, deserialize_with = "not_null")]
     value: Option<String>,
     value_base64: Option<String>,
 }
@@ -525,20 +529,8 @@ struct RevokeForm {
 /// A transaction that does nothing but what single requests may do.
 fn transaction(document: TransactionDocument, access: &WriteAccess) -> Result<Question, ApiError> {
     let transaction = document.read().map_err(ApiError::bad)?;
-    let Transaction {
-        conditions,
-        then,
-        otherwise,
-    } = &transaction;
-    if conditions.len().max(then.len()).max(otherwise.len()) > MAX_STEPS
-        || !transaction_fits(&transaction)
-    {
-        let why = format!(
-            "a key has at most {MAX_KEY} bytes, a value {MAX_VALUE}, and \"if\", \"then\" and \"else\" {MAX_STEPS} steps each"
-        );
-        return Err(ApiError::new("too_large", why));
-    }
-    for condition in conditions {
+    transaction.check_size_within(MAX_STEPS)?;
+    for condition in &transaction.conditions {
         readable(condition.key.clone())?;
     }
     for action in transaction.actions() {
@@ -586,13 +578,9 @@ fn readable(key: Bytes) -> Result<Bytes, ApiError> {
     }
 }
 
-fn key_fits(key: &Bytes) -> Result<(), ApiError> {
-    match key.len() <= MAX_KEY {
-        true => Ok(()),
-        false => Err(ApiError::new(
-            "too_large",
-            format!("a key has at most {MAX_KEY} bytes"),
-        )),
+impl From<Excess> for ApiError {
+    fn from(excess: Excess) -> ApiError {
+        ApiError::new("too_large", excess.to_string())
     }
 }
 
@@ -632,9 +620,9 @@ fn write(
     value: Option<Bytes>,
 ) -> Result<Question, ApiError> {
     access.check(&key)?;
-    if value.as_ref().is_some_and(|value| value.len() > MAX_VALUE) {
-        let why = format!("a value has at most {MAX_VALUE} bytes");
-        return Err(ApiError::new("too_large", why));
+    value_fits(value.as_deref().unwrap_or_default())?;
+    if let Some(Target::Value(expected)) = &target {
+        value_fits(expected)?;
     }
     let condition = |target, comparison| Condition {
         key: key.clone(),

@@ -1,0 +1,116 @@
+//! A command that fails names the cause.
+
+use testkit::{Answer, Bench, Mosquitto, Text, bench_or_skip, require_mosquitto};
+
+#[test]
+fn a_wrong_cluster_prefix_or_key_is_named() {
+    let bench = bench_or_skip!();
+    bench.keygen("right");
+    bench.keygen("wrong");
+    let broker = format!("--broker {}", bench.url());
+    let lone = bench.lone_node_without_flags("gw-1");
+    let right = "--cluster plant-a --cluster-key-file right";
+    let mut keyed = bench.process(&format!("{lone} {broker} {right}"));
+    let open = bench.launch_node("b", "--voters b --prefix site/7 --cluster open");
+    keyed.expect_log("is_leader is true");
+    open.expect_log("is_leader is true");
+    let ask = |words: &str| bench.run(&format!("{words} {broker} --timeout 1s"));
+    for (words, code, why) in [
+        (
+            "status --cluster-key-file right",
+            4,
+            "use --cluster plant-a, --prefix site/7 --cluster open (another key)",
+        ),
+        (
+            "put a b --cluster plant-a --cluster-key-file wrong",
+            4,
+            "plant-a has another cluster key",
+        ),
+        (
+            "is-leader gw-1 --cluster plant-a --insecure",
+            2,
+            "has a cluster key, and none was given",
+        ),
+        (
+            "get a --prefix site/7 --cluster open --cluster-key-file right",
+            4,
+            "runs without a cluster key",
+        ),
+    ] {
+        ask(words).expect_failure(code, why);
+    }
+    let run = bench.process(&format!("run {broker} --cluster-key-file right -- true"));
+    run.expect_log("use --cluster plant-a");
+
+    keyed.expect_exit_on(rustix::process::Signal::TERM, 0);
+    ask(&format!("leader {right}"))
+        .expect_failure(4, "all nodes of the cluster plant-a are offline (gw-1)");
+}
+
+#[test]
+fn habits_of_other_programs_and_pasted_text_get_a_tip() {
+    let bench = Bench::without_broker();
+    for (words, tip) in [
+        ("get door/ --prefix", "mqraft list PREFIX"),
+        ("get --prefix door", "mqraft list PREFIX"),
+        ("list --prefix door/", "mqraft list PREFIX"),
+        ("del door", "mqraft delete KEY"),
+        ("get a z", "reads one key"),
+        ("get a -w json", "-o json"),
+        ("--endpoints=gw-1:2379 get a", "--broker mqtt://"),
+        ("endpoint health", "mqraft status"),
+        ("put a", "--file -"),
+        ("lock a rm file", "write -- before"),
+        ("lease timetolive 7", "lease show"),
+        ("lease revoke 694d77aa9e38260f", "decimal"),
+        ("snapshot status x", "snapshot inspect"),
+        ("status —cluster a", "typographic dash"),
+        ("put a –insecure", "type --insecure"),
+        ("status --cluster\u{a0}a", "space (U+00A0)"),
+        ("status --insecure\r", "Unix line ends"),
+        ("status …", "your own flags"),
+        (
+            "status --insecure --broker mqtt://ann:50%off@127.0.0.1",
+            "%25 for %",
+        ),
+        (
+            "status --insecure --broker mqtt://ann:a/b@127.0.0.1",
+            "%2F for /",
+        ),
+    ] {
+        let mut command = bench.command("");
+        command.args(words.split(' '));
+        Answer::of(command, &bench).expect_failure(2, tip);
+    }
+    bench.write("pasted", "cluster = “plant-a”\n");
+    let refused = bench.run("status --config pasted");
+    refused.expect_failure(2, "typographic quote");
+}
+
+#[test]
+fn user_and_password_may_come_from_different_places() {
+    require_mosquitto!();
+    let bench = Bench::of(Mosquitto::builder().user("ann", "50%25").start());
+    let url = |login: &str| bench.url().replace("://", &format!("://{login}@"));
+    bench.write("password", "50%25\n");
+    let lone = bench.lone_node_without_flags("gw-1");
+    let node = bench.process(&format!(
+        "{lone} --insecure --broker {} --password-file password",
+        url("ann")
+    ));
+    node.expect_log("became leader");
+    let mut leader = bench.command(&format!("leader --insecure --broker {}", url("ann")));
+    leader.env("MQRAFT_PASSWORD", "50%25");
+    Answer::of(leader, &bench).expect_exit(0);
+    bench.run_ok(&format!(
+        "leader --insecure --username ann --broker {}",
+        url("ann:50%2525")
+    ));
+
+    let refused = bench.run(&format!("leader --insecure --broker {}", url("ann:50%25")));
+    refused.stderr.assert_lacks("50%");
+    refused.expect_failure(3, "write %25 for % itself");
+    bench
+        .ask("leader --password-file password")
+        .expect_failure(2, "add --username");
+}

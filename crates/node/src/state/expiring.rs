@@ -1,0 +1,65 @@
+//! Keys that expire, each under a lease of its own.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use replica::{Action, KeyLine, KeyRange, LeaseId, RangeRequest, Transaction, Write, Written};
+
+use crate::error::{Error, Result};
+use crate::state::kv::Kv;
+
+/// With a lease's number behind it, a key under that lease which says that it was granted for one key alone.
+const OWN_LEASES: &str = "_/ttl/";
+
+impl Kv {
+    /// Sets a key that is deleted after `ttl`, 100 ms to a year. Setting it again in this way starts the time anew.
+    ///
+    /// # Errors
+    /// As [`Kv::propose`]; [`Error::Refused`] for a time beyond these bounds.
+    pub async fn put_with_ttl(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<Written> {
+        let line = KeyLine {
+            key: key.into(),
+            value: value.into(),
+            ttl_ms: Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+        };
+        Write::put(line.key.clone(), line.value.clone()).check_size()?;
+        line.check().map_err(Error::Refused)?;
+        let kv = self.in_this_cluster();
+        let before = RangeRequest::keys(KeyRange::Key(line.key.clone()));
+        let before = kv.range(before).await?.pairs.pop();
+        let lease = kv.grant(ttl).await?.lease();
+        let puts = [(line.key, line.value), (mark(lease), Bytes::new())];
+        let puts = puts.map(|(key, value)| Action::put_with(key, value, Some(lease)));
+        let done = kv.transact(Transaction::of(puts)).await;
+        // A key that is set every second would otherwise use up the cluster's leases. If this fails they expire.
+        match (&done, before) {
+            (Ok(_), Some(before)) => drop(kv.revoke_if_spent(before.lease).await),
+            (Err(Error::Full(_) | Error::Refused(_)), _) => drop(kv.revoke(lease).await),
+            _ => {}
+        }
+        Ok(Written {
+            revision: done?.revision,
+            applied: true,
+        })
+    }
+
+    /// Ends a lease of [`Kv::put_with_ttl`] that has nothing left but its mark.
+    async fn revoke_if_spent(&self, lease: LeaseId) -> Result<()> {
+        if lease != LeaseId::NONE
+            && self.get(mark(lease)).await?.is_some()
+            && self.lease(lease).await?.keys == 1
+        {
+            self.revoke(lease).await?;
+        }
+        Ok(())
+    }
+}
+
+fn mark(lease: LeaseId) -> Bytes {
+    format!("{OWN_LEASES}{lease}").into()
+}

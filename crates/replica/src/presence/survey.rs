@@ -1,0 +1,199 @@
+//! What the statuses that a broker retains say to a process that no node answers.
+//!
+//! Any client of the broker can write such a status, so the result is for messages only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Deserialize;
+
+use super::status::{STOPPED, Status};
+use crate::channel::keys::KeyRing;
+use crate::channel::refused::Refused;
+use crate::name::Name;
+use crate::topic::{Topics, name_in};
+
+/// How many statuses are kept, and how many nodes or clusters a message names.
+const MAX_STATUSES: usize = 4_096;
+const MAX_NAMED: usize = 5;
+
+/// The retained statuses of nodes, of this cluster and of others.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    own: Place,
+    ring: KeyRing,
+    nodes: BTreeMap<(Place, Name), Seen>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    prefix: String,
+    cluster: Name,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    is_online: bool,
+    was_stopped: bool,
+    signed: Signed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Signed {
+    AsOurs,
+    WithoutKey,
+    WithOtherKey,
+}
+
+/// The fields that can be read without the cluster key.
+#[derive(Deserialize)]
+struct Unchecked {
+    state: String,
+    #[serde(default)]
+    role: String,
+}
+
+impl Survey {
+    /// An empty survey for a process with these settings.
+    pub fn new(prefix: &str, cluster: Name, ring: KeyRing) -> Survey {
+        let prefix = prefix.to_owned();
+        Survey {
+            own: Place { prefix, cluster },
+            ring,
+            nodes: BTreeMap::new(),
+        }
+    }
+
+    /// Changes the keys that further statuses are checked with.
+    pub fn set_keys(&mut self, ring: KeyRing) {
+        self.ring = ring;
+    }
+
+    /// The filter for the statuses of the process's own cluster.
+    pub fn own_filter(&self) -> String {
+        format!("{}/{}/nodes/+/status", self.own.prefix, self.own.cluster)
+    }
+
+    /// The filters for those of all clusters: a prefix has up to three levels.
+    pub fn wide_filters() -> [String; 3] {
+        [1, 2, 3].map(|levels| format!("{}+/nodes/+/status", "+/".repeat(levels)))
+    }
+
+    /// Takes a message. One that is no status of a node is ignored.
+    pub fn take(&mut self, topic: &str, payload: &[u8]) {
+        if self.nodes.len() < MAX_STATUSES {
+            let read = self.read(topic, payload);
+            self.nodes.extend(read);
+        }
+    }
+
+    fn read(&self, topic: &str, payload: &[u8]) -> Option<((Place, Name), Seen)> {
+        let (root, node) = topic.strip_suffix("/status")?.rsplit_once("/nodes/")?;
+        let (prefix, cluster) = root.rsplit_once('/')?;
+        let (prefix, cluster) = (prefix.replace("%2E", "."), name_in(cluster)?);
+        let (topics, node) = (Topics::new(&prefix, &cluster).ok()?, name_in(node)?);
+        let check = |ring: &KeyRing| Status::parse(ring, topics.root(), &node, payload);
+        let signed = match check(&self.ring) {
+            Ok(_) => Signed::AsOurs,
+            Err(Refused::Tag) if check(&KeyRing::insecure()).is_ok() => Signed::WithoutKey,
+            Err(Refused::Tag) => Signed::WithOtherKey,
+            Err(_) => return None,
+        };
+        let said: Unchecked = serde_json::from_slice(payload).ok()?;
+        let seen = Seen {
+            is_online: said.state == "online",
+            was_stopped: said.role == STOPPED,
+            signed,
+        };
+        Some(((Place { prefix, cluster }, node), seen))
+    }
+
+    fn own_nodes(&self, is_meant: impl Fn(&Seen) -> bool) -> Vec<&Name> {
+        let nodes = self.nodes.iter();
+        let own = nodes.filter(|((place, _), seen)| *place == self.own && is_meant(seen));
+        own.map(|((_, node), _)| node).collect()
+    }
+
+    /// Whether a node of this name of cluster is online, whatever its key.
+    pub fn has_online_node(&self) -> bool {
+        !self.own_nodes(|seen| seen.is_online).is_empty()
+    }
+
+    /// The nodes of the cluster that were stopped in good order.
+    pub fn stopped(&self) -> BTreeSet<String> {
+        let stopped = self.own_nodes(|seen| seen.was_stopped && seen.signed == Signed::AsOurs);
+        stopped.into_iter().map(Name::to_string).collect()
+    }
+
+    /// Why no node answers, with the remedy. `None` if the statuses do not explain it.
+    pub fn cause(&self) -> Option<String> {
+        let cluster = &self.own.cluster;
+        let online = |signed| self.own_nodes(|seen| seen.is_online && seen.signed == signed);
+        if !online(Signed::AsOurs).is_empty() {
+            return None;
+        }
+        let (keyed, keyless) = (online(Signed::WithOtherKey), online(Signed::WithoutKey));
+        if !keyed.is_empty() {
+            let has = match self.ring.is_insecure() {
+                true => "has a cluster key, and none was given here",
+                false => "has another cluster key than the one given here",
+            };
+            return Some(format!(
+                "the cluster {cluster} {has}: give --cluster-key-file a copy from one of its nodes ({})",
+                listed(&keyed)
+            ));
+        }
+        if !keyless.is_empty() {
+            return Some(format!(
+                "the cluster {cluster} runs without a cluster key, and one was given here: use --insecure or --trust-broker, as its nodes do ({})",
+                listed(&keyless)
+            ));
+        }
+        let (offline, others) = (self.own_nodes(|_| true), self.others());
+        let own = match offline.is_empty() {
+            true => format!("the broker knows no node of the cluster {cluster}"),
+            false => format!(
+                "all nodes of the cluster {cluster} are offline ({})",
+                listed(&offline)
+            ),
+        };
+        match (offline.is_empty(), others.is_empty()) {
+            (true, true) => None,
+            (false, true) => Some(format!("{own}: start them")),
+            (_, false) => Some(format!(
+                "{own}; for one that is online use {}",
+                listed(&others)
+            )),
+        }
+    }
+
+    /// The flags for each other cluster with a node online, those with this process's key first.
+    fn others(&self) -> Vec<String> {
+        let mut places = BTreeMap::new();
+        for ((place, _), seen) in self.nodes.iter().filter(|(_, seen)| seen.is_online) {
+            *places.entry(place).or_insert(false) |= seen.signed == Signed::AsOurs;
+        }
+        let mut places: Vec<(&Place, bool)> = places.into_iter().collect();
+        places.sort_by_key(|(_, has_our_key)| !has_our_key);
+        let flags = |(Place { prefix, cluster }, has_our_key): (&Place, bool)| {
+            let key = if has_our_key { "" } else { " (another key)" };
+            match *prefix == self.own.prefix {
+                true => format!("--cluster {cluster}{key}"),
+                false => format!("--prefix {prefix} --cluster {cluster}{key}"),
+            }
+        };
+        places.into_iter().map(flags).collect()
+    }
+}
+
+fn listed(all: &[impl fmt::Display]) -> String {
+    let mut named: Vec<String> = all
+        .iter()
+        .take(MAX_NAMED)
+        .map(|it| it.to_string())
+        .collect();
+    if all.len() > MAX_NAMED {
+        named.push(format!("and {} more", all.len() - MAX_NAMED));
+    }
+    named.join(", ")
+}
