@@ -1,10 +1,12 @@
 // Nodes for Node-RED: a member of a cluster as configuration, and what flows do with it.
 
-const { isUtf8 } = require('node:buffer');
+const { randomUUID } = require('node:crypto');
 const { once } = require('node:events');
 const { hostname } = require('node:os');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { RaftError, RaftNode } = require('node-raft-over-mqtt');
+const { RaftNode } = require('node-raft-over-mqtt');
+const { optionsOf, wrong } = require('./options.js');
+const { decode, encode } = require('./values.js');
 
 // Flows name this instance by it. Shells have it for themselves, and services not at all.
 process.env.HOSTNAME ||= hostname();
@@ -15,12 +17,15 @@ const AGAIN = 2_000;
 /** Why a member cannot start or go on, where that may pass: a disk that is full or not there yet, say. */
 const PASSING = new Set(['FILE', 'BROKER', 'DATA_DIR']);
 
-/** Of a text with commas. */
-const list = (text) =>
-  (text ?? '')
-    .split(',')
-    .map((word) => word.trim())
-    .filter(Boolean);
+/** Failures of a request that the cluster's configuration reports: its node does not run, or has no leader. */
+const OF_CLUSTER = new Set(['CLOSED', 'TIMED_OUT', 'NOT_FORMED']);
+
+/** How long a message may hold a lock, and how long it waits for one, in milliseconds. */
+const HOLD = 60_000;
+const WAIT = 60_000;
+
+/** The longest time of a timer, in milliseconds. */
+const MAX_TIME = 2 ** 31 - 1;
 
 /** How long the messages of a flow have to end before another instance takes over, in milliseconds. */
 const GRACE = 1_000;
@@ -30,17 +35,21 @@ function number(config, field) {
   const text = String(config[field] ?? '').trim();
   if (text === '') return undefined;
   if (Number.isFinite(Number(text)) && Number(text) >= 0) return Number(text);
-  throw new RaftError({ code: 'OPTION', message: `${field} is a number, not ${JSON.stringify(text)}` });
+  throw wrong(`${field} is a number, not ${JSON.stringify(text)}`);
 }
 
 /** A field with seconds. */
 function milliseconds(config, field) {
   const seconds = number(config, field);
-  return seconds && seconds * 1_000;
+  return seconds && Math.min(Math.round(seconds * 1_000), MAX_TIME);
 }
 
-/** A value as a payload: text, or the bytes of what is none. */
-const payloadOf = (value) => (value && isUtf8(value) ? String(value) : value);
+/** The node's own field, or else the message's topic. */
+function nameOf(field, message, what) {
+  const name = field || message.topic;
+  if (typeof name !== 'string' || !name) throw new Error(`no ${what}: set one, or msg.topic to a text`);
+  return name;
+}
 
 /**
  * Lets a node do something for as long as it stands: `act(begun)` is called again some time after it has failed, where
@@ -58,7 +67,7 @@ async function persist(node, signal, act, mayPass = () => true) {
     } catch (error) {
       if (signal.aborted) return;
       // Once, however often it is tried.
-      if (error.message !== told) node.error(error.message);
+      if (error.message !== told && !OF_CLUSTER.has(error.code)) node.error(error.message);
       told = error.message;
       node.status({ fill: 'red', shape: 'ring', text: error.message });
       if (!mayPass(error)) return;
@@ -71,37 +80,46 @@ module.exports = (RED) => {
   /** The member of the cluster that this Node-RED is. It runs as long as its configuration stands. */
   function Cluster(config) {
     RED.nodes.createNode(this, config);
-    const voters = list(config.voters);
-    const { clusterKey, username, password } = this.credentials;
-    const given = {
-      broker: list(config.broker),
-      cluster: config.cluster,
-      id: config.member,
-      dataDir: config.dataDir,
-      ...(voters.length > 0 ? { voters } : { auto: true }),
-      ...(clusterKey ? { clusterKey } : { insecure: true }),
-      username,
-      password,
-      ca: config.ca,
-      certificate: config.certificate,
-      key: config.key,
-    };
-    // A field that is left empty is left to the library.
-    const options = Object.fromEntries(
-      Object.entries(given).filter(([, value]) => value !== '' && value !== undefined),
-    );
     this.member = config.member;
-    this.raft = new RaftNode(options);
-    this.raft.setMaxListeners(0);
+    let failure;
+    try {
+      this.raft = new RaftNode(optionsOf(RED, this, config));
+    } catch (error) {
+      failure = error;
+      this.raft = new RaftNode();
+    }
+    const { raft } = this;
+    raft.setMaxListeners(0);
     // It is told below; without a listener it would end Node-RED.
-    this.raft.on('error', () => {});
+    raft.on('error', () => {});
+    raft.on('log', (line, level) => {
+      if (!line.startsWith('stopped: ')) this[level === 'info' ? 'log' : level](line);
+    });
+    let stopped;
+    /** What keeps this instance from taking part, in words. */
+    this.problem = () => {
+      const status = raft.status();
+      if (!status) return stopped?.message ?? 'starting';
+      if (!status.connected) return 'no connection to the broker';
+      if (status.missingVoters.length > 0) return `waits for ${status.missingVoters.join(', ')}`;
+      return status.trouble ?? (status.leader ? undefined : 'no leader');
+    };
+    /** The locks that messages hold, by `msg.lock`. */
+    this.locks = new Map();
     const stop = new AbortController();
     const run = async (begun) => {
-      this.started = this.raft.start();
-      await this.started;
-      begun();
-      // Fails with what has stopped it.
-      await once(this.raft, 'stop', { signal: stop.signal });
+      try {
+        this.started = failure ? Promise.reject(failure) : raft.start();
+        await this.started;
+        stopped = undefined;
+        begun();
+        // Fails with what has stopped it.
+        await once(raft, 'stop', { signal: stop.signal });
+      } catch (error) {
+        stopped = error;
+        raft.emit('change');
+        throw error;
+      }
     };
     persist(this, stop.signal, run, (error) => PASSING.has(error.code));
     this.on('close', (done) => {
@@ -130,18 +148,47 @@ module.exports = (RED) => {
     return cluster;
   }
 
+  /**
+   * Shows the cluster's problem as the node's status, and without one `usual()`. What is active stays green. Returns
+   * the function that shows it anew; Node-RED is told only of changes.
+   */
+  function showing(node, cluster, usual = () => ({})) {
+    const status = node.status.bind(node);
+    let shown;
+    node.status = (now) => {
+      if (JSON.stringify(now) !== shown) status(now);
+      shown = JSON.stringify(now);
+    };
+    const show = () => {
+      const [own, problem] = [usual(), cluster.problem()];
+      if (!problem) return node.status(own);
+      const isActive = own.fill === 'green';
+      node.status(
+        isActive ? { ...own, text: `${own.text}; ${problem}` } : { fill: 'red', shape: 'ring', text: problem },
+      );
+    };
+    cluster.raft.on('change', show).on('stop', show);
+    node.on('close', () => cluster.raft.off('change', show).off('stop', show));
+    show();
+    return show;
+  }
+
+  /** Waits until the cluster's node runs; the cluster reports why it does not. */
+  async function running(cluster, signal) {
+    while (!cluster.raft.status()) await sleep(AGAIN / 20, undefined, { signal });
+  }
+
   /** Passes messages on only where this Node-RED leads; the second output tells when that begins and ends. */
   function Leader(config) {
     RED.nodes.createNode(this, config);
     const cluster = clusterOf(this, config);
     if (!cluster) return;
     const { raft } = cluster;
-    const show = () => {
-      if (raft.isLeader()) return this.status({ fill: 'green', shape: 'dot', text: 'leads' });
-      const status = raft.status();
-      if (!status?.leader) return this.status({ fill: 'red', shape: 'ring', text: 'no leader' });
-      return this.status({ fill: 'grey', shape: 'ring', text: `follows ${status.leader}` });
-    };
+    const show = showing(this, cluster, () => {
+      if (raft.isLeader()) return { fill: 'green', shape: 'dot', text: 'leads' };
+      const leader = raft.status()?.leader;
+      return { fill: 'grey', shape: 'ring', text: leader === cluster.member ? 'about to lead' : `follows ${leader}` };
+    });
     let isThere = false;
     /** The token of the lead that was told last; `null` for none. */
     let told;
@@ -155,10 +202,9 @@ module.exports = (RED) => {
       isThere = true;
       tell(raft.status()?.token ?? null);
     };
-    const events = { leader: tell, follower: () => tell(null), change: show, stop: show };
+    const events = { leader: tell, follower: () => tell(null) };
     for (const [event, listener] of Object.entries(events)) raft.on(event, listener);
     waiting.add(begin);
-    show();
     this.on('input', (message, send, done) => {
       if (raft.isLeader()) send([message, null]);
       done();
@@ -177,12 +223,13 @@ module.exports = (RED) => {
     if (!cluster) return;
     const stop = new AbortController();
     const { signal } = stop;
-    let [claim, unfit, standing] = [];
-    const show = () => {
-      if (claim) return this.status({ fill: 'green', shape: 'dot', text: 'elected' });
-      if (unfit) return this.status({ fill: 'red', shape: 'ring', text: `unfit: ${unfit}` });
-      return this.status({ fill: 'grey', shape: 'ring', text: 'standby' });
-    };
+    let [claim, unfit, standing, failed] = [];
+    const show = showing(this, cluster, () => {
+      if (claim) return { fill: 'green', shape: 'dot', text: 'elected' };
+      if (failed) return { fill: 'red', shape: 'ring', text: failed.message };
+      if (unfit) return { fill: 'red', shape: 'ring', text: `unfit: ${unfit}` };
+      return { fill: 'grey', shape: 'ring', text: 'standby' };
+    });
     const tell = (held) => {
       claim = held;
       show();
@@ -194,10 +241,12 @@ module.exports = (RED) => {
       return { grace, candidate: await cluster.raft.candidate(config.election ?? '', cluster.member, options) };
     })();
     // `stand` reports it.
-    made.catch(() => {});
+    made.catch((error) => {
+      failed = error;
+    });
     const stand = async (begun) => {
       const { grace, candidate } = await made;
-      await cluster.started;
+      await running(cluster, signal);
       begun();
       show();
       const work = async (held) => {
@@ -226,6 +275,10 @@ module.exports = (RED) => {
       }
       try {
         const { candidate } = await made;
+        if (!['string', 'boolean', 'undefined'].includes(typeof message.unfit) && message.unfit !== null) {
+          throw wrong('msg.unfit is a reason as text, true or false');
+        }
+        if (!['boolean', 'undefined'].includes(typeof message.stepDown)) throw wrong('msg.stepDown is true or false');
         if (message.unfit !== undefined) {
           unfit = message.unfit === true ? 'the flow says so' : message.unfit;
           show();
@@ -245,18 +298,96 @@ module.exports = (RED) => {
   }
   RED.nodes.registerType('raft-election', Election);
 
+  /** Lets one message of all instances pass at a time: one such node takes the lock, and another releases it. */
+  function Lock(config) {
+    RED.nodes.createNode(this, config);
+    const cluster = clusterOf(this, config);
+    if (!cluster) return;
+    /** What this node's messages hold, and their waits. */
+    const [held, waits] = [new Set(), new Set()];
+    const show = showing(this, cluster, () => {
+      if (held.size > 0) return { fill: 'green', shape: 'dot', text: 'held' };
+      return waits.size > 0 ? { fill: 'yellow', shape: 'ring', text: `${waits.size} waiting` } : {};
+    });
+    /** The claim, or `null` if others have held the lock for all of that time. */
+    const take = async (name, wait) => {
+      const ended = new AbortController();
+      const timer = wait > 0 && setTimeout(() => ended.abort(), wait);
+      waits.add(ended);
+      show();
+      try {
+        await cluster.started;
+        return await cluster.raft[wait > 0 ? 'lock' : 'tryLock'](name, { signal: ended.signal });
+      } catch (error) {
+        if (ended.signal.aborted) return null;
+        throw error;
+      } finally {
+        clearTimeout(timer);
+        waits.delete(ended);
+        show();
+      }
+    };
+    const acquire = async (message) => {
+      const name = nameOf(config.lock, message, 'lock');
+      const hold = milliseconds(config, 'hold') || HOLD;
+      const claim = await take(name, milliseconds(config, 'wait') ?? WAIT);
+      if (!claim) return [null, message];
+      const id = randomUUID();
+      const timer = setTimeout(() => {
+        this.warn(`released the lock ${JSON.stringify(name)}, which a message has held for ${hold / 1_000} s`);
+        claim.release().catch(() => {});
+      }, hold);
+      cluster.locks.set(id, claim);
+      held.add(claim);
+      show();
+      claim.signal.addEventListener('abort', () => {
+        clearTimeout(timer);
+        cluster.locks.delete(id);
+        held.delete(claim);
+        show();
+      });
+      return [Object.assign(message, { token: claim.token, locks: [...(message.locks ?? []), id] }), null];
+    };
+    const release = async (message) => {
+      if (!Array.isArray(message.locks) || message.locks.length === 0) {
+        throw new Error('the message holds no lock: it has to pass a node that takes one, and keep msg.locks');
+      }
+      const claim = cluster.locks.get(message.locks.at(-1));
+      message.locks = message.locks.slice(0, -1);
+      if (!claim?.isHeld) return [null, message];
+      // What cannot be released now ends with its lease.
+      await claim.release().catch(() => {});
+      return [message, null];
+    };
+    let isClosed = false;
+    this.on('input', async (message, send, done) => {
+      try {
+        const messages = await (config.action === 'release' ? release(message) : acquire(message));
+        if (!isClosed) send(messages);
+        done();
+      } catch (error) {
+        done(error);
+      }
+    });
+    this.on('close', (done) => {
+      isClosed = true;
+      for (const wait of waits) wait.abort();
+      Promise.allSettled([...held].map((claim) => claim.release())).then(() => done());
+    });
+  }
+  RED.nodes.registerType('raft-lock', Lock);
+
   /** A node that does something with each message; failures go to `catch` nodes. */
   function register(type, act) {
     RED.nodes.registerType(type, function Node(config) {
       RED.nodes.createNode(this, config);
       const cluster = clusterOf(this, config);
       if (!cluster) return;
+      showing(this, cluster);
       this.on('input', async (message, send, done) => {
         try {
           await cluster.started;
-          const key = config.key || message.topic;
-          if (typeof key !== 'string' || !key) throw new Error('no key: set one, or msg.topic');
-          send(await act(cluster.raft, key, message));
+          send(await act(cluster.raft, nameOf(config.key, message, 'key'), message, config.values === 'text'));
           done();
         } catch (error) {
           done(error);
@@ -265,17 +396,15 @@ module.exports = (RED) => {
     });
   }
 
-  register('raft-get', async (raft, key, message) => ({
+  register('raft-get', async (raft, key, message, asText) => ({
     ...message,
     topic: key,
-    payload: payloadOf(await raft.get(key)),
+    payload: decode(await raft.get(key), asText),
   }));
 
-  register('raft-put', async (raft, key, message) => {
-    const { payload } = message;
-    if (payload === null || payload === undefined) await raft.delete(key);
-    else
-      await raft.put(key, typeof payload === 'string' || Buffer.isBuffer(payload) ? payload : JSON.stringify(payload));
+  register('raft-put', async (raft, key, message, asText) => {
+    if (message.payload === null) await raft.delete(key);
+    else await raft.put(key, encode(message.payload, asText));
     return message;
   });
 
@@ -292,14 +421,16 @@ module.exports = (RED) => {
     const tell = (key, value, revision) => {
       if (value === null) told.delete(key);
       else told.set(key, revision);
-      this.send({ topic: key, payload: payloadOf(value) });
+      this.send({ topic: key, payload: decode(value, config.values === 'text') });
     };
+    const show = showing(this, cluster);
     const follow = async (begun) => {
       const { raft } = cluster;
-      await cluster.started;
+      await running(cluster, signal);
       await raft.waitForLeader({ timeout: 2 ** 31, signal });
       const { revision, entries } = await raft.list(range, { signal });
       begun();
+      show();
       const there = new Map(entries.map((entry) => [String(entry.key), entry]));
       for (const key of told.keys()) if (!there.has(key)) tell(key, null);
       for (const [key, { value, modified }] of there) if (told.get(key) !== modified) tell(key, value, modified);

@@ -23,9 +23,13 @@ function fail(message) {
   process.exit(1);
 }
 
+// For musl, rustup's compiler links statically by default, and then makes no shared library.
+const env = { ...process.env };
+if (fileName().includes('-musl')) env.RUSTFLAGS = `${env.RUSTFLAGS ?? ''} -C target-feature=-crt-static`;
+
 /** Builds the library, and returns the folder that holds it. */
 function build() {
-  cargo(['build', '--locked', '--profile', profile, '--package', 'node-package'], { stdio: 'inherit' });
+  cargo(['build', '--locked', '--profile', profile, '--package', 'node-package'], { stdio: 'inherit', env });
   const { target_directory: target } = JSON.parse(
     cargo(['metadata', '--format-version', '1', '--no-deps', '--offline'], { maxBuffer: 1 << 26 }),
   );

@@ -202,8 +202,8 @@ pub enum Event {
     Follower,
     /// Role, leader, term, brokers or problems changed.
     Change { status: StatusInfo },
-    /// A line of the node's log.
-    Log { line: String },
+    /// A line of the node's log, and its level: `info`, `warn` or `error`.
+    Log { line: String, level: &'static str },
     /// The program hung, and the node gave up the lead; or it runs again.
     Stalled { stalled: bool },
     /// The node has ended, by itself if there is an error.

@@ -12,6 +12,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::candidate::Turn;
+use crate::closing::Notice;
 use crate::node::RELINQUISH;
 
 /// How long a release waits until the other candidates have been told its reason.
@@ -59,7 +60,7 @@ impl Claim {
         claim
     }
 
-    pub(crate) fn on_place(held: Held, mut turn: Option<Turn>) -> Claim {
+    pub(crate) fn on_place(held: Held, mut turn: Option<Turn>, notice: Notice) -> Claim {
         let token = held.token().value();
         let held = Arc::new(held);
         let holding = Arc::downgrade(&held);
@@ -67,7 +68,10 @@ impl Claim {
         let will_release = Arc::clone(&claim.will_release);
         tokio::spawn(async move {
             let losing = async {
-                held.lost().await;
+                tokio::select! {
+                    () = held.lost() => {}
+                    () = notice.given() => {}
+                }
                 // After a loss the candidate may stand again at once; after a dismissal only once it has released.
                 turn.take_if(|_| !held.is_held());
             };
@@ -76,7 +80,18 @@ impl Claim {
                     held.ended().await;
                 }
             };
-            let asked = until_released(losing, overtime, &lost, release).await;
+            // When its node or client ends, only work that will release it is waited for.
+            let unattended = async {
+                notice.given().await;
+                if will_release.load(Ordering::Relaxed) {
+                    std::future::pending().await
+                }
+            };
+            let asked = tokio::select! {
+                asked = until_released(losing, overtime, &lost, release) => asked,
+                () = unattended => None,
+            };
+            lost.send_replace(true);
             if let Some(turn) = &turn {
                 let _ = timeout(FAREWELL, turn.candidate.shut_down()).await;
             }
@@ -87,7 +102,7 @@ impl Claim {
                 true => held.release().await,
                 false => Err(Error::NoSuchLease),
             };
-            let is_gone = matches!(released, Err(Error::NoSuchLease));
+            let is_gone = matches!(released, Err(Error::NoSuchLease)) || notice.is_given();
             answer(asked, if is_gone { Ok(()) } else { released });
         });
         claim

@@ -36,6 +36,7 @@ impl<'de> Deserialize<'de> for Millis {
 #[derive(Clone, Debug, serde::Deserialize)]
 #[serde(
     untagged,
+    deny_unknown_fields,
     expecting = "the keys are one key, or named by `prefix`, or by `from` and `to`"
 )]
 pub enum Range {

@@ -66,7 +66,8 @@ impl Engine {
         // Held until it is noted: the task takes the note away before it answers.
         let mut asked = lock(&self.inner.asked);
         let task = self.runtime.spawn(async move {
-            let node = inner.handles.node(request.on).ok();
+            let on = request.on;
+            let node = inner.handles.node(on).ok();
             let done = match (
                 carry_out(request, number, &inner.handles, &inner.heart).await,
                 node,
@@ -74,6 +75,10 @@ impl Engine {
                 (Err(failure), Some(node)) => Err(node.explain(failure).await),
                 (done, _) => done,
             };
+            let done = done.map_err(|failure| match inner.handles.api(on) {
+                Ok(api) => failure.of_silence(api.cluster()),
+                Err(_) => failure,
+            });
             inner.answer(number, done);
         });
         asked.insert(number, (!is_ending).then(|| task.abort_handle()));

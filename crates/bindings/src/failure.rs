@@ -1,6 +1,8 @@
 //! Failures, with a code to decide by and a message in the caller's language.
 
-use raft_over_mqtt::{Error, ErrorKind};
+use std::collections::BTreeSet;
+
+use raft_over_mqtt::{Cluster, Error, ErrorKind};
 use serde::Serialize;
 
 /// A failure as another language tells it.
@@ -86,6 +88,42 @@ impl Failure {
                 0 => self.message += part,
                 _ => self.message += &spell(part),
             }
+        }
+        self.message = crate::secrets::hide(&self.message);
+        self
+    }
+
+    /// Why no answer came, where the node or client knows more than that.
+    pub(crate) fn of_silence(mut self, cluster: &Cluster) -> Failure {
+        if self.code != "TIMED_OUT" {
+            return self;
+        }
+        let (missing, cause) = match cluster {
+            Cluster::Node(node) => {
+                let status = node.status();
+                let urls: Vec<&str> = status.brokers.iter().map(|one| &*one.url).collect();
+                let cut_off = format!("there is no connection to {}", urls.join(", "));
+                match status.connected {
+                    true => (status.missing_voters, status.trouble),
+                    false => (Vec::new(), Some(cut_off)),
+                }
+            }
+            Cluster::Client(client) => {
+                let missing: BTreeSet<String> =
+                    client.not_formed().into_values().flatten().collect();
+                (missing.into_iter().collect(), client.broker_fault())
+            }
+        };
+        let waited = self.message.split(':').next().unwrap_or_default();
+        if !missing.is_empty() {
+            let cause = cause.map(|cause| format!("; {cause}")).unwrap_or_default();
+            let names = missing.join(", ");
+            self.message = format!(
+                "{waited}: the cluster is not formed, since its first start needs all voters; it waits for {names}{cause}"
+            );
+            (self.code, self.missing) = ("NOT_FORMED", missing);
+        } else if let Some(cause) = cause {
+            self.message = format!("{waited}: {cause}");
         }
         self
     }

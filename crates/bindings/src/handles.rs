@@ -7,35 +7,60 @@ use raft_over_mqtt::{Cluster, Error, JsonApi, Watch};
 
 use crate::candidate::Entrant;
 use crate::claim::Claim;
+use crate::closing::{Closing, Notice};
 use crate::failure::Failure;
 use crate::lock;
 use crate::node::Node;
+use crate::pem::PemFiles;
 use crate::session::Session;
+
+/// The way to a cluster through a node or a client, and what lives as long.
+pub(crate) struct Access {
+    api: Arc<JsonApi>,
+    closing: Closing,
+    _files: PemFiles,
+}
 
 #[derive(Clone)]
 pub(crate) enum Handle {
     /// A client, or a node with its events.
-    Cluster(Arc<JsonApi>, Option<Arc<Node>>),
+    Cluster(Arc<Access>, Option<Arc<Node>>),
     /// A watch, and the number of its node or client.
     Watch(Arc<tokio::sync::Mutex<Watch>>, u64),
     /// Taken out when it is released.
     Claim(Arc<Mutex<Option<Claim>>>),
     Candidate(Entrant),
-    Session(Arc<Session>),
+    Session {
+        session: Arc<Session>,
+        _files: Arc<PemFiles>,
+    },
 }
 
 impl Handle {
-    pub(crate) fn cluster(cluster: impl Into<Cluster>, node: Option<Node>) -> Handle {
-        Handle::Cluster(Arc::new(JsonApi::new(cluster)), node.map(Arc::new))
+    pub(crate) fn cluster(
+        cluster: impl Into<Cluster>,
+        node: Option<Node>,
+        files: PemFiles,
+    ) -> Handle {
+        let access = Access {
+            api: Arc::new(JsonApi::new(cluster)),
+            closing: Closing::default(),
+            _files: files,
+        };
+        Handle::Cluster(Arc::new(access), node.map(Arc::new))
     }
 
     pub(crate) async fn end(self) -> Result<(), Failure> {
         match self {
-            Handle::Cluster(api, _) => match api.cluster().clone().close().await {
-                Ok(()) | Err(Error::Ended(_)) => {}
-                Err(error) => return Err(error.into()),
-            },
-            Handle::Session(session) => session.end().await,
+            Handle::Cluster(access, _) => {
+                let cluster = access.api.cluster().clone();
+                access.closing.give_up(cluster.kv()).await;
+                match cluster.close().await {
+                    Ok(()) | Err(Error::Ended(_)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            Handle::Session { session, .. } => session.end().await,
             Handle::Claim(claim) => {
                 let claim = lock(&claim).take();
                 if let Some(claim) = claim {
@@ -62,7 +87,15 @@ impl Handles {
 
     pub(crate) fn api(&self, number: u64) -> Result<Arc<JsonApi>, Failure> {
         match self.get(number) {
-            Some(Handle::Cluster(api, _)) => Ok(api),
+            Some(Handle::Cluster(access, _)) => Ok(Arc::clone(&access.api)),
+            _ => Err(Failure::closed("the node or client")),
+        }
+    }
+
+    /// The notice of the end of this node or client.
+    pub(crate) fn notice(&self, number: u64) -> Result<Notice, Failure> {
+        match self.get(number) {
+            Some(Handle::Cluster(access, _)) => Ok(access.closing.notice()),
             _ => Err(Failure::closed("the node or client")),
         }
     }
@@ -85,7 +118,7 @@ impl Handles {
 
     pub(crate) fn session(&self, number: u64) -> Result<Arc<Session>, Failure> {
         match self.get(number) {
-            Some(Handle::Session(session)) => Ok(session),
+            Some(Handle::Session { session, .. }) => Ok(session),
             _ => Err(Failure::closed("the session")),
         }
     }

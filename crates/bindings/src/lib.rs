@@ -10,9 +10,11 @@
 //!                  promise, future     ◄─ answers(17, …) ◄┘
 //! ```
 
+mod abandoned;
 mod answer;
 mod candidate;
 mod claim;
+mod closing;
 mod data;
 mod engine;
 mod failure;
@@ -21,9 +23,12 @@ mod node;
 mod operations;
 mod options;
 mod outbox;
+mod pem;
 mod request;
 mod runtime;
+mod secrets;
 mod session;
+pub mod signals;
 mod subscriptions;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -77,19 +77,12 @@ impl Heart {
 impl Node {
     pub(crate) async fn start(options: &Options, heart: Arc<Heart>) -> Result<Node, Failure> {
         let (events, told) = mpsc::channel(EVENTS);
-        let mut builder = options.node()?;
-        if options.log == Some(true) {
-            let events = events.clone();
-            builder = builder.log_function(move |line| {
-                let line = line.to_owned();
-                let _ = events.try_send(Event::Log { line });
-            });
-        }
-        let raft = builder.start().await?;
+        let raft = options.node()?.start().await?;
         let metric = Arc::new(Mutex::new(options.metric));
         let mut tasks = JoinSet::new();
         tasks.spawn(tell_lead(raft.clone(), events.clone()));
-        tasks.spawn(tell_changes(raft.clone(), events.clone()));
+        let logs = options.log == Some(true);
+        tasks.spawn(tell_changes(raft.clone(), events.clone(), logs));
         let stall_timeout = match options.stall_timeout {
             None | Some(SwitchOr::Switch(true)) => Some(STALL_TIMEOUT),
             Some(SwitchOr::Switch(false)) => None,
@@ -156,11 +149,21 @@ async fn tell_lead(raft: RaftNode, events: mpsc::Sender<Event>) {
     }
 }
 
-/// Tells what has changed, and at last how the node ended.
-async fn tell_changes(raft: RaftNode, events: mpsc::Sender<Event>) {
+/// Tells what has changed, with `logs` what the node logs, and at last how it ended.
+async fn tell_changes(raft: RaftNode, events: mpsc::Sender<Event>, logs: bool) {
+    let (mut log, mut last_line) = (raft.watch_log(), 0);
+    let mut tell_log = || {
+        let lines = logs.then(|| raft.log_lines(last_line));
+        for line in lines.into_iter().flatten() {
+            last_line = line.number;
+            let (line, level) = (line.message, line.level);
+            let _ = events.try_send(Event::Log { line, level });
+        }
+    };
     let mut statuses = raft.watch_status();
     let mut told = None;
     let ended = loop {
+        tell_log();
         let status = StatusInfo::from(&*statuses.borrow_and_update());
         if told.as_ref() != Some(&status) {
             told = Some(status.clone());
@@ -168,9 +171,11 @@ async fn tell_changes(raft: RaftNode, events: mpsc::Sender<Event>) {
         }
         tokio::select! {
             changed = statuses.changed() => if changed.is_err() { break raft.stopped().await },
+            Ok(()) = log.changed(), if logs => {}
             ended = raft.stopped() => break ended,
         }
     };
+    tell_log();
     let failure = ended.err().map(|error| Failure::of_end(&error));
     let (code, message) = failure
         .map(|failure| (failure.code, failure.message))

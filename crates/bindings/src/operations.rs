@@ -49,14 +49,22 @@ pub(crate) async fn carry_out(
     };
     let made = |handle| Ok((Answer::Handle { handle: number }, Some(handle)));
     let answer = match operation {
-        Operation::Start { options } => {
-            let node = Node::start(&options, Arc::clone(heart)).await?;
-            return made(Handle::cluster(node.raft.clone(), Some(node)));
+        Operation::Start { mut options } => {
+            let files = options.take_content()?;
+            let node = Node::start(&options, Arc::clone(heart)).await;
+            let node = node.map_err(|failure| files.reword(failure))?;
+            return made(Handle::cluster(node.raft.clone(), Some(node), files));
         }
-        Operation::Connect { options } => {
-            let (mqtt, prefix, cluster, keys) = options.client()?;
+        Operation::Connect { mut options } => {
+            let files = options.take_content()?;
+            let client = options.client().map_err(|failure| files.reword(failure));
+            let (mqtt, prefix, cluster, keys) = client?;
             let client = Client::connect(mqtt, &prefix, &cluster, keys, options.request_timeout());
-            return made(Handle::cluster(client.await?, None));
+            return made(Handle::cluster(client.await?, None, files));
+        }
+        Operation::RemoveAbandoned { folder } => {
+            let _ = tokio::task::spawn_blocking(move || crate::abandoned::remove(&folder)).await;
+            Answer::Nothing
         }
         Operation::Stop | Operation::Release => {
             let handle = match handles.get(on) {
@@ -172,17 +180,23 @@ pub(crate) async fn carry_out(
             let permits = permits.unwrap_or(1);
             let mut contender = contend(&kv()?, raft_over_mqtt::Claim::Lock { name, permits }, ttl)
                 .failing_at_first();
-            let held = loop {
-                match wait {
-                    true => break contender.next().await?,
-                    false => match contender.try_step().await? {
-                        Progress::Begun(_) => {}
-                        Progress::Held(held) => break held,
-                        Progress::Occupied => return Ok((Answer::Nothing, None)),
-                    },
+            let notice = handles.notice(on)?;
+            let taking = async move {
+                loop {
+                    match wait {
+                        true => return Ok(Some(contender.next().await?)),
+                        false => match contender.try_step().await? {
+                            Progress::Begun(_) => {}
+                            Progress::Held(held) => return Ok(Some(held)),
+                            Progress::Occupied => return Ok(None),
+                        },
+                    }
                 }
             };
-            return Ok(claimed(Claim::on_place(held, None), number));
+            return Ok(match notice.unless_given(taking).await? {
+                Some(held) => claimed(Claim::on_place(held, None, notice), number),
+                None => (Answer::Nothing, None),
+            });
         }
         Operation::Campaign {
             name,
@@ -196,15 +210,17 @@ pub(crate) async fn carry_out(
             if !patient {
                 contender = contender.failing_at_first();
             }
-            let mut turn = None;
-            if let Some(candidate) = candidate {
-                let turn = turn.insert(handles.entrant(candidate)?.turn().await);
-                contender = contender.as_candidate(&turn.candidate);
-            }
-            return Ok(claimed(
-                Claim::on_place(contender.next().await?, turn),
-                number,
-            ));
+            let notice = handles.notice(on)?;
+            let standing = async move {
+                let mut turn = None;
+                if let Some(candidate) = candidate {
+                    let turn = turn.insert(handles.entrant(candidate)?.turn().await);
+                    contender = contender.as_candidate(&turn.candidate);
+                }
+                Ok((contender.next().await?, turn))
+            };
+            let (held, turn) = notice.unless_given(standing).await?;
+            return Ok(claimed(Claim::on_place(held, turn, notice), number));
         }
         Operation::Candidate(options) => return made(Handle::Candidate(Entrant::new(options)?)),
         Operation::SetUnfit { why } => {
@@ -237,11 +253,14 @@ pub(crate) async fn carry_out(
                 token: token.value(),
             })
         }
-        Operation::Session { options } => {
+        Operation::Session { mut options } => {
+            let files = options.take_content()?;
             let (options, client_id) = options.session()?;
-            return made(Handle::Session(Arc::new(Session::start(
-                options, client_id,
-            )?)));
+            let session = Session::start(options, client_id);
+            return made(Handle::Session {
+                session: Arc::new(session.map_err(|failure| files.reword(failure))?),
+                _files: Arc::new(files),
+            });
         }
         Operation::Subscribe { topic, qos: level } => {
             handles.session(on)?.subscribe(topic, qos(level)).await?;
@@ -310,7 +329,11 @@ async fn watch_start(
     current: bool,
 ) -> Result<(Vec<Entry>, u64), Failure> {
     let read = match (from, current) {
-        (Some(from), _) => return Ok((Vec::new(), from.saturating_sub(1))),
+        (Some(_), true) => {
+            let why = "a watch begins at a revision or with the `current` keys, not both";
+            return Err(Failure::option(why));
+        }
+        (Some(from), false) => return Ok((Vec::new(), from.saturating_sub(1))),
         (None, true) => range.clone(),
         // Any key tells the revision, also an absent one.
         (None, false) => KeyRange::Key(Bytes::new()),

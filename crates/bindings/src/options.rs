@@ -11,6 +11,8 @@ use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, Se
 
 use crate::data::Millis;
 use crate::failure::Failure;
+use crate::pem::PemFiles;
+use crate::secrets;
 
 /// One broker URL or several.
 #[derive(Clone, Debug, serde::Deserialize)]
@@ -112,6 +114,8 @@ macro_rules! derive_options {
             keep_alive: Option<Millis>,
             hand_over: Option<SwitchOr<HandOverOptions>>,
             witness: Option<bool>,
+            /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::refound`].
+            refound: Option<bool>,
             requests: Option<SwitchOr<Vec<String>>>,
             /// How long the program may hang before its node gives up the lead; false: for ever.
             pub(crate) stall_timeout: Option<SwitchOr<Millis>>,
@@ -133,6 +137,49 @@ macro_rules! derive_options {
 raft_over_mqtt::settings_table!(derive_options);
 
 impl Options {
+    /// Reads them. An error names the option, and never its value, which may be a secret.
+    pub(crate) fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Options>, D::Error> {
+        serde_path_to_error::deserialize(from).map_err(|error| {
+            let why = secrets::without_value(&error.inner().to_string());
+            match error.path().to_string() {
+                path if path == "." || why.contains(&format!("`{path}`")) => de::Error::custom(why),
+                path => de::Error::custom(format!("`{}`: {why}", secrets::hide(&path))),
+            }
+        })
+    }
+
+    /// Moves certificates and keys that were given as content into files, and refuses other content in place of a file.
+    pub(crate) fn take_content(&mut self) -> Result<PemFiles, Failure> {
+        let mut files = PemFiles::default();
+        for (option, value) in [
+            ("ca", &mut self.ca),
+            ("certificate", &mut self.certificate),
+            ("key", &mut self.key),
+        ] {
+            let Some(value) = value else { continue };
+            files.take(option, value)?;
+            if secrets::is_content(value) {
+                let why = "is neither the name of a file nor PEM content with its `BEGIN` and `END` lines";
+                return Err(Failure::new("FILE", format!("`{option}` {why}")));
+            }
+        }
+        for (file, remedy) in [
+            (
+                &self.cluster_key_file,
+                "`{clusterKeyFile}`: give the key itself as `{clusterKey}`",
+            ),
+            (
+                &self.password_file,
+                "`{passwordFile}`: give the password itself as `password`",
+            ),
+        ] {
+            if file.as_deref().is_some_and(secrets::is_content) {
+                return Err(Failure::new("FILE", "no file has the name in ").naming(remedy));
+            }
+        }
+        Ok(files)
+    }
+
     /// The brokers, with the login and TLS settings.
     pub(crate) fn mqtt(&self) -> Result<Mqtt, Failure> {
         let urls: Vec<String> = self.broker.clone().into();
@@ -212,6 +259,9 @@ impl Options {
             Some(SwitchOr::Set(prefixes)) => {
                 node = node.requests(WriteAccess::below(prefixes.clone()))
             }
+        }
+        if self.refound == Some(true) {
+            node = node.refound();
         }
         if self.witness == Some(true) {
             node = node.witness();

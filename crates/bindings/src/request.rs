@@ -23,13 +23,19 @@ pub struct Request {
 #[serde(tag = "op", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub(crate) enum Operation {
     Start {
+        #[serde(deserialize_with = "Options::read")]
         options: Box<Options>,
     },
     Connect {
+        #[serde(deserialize_with = "Options::read")]
         options: Box<Options>,
     },
     /// Stops a node, which hands over leadership first; or closes a client or a session.
     Stop,
+    /// Removes the data directories in a folder whose nodes have not come back.
+    RemoveAbandoned {
+        folder: std::path::PathBuf,
+    },
     /// The next event of a node. One at a time.
     Event,
     WaitForLeader,
@@ -128,6 +134,7 @@ pub(crate) enum Operation {
     },
     // The program's own messages, which have nothing to do with the cluster.
     Session {
+        #[serde(deserialize_with = "Options::read")]
         options: Box<Options>,
     },
     Subscribe {

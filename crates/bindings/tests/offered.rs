@@ -16,6 +16,7 @@ builder.rs    witness             witness
 builder.rs    expect_voters       expectVoters
 builder.rs    auto                auto
 builder.rs    join                join
+builder.rs    refound             - programs for node-raft-over-mqtt 1.2.1 get it; others rely on tokens that only grow
 builder.rs    data_dir            dataDir
 builder.rs    tag                 tags
 builder.rs    metric              metric
@@ -35,7 +36,7 @@ builder.rs    requests            requests
 builder.rs    mirror              mirror
 builder.rs    one_session         oneSession
 builder.rs    opens_sessions      - for the dashboard of `mqraft`
-builder.rs    log_function        log
+builder.rs    log_function        - `log_lines` has the same lines, with their levels
 node.rs       is_leader           isLeader
 node.rs       fencing_token       token
 node.rs       role                role
@@ -60,8 +61,8 @@ node.rs       transfer            transfer
 node.rs       set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node.rs       metrics             - for operators: the HTTP server of `mqraft` has them
 node.rs       allows_sessions     - as `opens_sessions`
-node.rs       log_lines           - the log function gets each line
-node.rs       watch_log           - as `log_lines`
+node.rs       log_lines           log
+node.rs       watch_log           log
 node.rs       members             members
 node.rs       change              - for operators: `mqraft member` does it
 node.rs       kv                  put

@@ -9,7 +9,7 @@ const os = require('node:os');
 const path = require('node:path');
 const { after, test } = require('node:test');
 const { RaftError, RaftNode } = require('node-raft-over-mqtt');
-const { endAll, freePort, mosquitto, run, temporary, until } = require('./support.js');
+const { certificates, endAll, freePort, mosquitto, run, temporary, tlsMosquitto, until } = require('./support.js');
 
 after(endAll);
 
@@ -21,15 +21,16 @@ const SETTINGS = `module.exports = {
   telemetry: { enabled: false, updateNotification: false },
 };`;
 
-/** A Node-RED with the example flow, for this broker. */
-async function instance(name, broker) {
+/** A Node-RED with the example flow, for this broker or as `change` has it. It runs outside its user directory. */
+async function instance(name, broker, change = () => {}) {
   const dir = temporary();
   const modules = path.join(__dirname, 'node_modules');
   fs.symlinkSync(modules, path.join(dir, 'node_modules'));
   const installed = path.join(modules, 'node-red-contrib-raft-over-mqtt');
   const flow = JSON.parse(fs.readFileSync(path.join(installed, 'examples/leader.json'), 'utf8'));
   const cluster = flow.find((node) => node.type === 'raft-cluster');
-  Object.assign(cluster, { broker, dataDir: path.join(dir, 'raft') });
+  cluster.broker = broker;
+  change(flow, cluster);
   // Beside what the example does: each instance writes down what it is told of its lead.
   const leader = flow.find((node) => node.type === 'raft-leader');
   flow.push({ id: 'told', type: 'raft-put', z: leader.z, cluster: cluster.id, key: `told/${name}`, wires: [[]] });
@@ -50,7 +51,12 @@ async function instance(name, broker) {
     const answer = await fetch(`http://127.0.0.1:${port}/flows`, { method: 'POST', headers, body });
     assert.equal(answer.status, 204);
   };
-  return { name, deploy, ...run(red, ['--userDir', dir, '--port', String(port)], dir, { HOSTNAME: name }) };
+  return {
+    name,
+    dir,
+    deploy,
+    ...run(red, ['--userDir', dir, '--port', String(port)], temporary(), { HOSTNAME: name }),
+  };
 }
 
 test('an instance has a name where its service has no HOSTNAME', () => {
@@ -93,6 +99,23 @@ test('of two instances one acts, and the other when it is killed', async () => {
   await third.stop();
 });
 
+test("an instance uses the flow's broker and TLS settings, and keeps its data below the user directory", async () => {
+  const dir = certificates('red');
+  const { port } = await tlsMosquitto(dir);
+  const [ca, cert, key] = ['authority.pem', 'certificate.pem', 'key.pem'].map((name) => path.join(dir, name));
+  const red = await instance('red-1', '', (flow, cluster) => {
+    cluster.mqtt = 'mqtt';
+    flow.push({ id: 'mqtt', type: 'mqtt-broker', broker: '127.0.0.1', port, usetls: true, tls: 'tls' });
+    flow.push({ id: 'tls', type: 'tls-config', ca, cert, key, verifyservercert: true });
+  });
+  const logged = (pattern) => red.texts.some((line) => pattern.test(line));
+  await until('it acts', () => logged(/debug.*\] red-1$/), 60_000);
+  assert.ok(logged(/\[info\] \[raft-cluster.*connected/));
+  assert.ok(fs.existsSync(path.join(red.dir, 'raft', 'identity')));
+  red.child.kill('SIGTERM');
+  assert.deepEqual(await red.ended, { code: 0, signal: null });
+});
+
 /** Calls what is to be called at the end of a node, and waits for those that say when they are done. */
 function closed(listener) {
   return new Promise((resolve) => {
@@ -102,7 +125,7 @@ function closed(listener) {
 }
 
 /** Makes nodes of the package as Node-RED does, and notes what they tell. */
-function standIn(events = new EventEmitter()) {
+function standIn(events = new EventEmitter(), userDir = temporary()) {
   const [types, nodes] = [{}, {}];
   const createNode = (node, { id }) => {
     nodes[id] = node;
@@ -114,12 +137,16 @@ function standIn(events = new EventEmitter()) {
     };
     node.send = (message) => sent.push(message);
     node.error = (message) => errors.push(message);
+    node.warnings = [];
+    node.warn = (message) => node.warnings.push(message);
+    node.log = () => {};
     node.status = (shown) => Object.assign(node, { shown });
     node.close = () => Promise.all(closing.map((listener) => closed(listener)));
   };
   const registerType = (name, type) => Object.assign(types, { [name]: type });
   require('node-red-contrib-raft-over-mqtt/raft.js')({
     events,
+    settings: { userDir },
     nodes: { createNode, registerType, getNode: (id) => nodes[id] },
   });
   return (type, config) => new types[type](config);
@@ -206,4 +233,96 @@ test('an election passes messages where it is won, and gives way when the flow s
   assert.equal(await cluster.raft.elected('pump'), null);
   await cluster.close();
   assert.deepEqual(election.errors, []);
+});
+
+/** A stand-in with a cluster of one node that leads. */
+async function led(t) {
+  const create = standIn();
+  const cluster = create('raft-cluster', { id: 'cluster', member: 'x', voters: 'x', broker: (await mosquitto()).url });
+  t.after(() => cluster.close());
+  await until('it leads', () => cluster.raft.isLeader());
+  return { raft: cluster.raft, node: (type, config) => create(type, { id: type, cluster: 'cluster', ...config }) };
+}
+
+test('values keep their types', async (t) => {
+  const { raft, node } = await led(t);
+  const [put, get] = ['raft-put', 'raft-get'].map((type) => node(type, { key: 'k' }));
+  const bytes = Buffer.from('text');
+  for (const payload of ['open', '', '42', '"a"', 'null', '1.10', 42, 0, false, [1, '1'], { a: { bytes } }, bytes]) {
+    await put.take({ payload });
+    assert.deepEqual((await get.take({})).payload, payload);
+  }
+  for (const [payload, stored] of [
+    ['open', 'open'],
+    [42, '42'],
+    ['42', '"42"'],
+  ]) {
+    await put.take({ payload });
+    assert.equal(await raft.get('k', 'utf8'), stored);
+  }
+  for (const payload of [undefined, Number.NaN, new Map()]) assert.ok((await put.take({ payload })) instanceof Error);
+  await raft.put('k', '9007199254740993');
+  assert.equal((await get.take({})).payload, '9007199254740993');
+  await node('raft-put', { key: 'k', values: 'text' }).take({ payload: '42' });
+  assert.equal((await node('raft-get', { key: 'k', values: 'text' }).take({})).payload, '42');
+  assert.equal((await get.take({})).payload, 42);
+});
+
+test('a lock lets one message pass at a time', async (t) => {
+  const { raft, node } = await led(t);
+  const [lock, release] = [node('raft-lock', { lock: 'press' }), node('raft-lock', { action: 'release' })];
+  const [first] = await lock.take({ payload: 1 });
+  const waiting = lock.take({ payload: 2 });
+  for (const wait of ['0', '0.1']) {
+    assert.deepEqual(await node('raft-lock', { wait }).take({ topic: 'press' }), [null, { topic: 'press' }]);
+  }
+  assert.equal((await release.take(structuredClone(first)))[0].payload, 1);
+  const [second] = await waiting;
+  assert.ok(second.token > first.token);
+  assert.equal((await release.take(first))[0], null, 'it is not held any more');
+  assert.match((await release.take({})).message, /holds no lock/);
+  await lock.close();
+  const forgetful = node('raft-lock', { lock: 'press', hold: '0.1' });
+  assert.ok((await forgetful.take({}))[0]);
+  await (await raft.lock('press')).release();
+  assert.match(forgetful.warnings.join(), /released the lock "press"/);
+});
+
+test('a problem is logged once, and every node shows it', async (t) => {
+  const [broker, events] = [await mosquitto(), new EventEmitter()];
+  await broker.stop();
+  const create = standIn(events);
+  const config = { id: 'cluster', member: 'x', voters: 'x, y', broker: broker.url };
+  const [cluster, wrong] = [config, { ...config, id: 'wrong', broker: '' }].map((one) => create('raft-cluster', one));
+  const types = ['raft-leader', 'raft-election', 'raft-lock', 'raft-get', 'raft-put', 'raft-watch'];
+  const [nodes, others] = ['cluster', 'wrong'].map((id) =>
+    types.map((type) => create(type, { cluster: id, election: 'a' })),
+  );
+  t.after(() => Promise.all([...nodes, ...others, cluster, wrong].map((node) => node.close())));
+  events.emit('flows:started');
+  const show = (all, text) => until(`all show ${text}`, () => all.every(({ shown }) => text.test(shown.text)));
+  await show(nodes, /no connection to the broker/);
+  await show(others, /no broker: choose/);
+  await until('it is logged', () => cluster.warnings.length > 0);
+  await broker.start();
+  await show(nodes, /waits for y/);
+  assert.equal(cluster.warnings.filter((line) => line.includes(broker.url)).length, 1);
+  assert.equal(wrong.errors.length, 1);
+  assert.deepEqual(
+    [...nodes, ...others].flatMap((node) => node.errors),
+    [],
+  );
+});
+
+test('data below the working directory moves below the user directory', async (t) => {
+  const [broker, userDir] = [await mosquitto(), temporary()];
+  const dataDir = path.basename(fs.mkdtempSync('raft-'));
+  const before = await RaftNode.start({ broker: broker.url, id: 'x', voters: ['x'], insecure: true, dataDir });
+  await before.put('door', 'open');
+  await before.stop();
+  const config = { id: 'cluster', member: 'x', voters: 'x', broker: broker.url, dataDir };
+  const cluster = standIn(undefined, userDir)('raft-cluster', config);
+  t.after(() => cluster.close());
+  assert.equal(await cluster.raft.get('door', 'utf8'), 'open');
+  assert.deepEqual([fs.existsSync(dataDir), fs.existsSync(path.join(userDir, dataDir))], [false, true]);
 });

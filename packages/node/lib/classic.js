@@ -3,21 +3,27 @@
 
 const { createHash } = require('node:crypto');
 const path = require('node:path');
-const { tell } = require('./engine.js');
-const { RaftError } = require('./errors.js');
+const { setTimeout: sleep } = require('node:timers/promises');
+const { dataDirs } = require('./data-dirs.js');
+const { ask, begin, end, tell } = require('./engine.js');
+const { RaftError, wrong } = require('./errors.js');
 const { MQTTClient } = require('./mqtt-client.js');
 const { RaftNode } = require('./node.js');
 
 /** What 1.2.1 had, and programs may read. Only what they set themselves reaches the node. */
 const DEFAULTS = { electionTimeout: 8_000, heartbeatInterval: 2_000, presenceInterval: 3_000, metric: 1e6 };
 
-/** After how long a broker that refused the node is tried again, in milliseconds. */
+/** After how long a node that could not run is started again, in milliseconds. */
 const AGAIN = 5_000;
+
+/** The same while another process has its data directory, as the one that `pm2 reload` is about to end. */
+const SOON = 200;
+
+/** Failures that no other attempt mends. */
+const LASTING = new Set(['OPTION', 'NATIVE']);
 
 /** What the cluster's topics are below, beside those of 1.2.1, so that the same access list lets both in. */
 const CLUSTER = 'raft';
-
-const wrong = (message) => new RaftError({ code: 'OPTION', message });
 
 const sha256 = (text) => createHash('sha256').update(text).digest('hex');
 
@@ -61,21 +67,40 @@ class ClassicNode extends RaftNode {
   #id;
   #given = {};
   #logFunction;
-  /** Whether it is to start anew, and a promise that it has. */
   #isToRestart = false;
-  #restarting;
+  /** Whether the program wants it to run. */
   #isStarted = false;
-  /** Until a broker that refused the node is tried again. */
+  /** Until the next attempt to run. */
   #again;
+  /** Keeps the process alive between two attempts, as the node would. */
+  #waiting = {
+    emit() {},
+    node: this,
+    get keepsAlive() {
+      return this.node.keepsAlive;
+    },
+  };
+  /** The failure that was reported last. */
+  #reported;
+  #dataDir;
+  /** Data directories that have failed. */
+  #unusable = new Set();
+  /** Whether the program has used what 1.2.1 did not have, so that its data directory may matter. */
+  #usesState = false;
 
   constructor(client, id) {
     super({});
     if (!(client instanceof MQTTClient)) throw wrong('the first argument must be an MQTTClient');
-    if (id === undefined || id === null || String(id) === '') throw wrong('a node needs an id of its own');
+    if (!['string', 'number', 'bigint'].includes(typeof id) || id === '') {
+      throw wrong('a node needs an id of its own: text or a number');
+    }
     this.#client = client;
     this.#id = String(id);
     this.presenceManager = new NodePresenceManager(this);
     this.on('log', (line) => this.log(line));
+    this.on('change', ({ leader }) => {
+      if (leader !== null) this.#reported = undefined;
+    });
   }
 
   /** The node of this process; the first call makes it. */
@@ -92,9 +117,10 @@ class ClassicNode extends RaftNode {
       id: nodeName(this.#id),
       prefix: commonName,
       cluster: CLUSTER,
-      auto: true,
+      // As in 1.2.1, the nodes that are left get a leader, whatever became of the others and of their disks.
+      refound: true,
       legacy: commonName,
-      dataDir: path.join(path.dirname(require.main?.filename ?? process.argv[1] ?? '.'), '.raft', nodeName(this.#id)),
+      dataDir: this.#chooseDataDir(),
       // The broker lets in clients with a certificate, and every client that it lets in may take part, as ever. Without
       // TLS a key that is the same wherever the common name is keeps no secret, but nodes take it.
       ...(this.#client.isTls
@@ -113,12 +139,28 @@ class ClassicNode extends RaftNode {
     return options;
   }
 
-  /** Starts it. What goes wrong is logged, and told by an `error` event if there is a listener. */
+  #chooseDataDir() {
+    const before = this.#dataDir;
+    this.#dataDir = undefined;
+    for (const dir of dataDirs(nodeName(this.#id))) {
+      if (this.#unusable.has(dir)) continue;
+      if (dir !== before) tell(() => this.log(`the data directory is ${dir}`));
+      this.#dataDir = dir;
+      return dir;
+    }
+    this.#unusable.clear();
+    const places = "the program's folder, XDG_STATE_HOME, the home directory and TMPDIR";
+    throw new RaftError({ code: 'DATA_DIR', message: `a node needs a folder that it can write, and tried ${places}` });
+  }
+
+  /** Starts it, and again whenever it cannot run. What goes wrong goes to an `error` listener, or else to stderr. */
   async start() {
     this.#isStarted = true;
     clearTimeout(this.#again);
     try {
       await super.start();
+      end(this.#waiting);
+      ask({ op: 'removeAbandoned', folder: path.dirname(this.#dataDir) }, { background: true }).catch(() => {});
     } catch (error) {
       this._fail(error);
     }
@@ -126,20 +168,40 @@ class ClassicNode extends RaftNode {
   }
 
   async stop() {
-    this.#isStarted = false;
-    clearTimeout(this.#again);
+    this.#giveUp();
     await super.stop();
   }
 
+  #giveUp() {
+    this.#isStarted = false;
+    clearTimeout(this.#again);
+    end(this.#waiting);
+  }
+
   _fail(error) {
-    // As ever, a broker that refuses the node is tried again: it may let it in later.
-    if (error.code === 'BROKER' && this.#isStarted) {
-      clearTimeout(this.#again);
-      this.#again = setTimeout(() => this.start(), AGAIN);
-      if (!this.keepsAlive) this.#again.unref();
-    }
-    if (this.listenerCount('error') > 0) tell(() => this.emit('error', error));
-    else console.error(`node-raft-over-mqtt: ${error.message}`);
+    const isHeard = this.listenerCount('error') > 0;
+    if (LASTING.has(error.code)) {
+      this.#giveUp();
+      if (!isHeard) process.exitCode ||= 1;
+    } else if (this.#isStarted) this.#tryAgain(error);
+    if (error.message === this.#reported) return;
+    this.#reported = this.#isStarted ? error.message : undefined;
+    if (isHeard) tell(() => this.emit('error', error));
+    else console.error(`node-raft-over-mqtt: ${error.message}${this.#isStarted ? ' (the node keeps trying)' : ''}`);
+  }
+
+  #tryAgain(error) {
+    const isInUse = error.code === 'DATA_DIR' && error.message.includes('in use by another process');
+    const movesOn = error.code === 'DATA_DIR' && !isInUse && this.#dataDir !== undefined && !this.#usesState;
+    if (movesOn) this.#unusable.add(this.#dataDir);
+    clearTimeout(this.#again);
+    this.#again = setTimeout(() => this.start(), isInUse || movesOn ? SOON : AGAIN).unref();
+    begin(this.#waiting);
+  }
+
+  async _ask(request, ...options) {
+    this.#usesState ||= !['setMetric', 'waitForLeader'].includes(request.op);
+    return super._ask(request, ...options);
   }
 
   _get(name) {
@@ -152,10 +214,7 @@ class ClassicNode extends RaftNode {
     tell(() => this.log(`${name} is ${value} ms from now on`));
     if (!this.#isStarted || this.#isToRestart) return;
     this.#isToRestart = true;
-    const restarting = this.#restart().finally(() => {
-      if (this.#restarting === restarting) this.#restarting = undefined;
-    });
-    this.#restarting = restarting;
+    this.#restart();
   }
 
   async #restart() {
@@ -173,9 +232,10 @@ class ClassicNode extends RaftNode {
       try {
         return await super.leadership(options);
       } catch (error) {
-        if (!this.#restarting || options?.signal?.aborted) throw error;
+        // A start that fails is told elsewhere.
+        if (!this.#isStarted || error.code === 'OPTION' || options?.signal?.aborted) throw error;
       }
-      await this.#restarting;
+      await sleep(SOON, undefined, { ref: false });
     }
   }
 

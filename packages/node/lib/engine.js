@@ -1,32 +1,29 @@
 // One engine for each thread: makes promises of numbered answers, keeps the process alive while a node lives, and
 // has nodes hand over the lead when the program ends.
 
-const { constants } = require('node:os');
-const { isMainThread } = require('node:worker_threads');
+const { checkData } = require('./arguments.js');
 const { RaftError } = require('./errors.js');
+const { onSignals } = require('./signals.js');
 
 /** How often the program shows that it does not hang, in milliseconds. */
 const BEAT = 1_000;
 
-const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'];
-
-/** How many listeners for a signal are of packages that only end with the process: `signal-exit`, old and new. */
-const onlookers = () =>
-  (globalThis[Symbol.for('signal-exit emitter')]?.count ?? 0) + (process.__signal_exit_emitter__?.count ?? 0);
-
-/** How many copies of this package listen for signals: a program and its libraries may each have one. */
-const listeners = Symbol.for('raft-over-mqtt listeners');
+/** Requests that may wait for ever. */
+const ENDLESS = new Set(['lead', 'campaign', 'lost', 'changes', 'message']);
 
 let engine;
 
 /** Requests without an answer, by number. */
 const waiting = new Map();
 
-/** Nodes that run. It also keeps them from being collected. */
+/** Nodes and clients that run. It also keeps them from being collected. */
 const living = new Set();
 
 /** What is held: it is to end before the process does. */
 const claims = new Set();
+
+/** The program was told to end, and has a listener for that. */
+let isEnding = false;
 
 let beating;
 let interval = BEAT;
@@ -57,6 +54,7 @@ async function ask(request, { signal, background = false } = {}) {
   signal?.throwIfAborted();
   let number;
   try {
+    checkData(request, request.op);
     number = native().ask(request);
   } catch (error) {
     if (error.code === 'NATIVE') throw error;
@@ -66,7 +64,7 @@ async function ask(request, { signal, background = false } = {}) {
   try {
     return await new Promise((resolve, reject) => {
       const settle = (failure, answer) => (failure ? reject(new RaftError(failure)) : resolve(answer));
-      waiting.set(number, { settle, background });
+      waiting.set(number, { settle, background, isEndless: ENDLESS.has(request.op) });
       keepAlive();
       abort = () => {
         if (engine.cancel(number)) waiting.delete(number);
@@ -90,15 +88,15 @@ function inWords(message) {
     .replace('unit value', 'undefined or null')
     .replace('floating point', 'the number')
     .replace('integer', 'the number')
-    .replace('sequence', 'an array')
-    .replace('map', 'an object');
+    .replace(/\b(a )?sequence\b/, 'an array')
+    .replace(/\b(a )?map\b/, 'an object');
 }
 
-/** The process lives while a node does, or while a call waits. */
+/** The process lives while a node does, or while a call waits. Once it is to end, only while an answer is due. */
 function keepAlive() {
-  const isNeeded =
-    [...living].some((node) => node.keepsAlive) || [...waiting.values()].some((asked) => !asked.background);
-  if (!beating && (isNeeded || living.size > 0)) beating = setInterval(() => engine.beat(), interval);
+  const waits = ({ background, isEndless }) => !background && !(isEnding && isEndless);
+  const isNeeded = (!isEnding && [...living].some((node) => node.keepsAlive)) || [...waiting.values()].some(waits);
+  if (!beating && (isNeeded || living.size > 0)) beating = setInterval(() => native().beat(), interval);
   if (!beating) return;
   if (isNeeded) beating.ref();
   else if (living.size > 0) beating.unref();
@@ -108,47 +106,42 @@ function keepAlive() {
   }
 }
 
-/** Notes a node that runs. */
+/** Notes a node or a client that runs. */
 function begin(node) {
   living.add(node);
   if (node.stallTimeout) interval = Math.min(interval, node.stallTimeout / 3);
   clearInterval(beating);
   beating = undefined;
   keepAlive();
-  if (!isMainThread || living.size > 1) return;
-  globalThis[listeners] = (globalThis[listeners] ?? 0) + 1;
-  for (const signal of SIGNALS) process.prependListener(signal, onSignal);
+  onSignals({ endNow, endWhenDone });
 }
 
 /** Notes that it no longer does. */
 function end(node) {
-  if (!living.delete(node)) return;
-  keepAlive();
-  if (!isMainThread || living.size > 0) return;
-  globalThis[listeners]--;
-  for (const signal of SIGNALS) process.off(signal, onSignal);
+  if (living.delete(node)) keepAlive();
 }
 
-/**
- * Hands the lead over before the process ends. A program that listens for the signal itself decides when that is;
- * without one it ends as it would have without us.
- */
-async function onSignal(signal) {
-  if (process.listenerCount(signal) > globalThis[listeners] + onlookers()) {
-    // To many programs this one says to read their settings again.
-    if (signal !== 'SIGHUP') await Promise.allSettled([...living].map((node) => node.stop()));
-    return;
-  }
+/** Hands over the lead and all that is held, for a process that ends in a moment. */
+function endNow() {
   for (const claim of [...claims]) claim._end('the program ends');
   // At once, so that the program does nothing more: not even what it would do about a node that has stopped.
-  engine.shutDown();
+  engine?.shutDown();
   for (const node of [...living]) {
     end(node);
     tell(() => node.emit('stop'));
   }
-  // The first process of a container does not end by a signal.
-  if (process.pid === 1) process.exit(128 + constants.signals[signal]);
-  process.kill(process.pid, signal);
+}
+
+/** Lets the process end once the program has finished its own work. Until then its nodes and clients go on. */
+function endWhenDone() {
+  if (isEnding || living.size === 0) return;
+  isEnding = true;
+  keepAlive();
+  // A module that awaits `whileLeader` would end with the exit code 13. Other listeners get their turn first.
+  process.once('beforeExit', () => {
+    process.once('beforeExit', () => process.exit());
+    setImmediate(() => {});
+  });
 }
 
 /**

@@ -12,4 +12,10 @@ class RaftError extends Error {
   }
 }
 
-module.exports = { RaftError };
+/**
+ * The error for an option or an argument that cannot be used.
+ * @param {string} message
+ */
+const wrong = (message) => new RaftError({ code: 'OPTION', message });
+
+module.exports = { RaftError, wrong };

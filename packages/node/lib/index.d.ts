@@ -7,6 +7,9 @@ export type Data = string | Uint8Array;
 /** One key, all that begin alike, or all from one on up to another that is no longer meant. */
 export type Range = Data | { key: Data } | { prefix: Data } | { from: Data; to?: Data };
 
+/** The name of a PEM file, or its content as MQTT.js takes it. */
+export type Pem = string | Uint8Array | (string | Uint8Array)[];
+
 /** How one is let in by the broker. All times are in milliseconds. */
 export interface BrokerOptions {
   /** `mqtt://`, `mqtts://`, `ws://` or `wss://`; several brokers are used at once. */
@@ -15,20 +18,29 @@ export interface BrokerOptions {
   password?: string;
   /** A file with the password; read again at each connect, as certificates are. */
   passwordFile?: string;
-  /** PEM file of the authority that the broker's certificate comes from; without it the system's are trusted. */
-  ca?: string;
-  /** PEM files of this client's certificate and its key. */
-  certificate?: string;
-  key?: string;
+  /** The authority that the broker's certificate comes from; without it the system's are trusted. */
+  ca?: Pem;
+  /** This client's certificate. */
+  certificate?: Pem;
+  /** The same, by its name in MQTT.js. */
+  cert?: Pem;
+  /** The certificate's private key. */
+  key?: Pem;
+  /** Opens an encrypted `key` that is given as content. */
+  passphrase?: string;
   /** For brokers that know their clients by it. No two processes may have the same. */
   clientId?: string;
+  /** How long the broker waits for a sign of life; 5,000 by default. */
   keepAlive?: number;
+  /** By default 5 is tried first. */
   mqttVersion?: '5' | '3.1.1' | 'auto';
+  /** The protocol name for the TLS handshake, on a port that serves several. */
   alpn?: string;
 }
 
 /** Which cluster is meant. */
 export interface ClusterOptions extends BrokerOptions {
+  /** The cluster's name; `default` by default. */
   cluster?: string;
   /** The levels before the cluster's name in every topic. */
   prefix?: string;
@@ -65,11 +77,13 @@ export interface NodeOptions extends ClusterOptions {
   failover?: number;
   /** How long a voter waits for a silent leader; the same on all. */
   electionTimeout?: number;
+  /** Of an idle leader; two fifths of the election timeout by default. */
   heartbeatInterval?: number;
   /** Whether, and when, it hands the lead to a node with a better metric. */
   handOver?: boolean | { hysteresis?: number; hold?: number; tenure?: number };
   /** Keeps so many voters: one that stays silent gives its vote to another node. */
   autopilot?: number;
+  /** For a rolling upgrade or downgrade: the newest frame version to speak. */
   frameVersion?: number;
   /** Votes, and holds no state. */
   witness?: boolean;
@@ -81,6 +95,7 @@ export interface NodeOptions extends ClusterOptions {
   requests?: boolean | string[];
   /** Publishes the keys that begin so as retained messages. */
   mirror?: string[];
+  /** For brokers that allow one session for each user or client id. */
   oneSession?: boolean;
   /** How long the event loop may hang before the node gives up the lead; 8,000 by default, `false`: for ever. */
   stallTimeout?: number | boolean;
@@ -186,7 +201,7 @@ export interface Transacted {
 export interface WatchOptions extends Cancel {
   /** The first revision that counts; by default what comes once the watch has {@link Watch.begun}. */
   from?: number;
-  /** Begins with what is there, as changes of kind `put`. */
+  /** In place of `from`: begins with what is there, as changes of kind `put`. */
   current?: boolean;
 }
 
@@ -233,7 +248,7 @@ export interface Candidate {
   /** As {@link State.whileElected}. If it has to give way, the next one starts only after `work` has ended. */
   whileElected<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
   /** Gives way, and wins no more until {@link setFit}. Operators see the reason. */
-  setUnfit(why: string): Promise<void>;
+  setUnfit(why: string | Error): Promise<void>;
   setFit(): Promise<void>;
   /** Gives way, and lets others come first for a minute. If there is no other, it wins again. */
   stepDown(): Promise<void>;
@@ -320,7 +335,7 @@ export interface NodeEvents {
   error: [error: RaftError];
   /** It has stopped. */
   stop: [];
-  log: [line: string];
+  log: [line: string, level: 'info' | 'warn' | 'error'];
   /** The program hung, and the node gave up the lead; or it runs again. */
   stalled: [stalled: boolean];
 }
@@ -332,7 +347,7 @@ export class RaftNode extends State<NodeEvents> {
   /** The node of a program that was written for node-raft-over-mqtt 1.2.1; one for each process. */
   static initialize(client: MQTTClient, id: string): ClassicNode;
   start(): Promise<this>;
-  /** Hands the lead over if it has it, and stops. */
+  /** Gives up its locks and elections, hands the lead over if it has it, and stops. */
   stop(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
   /** Whether this node is the only leader, for certain, at this moment. */
@@ -342,6 +357,7 @@ export class RaftNode extends State<NodeEvents> {
   nodes(): { name: string; role: string; metric: number; tags: Record<string, string> }[];
   waitForLeader(options?: RequestOptions): Promise<string>;
   setMetric(metric: number): Promise<void>;
+  /** Waits until it leads. A transfer aborts the claim's signal, and then waits up to 10 s for its `release()`. */
   leadership(options?: Cancel): Promise<Claim>;
   /**
    * Runs `work` while this node is the only leader. Its signal is aborted when that is lost; once it has ended, it
@@ -360,6 +376,7 @@ export class RaftNode extends State<NodeEvents> {
 export class RaftClient extends State<Record<never, never[]>> {
   private constructor();
   static connect(options: ClusterOptions & Cancel): Promise<RaftClient>;
+  /** Gives up its locks and elections, and ends the connection. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
@@ -372,7 +389,8 @@ export function generateKey(): string;
 export interface CertificateManager {
   readonly MQTTClient: MQTTClient;
   readonly commonName: string;
-  loadCertificates(ca: string, certificate: string, key: string): CertificateManager;
+  /** Each is the name of a PEM file, or its content. */
+  loadCertificates(ca: Data, certificate: Data, key: Data): CertificateManager;
   getCertificates(): { ca: Buffer; cert: Buffer; key: Buffer };
 }
 

@@ -4,12 +4,11 @@
 const { X509Certificate, createPrivateKey } = require('node:crypto');
 const fs = require('node:fs');
 const path = require('node:path');
+const { isPem } = require('./arguments.js');
 const { ask, tell } = require('./engine.js');
-const { RaftError } = require('./errors.js');
+const { RaftError, wrong } = require('./errors.js');
 
 const Protocol = Object.freeze({ WS: 'ws', WSS: 'wss', MQTT: 'mqtt', MQTTS: 'mqtts' });
-
-const wrong = (message) => new RaftError({ code: 'OPTION', message });
 
 /** The certificates by which the broker knows its clients. */
 class CertificateManager {
@@ -26,19 +25,20 @@ class CertificateManager {
     return this.#commonName;
   }
 
-  /** Where the files are; they are read again at each connect. */
+  /** The files, which are read again at each connect, or the content that was given in their place. */
   get files() {
     return this.#files;
   }
 
-  loadCertificates(ca, certificate, key) {
-    const files = { ca: path.resolve(ca), certificate: path.resolve(certificate), key: path.resolve(key) };
-    const certificates = { ca: read(files.ca), cert: read(files.certificate), key: read(files.key) };
-    const client = parse(() => new X509Certificate(certificates.cert), files.certificate, 'certificate');
-    parse(() => new X509Certificate(certificates.ca), files.ca, 'certificate of an authority');
-    const secret = parse(() => createPrivateKey(certificates.key), files.key, 'private key');
+  loadCertificates(...given) {
+    const [ca, certificate, key] = ['authority', 'certificate', 'key'].map((what, at) => load(given[at], what));
+    const files = { ca: ca.option, certificate: certificate.option, key: key.option };
+    const certificates = { ca: ca.content, cert: certificate.content, key: key.content };
+    const client = parse(() => new X509Certificate(certificates.cert), certificate.name, 'certificate');
+    parse(() => new X509Certificate(certificates.ca), ca.name, 'certificate of an authority');
+    const secret = parse(() => createPrivateKey(certificates.key), key.name, 'private key');
     if (!client.checkPrivateKey(secret)) {
-      throw fileError(`${files.key} is the key of another certificate than ${files.certificate}`);
+      throw fileError(`${key.name} is the key of another certificate than ${certificate.name}`);
     }
     this.#commonName = client.toLegacyObject().subject?.CN ?? '';
     this.#files = files;
@@ -53,6 +53,20 @@ class CertificateManager {
 }
 
 const fileError = (message, cause) => Object.assign(new RaftError({ code: 'FILE', message }), { cause });
+
+/** A file or PEM content: what it holds, what a node is told, and what messages call it. */
+function load(given, what) {
+  if (isPem(given)) {
+    const content = Buffer.from(given);
+    return { content, option: String(content), name: `the content given as the ${what}` };
+  }
+  // A key without its `BEGIN` line is not repeated either.
+  if (typeof given !== 'string' || (/\n|^[A-Za-z0-9+/=]{43,}$/.test(given) && !fs.existsSync(given))) {
+    throw wrong(`the ${what} must be the name of a file, or PEM content with its \`BEGIN\` and \`END\` lines`);
+  }
+  const file = path.resolve(given);
+  return { content: read(file), option: file, name: file };
+}
 
 function read(file) {
   try {

@@ -1,10 +1,22 @@
 // Finds the native part: beside this file, as it was built for this system.
 
+const fs = require('node:fs');
 const path = require('node:path');
 
-/** What the file for this system is called. Programs for musl (Alpine) do not run with glibc, nor the other way. */
+/** Whether this process runs with musl, as on Alpine. */
+function isMusl() {
+  try {
+    const mapped = fs.readFileSync('/proc/self/maps', 'latin1');
+    // A Node.js that is linked statically has neither.
+    return !/\/libc(\.so\.6|-2\.\d+\.so)\b/.test(mapped) || mapped.includes('/ld-musl-');
+  } catch {
+    return fs.existsSync('/etc/alpine-release');
+  }
+}
+
+/** What the file for this system is called. Programs for musl do not run with glibc, nor the other way. */
 function fileName() {
-  const libc = process.platform === 'linux' && !process.report?.getReport().header.glibcVersionRuntime ? '-musl' : '';
+  const libc = process.platform === 'linux' && isMusl() ? '-musl' : '';
   return `raft-over-mqtt.${process.platform}-${process.arch}${libc}.node`;
 }
 

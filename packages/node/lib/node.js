@@ -1,6 +1,7 @@
+const { checkEncoding, checkSignal, checkWork, clusterOptions, known, optionsOf } = require('./arguments.js');
 const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
 const { RaftError } = require('./errors.js');
-const { Claim, State, asyncDispose, known, whileHeld } = require('./state.js');
+const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
 
 /** A node of a cluster: it votes, holds the state and may lead. */
 class RaftNode extends State {
@@ -16,7 +17,7 @@ class RaftNode extends State {
 
   constructor(options) {
     super();
-    this.#options = { ...options };
+    this.#options = optionsOf(options);
     this.keepsAlive = true;
   }
 
@@ -48,7 +49,7 @@ class RaftNode extends State {
   }
 
   async #start() {
-    const { stallTimeout = true, ...options } = this._settings();
+    const { stallTimeout = true, ...options } = clusterOptions(this._settings());
     const log = this.listenerCount('log') > 0 || undefined;
     const { handle } = await ask({ op: 'start', options: { log, ...options, stallTimeout } });
     this.#handle = handle;
@@ -74,8 +75,8 @@ class RaftNode extends State {
         tell(() => this.emit('stop'));
         return;
       }
-      const value = { leader: told.token, change: told.status, log: told.line, stalled: told.stalled }[event];
-      tell(() => this.emit(event, value));
+      const value = { leader: told.token, change: told.status, stalled: told.stalled }[event];
+      tell(() => this.emit(event, ...(event === 'log' ? [told.line, told.level] : [value])));
     }
   }
 
@@ -162,16 +163,21 @@ class RaftNode extends State {
 
   /** Runs `work(signal, token)` while this node is the only leader. */
   async whileLeader(work, options) {
+    checkWork(work);
     const given = known(options, []);
     return whileHeld(() => this.leadership(given), work, given.signal);
   }
 
   /** Reads a key as it stands on this node: at once, and perhaps behind. */
   async getStale(key, encoding) {
+    checkEncoding(encoding);
     const value = await this._ask({ op: 'getStale', key });
     return value && (encoding ? value.toString(encoding) : value);
   }
 }
+
+/** Options with which a program may take a client for a node. A node and a client may share one object of options. */
+const NODE_OPTIONS = ['id', 'voters', 'expectVoters', 'auto', 'join', 'dataDir', 'witness', 'requests', 'mirror'];
 
 /** A process that uses the cluster and is no node of it. */
 class RaftClient extends State {
@@ -183,9 +189,16 @@ class RaftClient extends State {
   constructor(handle) {
     super();
     this.#handle = handle;
+    begin(this);
   }
 
-  static async connect({ signal, ...options }) {
+  static async connect(given) {
+    const { signal, ...options } = clusterOptions(given);
+    checkSignal(signal);
+    const unused = NODE_OPTIONS.filter((name) => options[name] !== undefined);
+    if (unused.length > 0) {
+      process.emitWarning(`a client is no node, and has no use for ${unused.join(', ')}`, { code: 'RAFT_OPTION' });
+    }
     const { handle } = await ask({ op: 'connect', options }, { signal });
     return new RaftClient(handle);
   }
@@ -203,7 +216,7 @@ class RaftClient extends State {
     const handle = this.#handle;
     this.#handle = undefined;
     this.#closed.abort();
-    if (handle !== undefined) await ask({ op: 'stop', on: handle });
+    if (handle !== undefined) await ask({ op: 'stop', on: handle }).finally(() => end(this));
   }
 
   async [asyncDispose]() {

@@ -2,8 +2,9 @@
 
 const { EventEmitter } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
+const { checkData, checkEncoding, checkWork, kindOf, known } = require('./arguments.js');
 const { ask, claims, native } = require('./engine.js');
-const { RaftError } = require('./errors.js');
+const { RaftError, wrong } = require('./errors.js');
 
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
 const APART = 2500;
@@ -16,21 +17,6 @@ function withoutUndefined(value) {
   if (value?.constructor?.name !== 'Object') return value;
   const fields = Object.entries(value).filter(([, field]) => field !== undefined);
   return Object.fromEntries(fields.map(([name, field]) => [name, withoutUndefined(field)]));
-}
-
-/** Warnings that were given. */
-const warned = new Set();
-
-/** A copy of the options of a call. Others are ignored, with a warning: a lock has no `timeout`, for instance. */
-function known(options, names) {
-  for (const [name, value] of Object.entries(options ?? {})) {
-    if (value === undefined || name === 'signal' || names.includes(name)) continue;
-    const all = [...names, 'signal'].map((one) => `\`${one}\``).join(', ');
-    const message = `unknown option \`${name}\` is ignored; there is ${all}`;
-    if (!warned.has(message)) process.emitWarning(message, { code: 'RAFT_OPTION' });
-    warned.add(message);
-  }
-  return Object.fromEntries([...names, 'signal'].map((name) => [name, options?.[name]]));
 }
 
 /** Something that is held and can be lost: the lead, a lock, an election that was won. */
@@ -65,7 +51,7 @@ class Claim {
     return !this.#lost.signal.aborted && native().isHeld(this.#handle);
   }
 
-  /** Promises a call of `release()`, so that a candidate that has to give way is not released by itself. */
+  /** Promises a call of `release()`, which a candidate that has to give way, and the end of its node, then wait for. */
   _willRelease() {
     native().ask({ op: 'willRelease', on: this.#handle });
   }
@@ -105,18 +91,20 @@ class Candidate {
   }
 
   async whileElected(work, options) {
+    checkWork(work);
     const given = known(options, []);
     return whileHeld(() => this._stand(given), work, given.signal);
   }
 
   /** Stands until it has won, also while no leader answers. The caller has to release the claim. */
   async _stand(options) {
-    const claim = await this.#state._stand(this.#request, options);
-    claim._willRelease();
-    return claim;
+    return this.#state._stand(this.#request, options);
   }
 
   async setUnfit(why) {
+    if (!(why === undefined || why === null || typeof why === 'string' || why instanceof Error)) {
+      throw wrong(`the reason must be text, not ${kindOf(why)}; \`setFit()\` declares it fit again`);
+    }
     await this.#declare({ op: 'setUnfit', why: String(why ?? 'the program says so') });
   }
 
@@ -148,7 +136,7 @@ class Watch {
     const { from, current, signal } = known(options, ['from', 'current']);
     this.#signal = signal ? AbortSignal.any([signal, this.#ended.signal]) : this.#ended.signal;
     // Asked for at once. It begins when the leader answers, and what is written before that may be missed.
-    this.#begun = this.#begin(on, { op: 'watch', range, from, current: Boolean(current) });
+    this.#begun = this.#begin(on, { op: 'watch', range, from, current: current ?? false });
     this.begun = this.#begun.then(({ revision }) => revision);
     this.begun.catch(() => {});
   }
@@ -221,6 +209,10 @@ class State extends EventEmitter {
 
   /** Sets a key if it has the expected value; `null` stands for a key that is not there. */
   async cas(key, expected, value, options) {
+    // A value that was forgotten would remove the key.
+    if (expected === undefined || value === undefined) {
+      throw wrong('cas needs the expected value and the new one; `null` stands for a key that is not there');
+    }
     return this._ask({ op: 'swap', key, expected, value }, options, ['timeout']);
   }
 
@@ -231,6 +223,7 @@ class State extends EventEmitter {
   async get(key, options) {
     const all = typeof options === 'string' ? { encoding: options } : options;
     const { encoding, ...given } = known(all, ['encoding', 'timeout']);
+    checkEncoding(encoding);
     const entry = await this._ask({ op: 'get', key }, given, ['timeout']);
     return entry && (encoding ? entry.value.toString(encoding) : entry.value);
   }
@@ -289,16 +282,20 @@ class State extends EventEmitter {
   }
 
   async whileElected(name, value, work, options) {
+    checkWork(work);
     const { signal, ...given } = known(options, ['ttl', ...CANDIDACY]);
     if (isService(given)) return (await this.candidate(name, value, given)).whileElected(work, { signal });
     return whileHeld(() => this._stand({ op: 'campaign', name, value, ttl: given.ttl }, { signal }), work, signal);
   }
 
-  /** Stands in an election until it is won, also while no leader answers. */
+  /** Stands in an election until it is won, also while no leader answers. The caller has to release the claim. */
   async _stand(request, options) {
     // A node keeps the process alive, or is told not to. For a client its work does, and a lock that is just taken not.
     const background = this.keepsAlive !== undefined;
-    return new Claim(await this._ask({ ...request, patient: true }, options), { background, closed: this._closed });
+    const won = await this._ask({ ...request, patient: true }, options);
+    const claim = new Claim(won, { background, closed: this._closed });
+    claim._willRelease();
+    return claim;
   }
 
   async members(options) {
@@ -307,6 +304,7 @@ class State extends EventEmitter {
 
   /** Any request of docs/mqtt-api.md but `watch`. */
   async request(request, options) {
+    checkData(request, 'request');
     return JSON.parse(await this._ask({ op: 'json', request: JSON.stringify(request) }, options));
   }
 
@@ -337,4 +335,4 @@ async function whileHeld(claiming, work, signal) {
   }
 }
 
-module.exports = { Claim, State, asyncDispose, known, whileHeld };
+module.exports = { Claim, State, asyncDispose, whileHeld };

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bindings::{Reply, Request};
+use bindings::{Reply, Request, signals};
 use napi::bindgen_prelude::{Function, Object, Unknown};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Error};
@@ -111,4 +111,25 @@ impl Engine {
 #[napi]
 pub fn generate_key() -> napi::Result<String> {
     bindings::generate_key().map_err(|failure| Error::from_reason(failure.message))
+}
+
+/// Has this signal end the process if [`signal_handled`] is not called for it soon.
+///
+/// # Errors
+/// When the system gives no thread.
+#[napi]
+pub fn guard_signal(signal: i32) -> napi::Result<()> {
+    signals::guard(signal).map_err(|error| Error::from_reason(error.to_string()))
+}
+
+/// The package's listener runs for this signal.
+#[napi]
+pub fn signal_handled(signal: i32) {
+    signals::handled(signal);
+}
+
+/// Whether the program listens for this signal itself.
+#[napi]
+pub fn set_signal_owned(signal: i32, is_owned: bool) {
+    signals::set_owned(signal, is_owned);
 }

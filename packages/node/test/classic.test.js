@@ -4,7 +4,7 @@ const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const path = require('node:path');
 const { afterEach, test } = require('node:test');
-const { certificates, endAll, mosquitto, run, until } = require('./support.js');
+const { certificates, endAll, examples, installed, run, tlsMosquitto, until } = require('./support.js');
 
 const KILLS = Number(process.env.MQRAFT_KILLS ?? 10);
 
@@ -15,16 +15,7 @@ const NAME = 'Plant 7';
 async function site() {
   const dir = certificates(NAME);
   fs.writeFileSync(path.join(dir, 'acl'), 'pattern readwrite %u/#\n');
-  fs.symlinkSync(path.join(__dirname, 'node_modules'), path.join(dir, 'node_modules'));
-  const file = (name) => path.join(dir, name);
-  const { port } = await mosquitto(
-    `cafile ${file('authority.pem')}`,
-    `certfile ${file('broker.pem')}`,
-    `keyfile ${file('broker.key')}`,
-    `acl_file ${file('acl')}`,
-    'require_certificate true',
-    'use_identity_as_username true',
-  );
+  const { port } = await tlsMosquitto(installed(dir), `acl_file ${path.join(dir, 'acl')}`);
   return { dir, port };
 }
 
@@ -32,9 +23,7 @@ afterEach(endAll);
 
 /** The program of README.md, for this site's broker and this id, and what a test adds. */
 function program({ dir, port }, id, more) {
-  const root = path.dirname(require.resolve('node-raft-over-mqtt/package.json'));
-  const readme = fs.readFileSync(path.join(root, 'packages/node/README.md'), 'utf8');
-  const example = readme.slice(readme.indexOf('## Programs for version 1')).match(/```js\n(.*?)```/s)[1];
+  const [example] = examples('## Programs for version 1');
   const file = path.join(dir, `${id}.js`);
   fs.writeFileSync(file, example.replace('8883', port).replace("'node-1'", `'${id}'`) + more);
   return file;

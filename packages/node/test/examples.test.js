@@ -2,7 +2,8 @@ const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const path = require('node:path');
 const { after, test } = require('node:test');
-const { endAll, mosquitto, run, temporary, until } = require('./support.js');
+const { generateKey } = require('node-raft-over-mqtt');
+const { endAll, examples, installed, mosquitto, run, temporary, until } = require('./support.js');
 
 after(endAll);
 
@@ -29,4 +30,46 @@ test('a service on two machines sends each reminder once', async () => {
   });
   assert.match(sent.r0, /^web-[12]: call back$/);
   assert.equal(services.flatMap(({ lines }) => lines.filter((line) => line.remind)).length, 2);
+});
+
+/** A folder with a cluster key, and the README's programs from a heading on under these names. */
+function folder(broker, heading, names) {
+  const dir = installed();
+  fs.writeFileSync(path.join(dir, 'cluster.key'), generateKey());
+  const programs = examples(heading).map((program) => program.replace('mqtt://localhost', broker.url));
+  for (const [at, name] of names.entries()) fs.writeFileSync(path.join(dir, name), programs[at]);
+  return dir;
+}
+
+/** Waits until one of these programs prints a further line. */
+async function printing(programs) {
+  const before = programs.map(({ texts }) => texts.length);
+  return until('one prints', () => programs.find(({ texts }, at) => texts.length > before[at]), 30_000);
+}
+
+test("the README's first program works alone, and after a restart of the broker", async () => {
+  const broker = await mosquitto();
+  const service = run('service.mjs', [], folder(broker, '# node-raft', ['service.mjs']));
+  await printing([service]);
+  assert.match(service.texts[0], /^count 1,/);
+  await broker.stop();
+  await broker.start();
+  await printing([service]);
+  await printing([service]);
+  assert.equal(service.child.exitCode, null);
+});
+
+test("of the README's workers one runs the job, also after a restart of the broker and of that worker", async () => {
+  const broker = await mosquitto();
+  const dir = folder(broker, '## pm2', ['ecosystem.config.cjs', 'node.mjs', 'worker.mjs']);
+  const [node, worker] = require(path.join(dir, 'ecosystem.config.cjs')).apps.map(({ script }) => script);
+  run(node, [], dir);
+  const workers = [run(worker, [], dir), run(worker, [], dir)];
+  await printing(workers);
+  assert.equal(workers.filter(({ texts }) => texts.length > 0).length, 1);
+  await broker.stop();
+  await broker.start();
+  const holder = await printing(workers);
+  holder.child.kill('SIGINT');
+  await printing(workers.filter((one) => one !== holder));
 });

@@ -162,3 +162,85 @@ test('a worker that is terminated takes its node with it', async () => {
   // The directory is free for the next one.
   await (await start()).terminate();
 });
+
+/** A node, and a way to run modules in which `client` is a client of its cluster. */
+async function withClients(t) {
+  const options = { broker: broker.url, cluster: `c${++clusters}`, insecure: true };
+  const node = await RaftNode.start({ ...options, id: 'x', voters: ['x'], dataDir: temporary() });
+  t.after(() => node.stop());
+  await node.waitForLeader();
+  const start = async (body) => {
+    const module = `
+      import { once } from 'node:events';
+      import { RaftClient } from 'node-raft-over-mqtt';
+      const say = (line) => console.log(JSON.stringify(line));
+      const client = await RaftClient.connect(${JSON.stringify(options)});
+      const stand = () => client.whileElected('job', 'a', (signal) => once(signal, 'abort'), { ttl: 60_000 });
+      ${body}`;
+    return run('--input-type=module', ['-e', module]);
+  };
+  const places = async () => (await node.request({ op: 'leases' })).leases.length;
+  return { node, start, places };
+}
+
+test('a client that ends gives up its election, its lock and its place in a queue', async (t) => {
+  const { node, start, places } = await withClients(t);
+  const ends = ['', "process.on('SIGTERM', () => client.close());", "process.on('SIGTERM', () => process.exit());"];
+  for (const end of ends) {
+    const winner = await start(`${end} await client.lock('press', { ttl: 60_000 }); await stand().catch(() => {});`);
+    await until('it has won', () => node.elected('job'));
+    const standby = await start(`${end} await stand().catch(() => {});`);
+    await until('the other stands', async () => (await places()) === 3);
+    for (const [{ child, ended }, left] of [
+      [standby, 2],
+      [winner, 0],
+    ]) {
+      child.kill('SIGTERM');
+      await ended;
+      await until(`${left} leases are left after: ${end}`, async () => (await places()) === left, 5_000);
+    }
+  }
+});
+
+test('a program with its own listener finishes its work, and then ends', async (t) => {
+  const { node, start, places } = await withClients(t);
+  const { child, ended } = await start(`
+    process.once('SIGTERM', async () => {
+      // Longer than a program that hangs may take.
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
+      await client.put('drained', String((await client.elected('job')).value));
+    });
+    await stand();`);
+  await until('it has won', () => node.elected('job'));
+  child.kill('SIGTERM');
+  assert.deepEqual(await ended, { code: 0, signal: null });
+  assert.equal(await node.get('drained', 'utf8'), 'a');
+  assert.equal(await places(), 0);
+});
+
+test('a signal ends a program that hangs, also after its client was closed', async (t) => {
+  const { start } = await withClients(t);
+  const hang = async ([signal, before]) => {
+    const { child, ended, lines } = await start(
+      `${before}; say({}); Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);`,
+    );
+    await until('it hangs', () => lines.length > 0);
+    child.kill(signal);
+    await until('it ends', () => child.signalCode);
+    assert.deepEqual(await ended, { code: null, signal });
+  };
+  await Promise.all(
+    [
+      ['SIGINT', ''],
+      ['SIGTERM', 'await client.close()'],
+      ['SIGHUP', "process.on('SIGTERM', () => {})"],
+    ].map(hang),
+  );
+});
+
+test('loading the package makes no report of the process, which would look up names', async () => {
+  const program = `
+    process.report.getReport = () => process.exit(1);
+    require('node-raft-over-mqtt').generateKey();`;
+  assert.deepEqual(await run('-e', [program]).ended, { code: 0, signal: null });
+});

@@ -3,7 +3,7 @@ const { once } = require('node:events');
 const path = require('node:path');
 const { after, before, test } = require('node:test');
 const { RaftClient, RaftError, RaftNode, generateKey } = require('node-raft-over-mqtt');
-const { endAll, mosquitto, temporary, until } = require('./support.js');
+const { endAll, freePort, mosquitto, temporary, until } = require('./support.js');
 
 const ids = ['a', 'b', 'c'];
 let broker;
@@ -244,12 +244,16 @@ test('what is wrong is told in the words of JavaScript', async () => {
     [{ ...options, voterz: [] }, 'OPTION', /unknown field `voterz`/],
     [options, 'OPTION', /`clusterKey`/],
     [{ ...options, insecure: true }, 'OPTION', /`dataDir`/],
-    [{ ...options, insecure: true, dataDir: temporary(), metric: 'low' }, 'OPTION', /string "low", expected f64/],
+    [
+      { ...options, insecure: true, dataDir: temporary(), metric: 'low' },
+      'OPTION',
+      /`metric`: expected a number, not text/,
+    ],
     [{ ...options, broker: 'mqtts://localhost', ca: '/nowhere/ca.pem' }, 'FILE', /\/nowhere\/ca\.pem/],
     [{ ...options, broker: 'http://localhost' }, 'OPTION', /http/],
     [{ ...options, broker: undefined }, 'OPTION', /`broker` is a URL or a list of URLs/],
     [{ ...options, handOver: { hysteresys: 2 } }, 'OPTION', /`hysteresys`, expected one of `hysteresis`/],
-    [{ ...options, handOver: 'yes' }, 'OPTION', /"yes", expected true, false or/],
+    [{ ...options, handOver: 'yes' }, 'OPTION', /`handOver`: expected true, false or .*, not text/],
   ];
   for (const [wrong, code, message] of starts) {
     await assert.rejects(RaftNode.start(wrong), (error) => {
@@ -268,20 +272,38 @@ test('what is wrong is told in the words of JavaScript', async () => {
   for (const [call, message] of calls) await assert.rejects(call, { code: 'OPTION', message });
 });
 
-test('a call warns of an option that it does not have, and names those that it has', async () => {
+test('an argument of the wrong kind is refused, and nothing is done', async () => {
   const [a] = nodes;
+  const { revision } = await a.put('x', 'y');
   const calls = [
-    [async () => (await a.lock('x', { timeout: 5_000 })).release(), /`timeout` .* `permits`, `ttl`, `signal`/],
-    [() => a.put('x', 'y', { ttl: 5_000 }), /`ttl` is ignored; there is `lease`, `timeout`, `signal`/],
-    [() => a.get('x', { encodign: 'utf8' }), /`encodign` is ignored; there is `encoding`, `timeout`, `signal`/],
+    [() => a.lock('x', { timeout: 5_000 }), /`timeout`; there is `permits`, `ttl`, `signal`; .*AbortSignal.timeout/],
+    [() => a.put('x', 'z', { ttl: 5_000 }), /`ttl`; there is `lease`, `timeout`, `signal`/],
+    [() => a.get('x', { encodign: 'utf8' }), /`encodign`; there is `encoding`, `timeout`, `signal`/],
     [() => a.whileElected('x', 'a', () => {}, { permits: 2 }), /`permits`/],
-    [() => a.watch('x', { since: 7 }).return(), /`since` is ignored; there is `from`, `current`, `signal`/],
+    [() => a.watch('x', { since: 7 }), /`since`; there is `from`, `current`, `signal`/],
+    [() => a.put('x', 'z', 5_000), /must be an object, not a number/],
+    [() => a.lock('x', () => {}), /must be an object, not a function/],
+    [() => a.lock('x', AbortSignal.timeout(1)), /give it as `{ signal }`/],
+    [() => a.lock('x', { signal: new AbortController() }), /give its `signal`/],
+    [() => a.put('x', new Uint16Array(1)), /`value` cannot be a Uint16Array/],
+    [() => a.put('x', 'z', { lease: Number.NaN }), /`lease` cannot be NaN/],
+    [() => a.cas('x', 'y'), /`null` stands for/],
+    [() => a.get('x', 'text'), /encoding/],
+    [() => a.getStale('x', { encoding: 'utf8' }), /encoding/],
+    [() => a.list({ prefix: 'x', to: 'y' }), /the keys are one key/],
+    [() => a.list({ from: 'a', until: 'b' }), /the keys are one key/],
+    [() => a.txn(new Map([['then', []]])), /cannot be a Map/],
+    [() => a.watch('x', { current: 'no' }).next(), /expected a boolean/],
+    [() => a.watch('x', { current: true, from: 1 }).next(), /not both/],
+    [() => a.whileLeader(Promise.resolve()), /must be a function, not a Promise/],
+    [() => a.whileElected('x', () => {}), /must be a function, not undefined/],
+    [async () => (await a.candidate('x', 'a')).setUnfit(false), /`setFit\(\)`/],
+    [() => RaftNode.start(broker.url), /must be an object, not a string/],
+    [() => RaftNode.start({ ...cluster, tags: new Map() }), /`tags` cannot be a Map/],
+    [() => RaftNode.start({ ...cluster, voters: 'a,b' }), /`voters`: expected a list, not text/],
   ];
-  for (const [call, message] of calls) {
-    const warned = new Promise((resolve) => process.once('warning', resolve));
-    await call();
-    assert.match((await warned).message, message);
-  }
+  for (const [call, message] of calls) await assert.rejects(async () => call(), { code: 'OPTION', message });
+  assert.equal((await a.entry('x')).modified, revision);
   await a.put('x', 'y', { ttl: undefined, lease: undefined, timeout: undefined, signal: undefined });
   assert.equal(await a.get('x', { encoding: 'utf8', timeout: undefined }), 'y');
   await (await a.lock('x', { timeout: undefined })).release();
@@ -291,4 +313,22 @@ test('a package for import, too', async () => {
   const module = await import('node-raft-over-mqtt');
   assert.equal(module.RaftNode, RaftNode);
   assert.equal(module.default.RaftNode, RaftNode);
+});
+
+test('a request says why it gets no answer: missing voters, or no broker', async () => {
+  const options = { ...cluster, cluster: 'unformed', id: 'a', voters: ids, dataDir: temporary() };
+  const first = await RaftNode.start(options);
+  const client = await RaftClient.connect({ ...cluster, cluster: 'unformed' });
+  const alone = await RaftNode.start({
+    ...options,
+    broker: `mqtt://127.0.0.1:${await freePort()}`,
+    dataDir: temporary(),
+  });
+  await until('it is connected', () => first.status().connected);
+  const put = (state) => state.put('door', 'open', { timeout: 2_000 });
+  await Promise.all([
+    assert.rejects(put(first), { code: 'NOT_FORMED', missing: ['b', 'c'] }),
+    assert.rejects(put(client), { code: 'NOT_FORMED', missing: ['b', 'c'] }),
+    assert.rejects(put(alone), { code: 'TIMED_OUT', message: /no connection to mqtt:/ }),
+  ]).finally(() => Promise.all([first.stop(), client.close(), alone.stop()]));
 });

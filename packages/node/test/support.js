@@ -70,6 +70,26 @@ async function mosquitto(...lines) {
   return { port, url: `mqtt://127.0.0.1:${port}`, start, stop };
 }
 
+/** A broker that lets in the clients of these {@link certificates}. */
+function tlsMosquitto(dir, ...lines) {
+  const files = { cafile: 'authority.pem', certfile: 'broker.pem', keyfile: 'broker.key' };
+  const tls = Object.entries(files).map(([setting, name]) => `${setting} ${path.join(dir, name)}`);
+  return mosquitto(...tls, 'require_certificate true', 'use_identity_as_username true', ...lines);
+}
+
+/** The programs in the package's README from this heading on. */
+function examples(heading) {
+  const root = path.dirname(require.resolve('node-raft-over-mqtt/package.json'));
+  const readme = fs.readFileSync(path.join(root, 'packages/node/README.md'), 'utf8');
+  return [...readme.slice(readme.indexOf(heading)).matchAll(/```js\n(.*?)```/gs)].map(([, program]) => program);
+}
+
+/** Lets programs in this folder find the packages. */
+function installed(dir = temporary()) {
+  fs.symlinkSync(path.join(__dirname, 'node_modules'), path.join(dir, 'node_modules'));
+  return dir;
+}
+
 /** An authority, a certificate of a broker on this machine, and one for clients of this common name. */
 function certificates(commonName) {
   const dir = temporary();
@@ -90,7 +110,7 @@ function certificates(commonName) {
   return dir;
 }
 
-/** Runs a program that prints JSON lines; `lines` has them so far. It gets `options` as JSON, or a list as it is. */
+/** Runs a program that prints JSON lines; `lines` has them so far, and `texts` the others. It gets `options` as JSON, or a list as it is. */
 function run(file, options, cwd = __dirname, env = {}) {
   const given = Array.isArray(options) ? options : [JSON.stringify(options ?? {})];
   const child = spawn(process.execPath, [file, ...given], {
@@ -99,12 +119,24 @@ function run(file, options, cwd = __dirname, env = {}) {
     stdio: ['pipe', 'pipe', 'inherit'],
   });
   started.add(child);
-  const lines = [];
+  const [lines, texts] = [[], []];
   readline.createInterface({ input: child.stdout }).on('line', (line) => {
     if (line.startsWith('{')) lines.push(JSON.parse(line));
+    else texts.push(line);
   });
   const ended = new Promise((resolve) => child.on('close', (code, signal) => resolve({ code, signal })));
-  return { child, lines, ended };
+  return { child, lines, texts, ended };
 }
 
-module.exports = { certificates, endAll, freePort, mosquitto, run, temporary, until };
+module.exports = {
+  certificates,
+  endAll,
+  examples,
+  freePort,
+  installed,
+  mosquitto,
+  run,
+  temporary,
+  tlsMosquitto,
+  until,
+};

@@ -35,7 +35,15 @@ export async function modern(signal: AbortSignal): Promise<void> {
   await node.txn({ then: [{ add: 'a', by: 1 }] });
   // @ts-expect-error: there is no such comparison.
   await node.txn({ if: [{ key: 'a', version: 1, is: '>=' }] });
-  const client = await RaftClient.connect({ broker: 'mqtt://a', insecure: true });
+  node.on('log', (line, level) => console[level](line));
+  const pem = Buffer.from('');
+  const client = await RaftClient.connect({
+    broker: 'mqtts://a',
+    trustBroker: true,
+    ca: [pem],
+    cert: pem,
+    key: 'a.key',
+  });
   await client.close().catch((error: unknown) => error instanceof RaftError && error.missing);
 }
 

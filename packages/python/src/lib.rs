@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bindings::{Reply, Request};
+use bindings::{Reply, Request, signals};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pythonize::{depythonize, pythonize};
@@ -155,10 +155,31 @@ fn generate_key() -> PyResult<String> {
     bindings::generate_key().map_err(|failure| PyOSError::new_err(failure.message))
 }
 
+/// Has this signal end the process if `signal_handled` is not called for it soon.
+#[pyfunction]
+fn guard_signal(signal: i32) -> PyResult<()> {
+    Ok(signals::guard(signal)?)
+}
+
+/// The package's handler runs for this signal.
+#[pyfunction]
+fn signal_handled(signal: i32) {
+    signals::handled(signal);
+}
+
+/// This process was forked off: guarded signals end it at once.
+#[pyfunction]
+fn forked() {
+    signals::forked();
+}
+
 /// The native part of `raft_over_mqtt`.
 #[pymodule(name = "_native")]
 fn native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Engine>()?;
+    module.add_function(wrap_pyfunction!(guard_signal, module)?)?;
+    module.add_function(wrap_pyfunction!(signal_handled, module)?)?;
+    module.add_function(wrap_pyfunction!(forked, module)?)?;
     module.add_function(wrap_pyfunction!(generate_key, module)?)
 }
 

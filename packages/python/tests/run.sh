@@ -18,7 +18,8 @@ fi
 
 python3 -m venv "$folder/venv"
 PATH=$folder/venv/bin:$PATH
-pip install --quiet --disable-pip-version-check 'maturin>=1.9,<2' 'ruff<1' 'mypy<3' pytest uvloop
+pip install --quiet --disable-pip-version-check 'maturin>=1.9,<2' 'ruff<1' 'mypy<3' pytest uvloop \
+  gunicorn uvicorn starlette
 ruff check "$package"
 ruff format --check "$package"
 if [ -n "${MQRAFT_BUILT:-}" ]; then
@@ -29,7 +30,7 @@ else
   maturin build --quiet --profile "${MQRAFT_PROFILE:-release}" --manifest-path "$package/Cargo.toml" --out "$folder"
   pip install --quiet --disable-pip-version-check "$folder"/raft_over_mqtt-*.whl
 fi
-cp "$package"/tests/*.py "$package"/examples/*.py "$folder"
+cp "$package"/tests/*.py "$package"/examples/*.py "$package/README.md" "$folder"
 cd "$folder"
 # As the oldest Python that pyproject.toml allows.
 mypy --strict --python-version 3.10 --package raft_over_mqtt

@@ -32,6 +32,7 @@ pub struct NodeBuilder {
     pub(crate) expect_voters: Option<u32>,
     pub(crate) auto: bool,
     pub(crate) only_joins: bool,
+    pub(crate) refounds: bool,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
@@ -81,6 +82,7 @@ impl RaftNode {
             expect_voters: None,
             auto: false,
             only_joins: false,
+            refounds: false,
             data_dir: None,
             metric: None,
             tags: Vec::new(),
@@ -165,6 +167,16 @@ impl NodeBuilder {
     /// cannot found a second cluster while the others are still booting.
     pub fn join(mut self) -> NodeBuilder {
         self.only_joins = true;
+        self.auto()
+    }
+
+    /// As [`auto`](Self::auto), for programs that only want a leader. If the cluster holds no keys, and the broker has
+    /// not known a majority of its voters as online for 8 s, the nodes that are left empty their data directories and
+    /// found a new one. An empty node waits only 5 s for a cluster that is stopped.
+    ///
+    /// **Fencing tokens start anew in the new cluster.**
+    pub fn refound(mut self) -> NodeBuilder {
+        self.refounds = true;
         self.auto()
     }
 

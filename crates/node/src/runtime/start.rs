@@ -217,6 +217,7 @@ impl NodeBuilder {
             ring: checked.ring.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             plan: checked.plan.clone(),
+            refound: self.refounds,
             hand_over: self.hand_over,
             autopilot: self.autopilot,
             frame_version: self.frame_version,
@@ -288,9 +289,12 @@ impl NodeBuilder {
             let Some(other) = end.successor else {
                 return end.result;
             };
-            handles.log.info(&format!(
-                "this cluster was empty and has ended: joining the cluster of {other}, with a new node id"
-            ));
+            handles.log.info(&match other.as_str() == self.id {
+                true => "this cluster was empty and has lost its majority: founding or joining a new one, with a new node id".to_owned(),
+                false => format!(
+                    "this cluster was empty and has ended: joining the cluster of {other}, with a new node id"
+                ),
+            });
             let left = &handles.shared.clusters_left;
             left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;

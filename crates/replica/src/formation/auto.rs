@@ -35,6 +35,9 @@ const LISTEN_LONG: Duration = Duration::from_secs(8);
 /// it looks for its cluster.
 const SIGN: Duration = Duration::from_secs(10);
 
+/// How long a node that may found anew waits for a cluster that is stopped: it may just be restarting.
+const WAIT_FOR_STOPPED: Duration = Duration::from_secs(5);
+
 /// What a node that may found has heard of clusters that are there, or were.
 #[derive(Default)]
 pub(super) struct Signs {
@@ -51,6 +54,8 @@ pub(super) struct Signs {
     /// The brokers that do not let this node say that it is there, and the topic.
     forbidden: BTreeMap<Link, String>,
     only_joins: bool,
+    /// A cluster that is stopped holds it up only for a while.
+    refounds: bool,
     awaited: Option<Awaited>,
     /// The record of the cluster that this node has decided to found, while the disk takes it.
     founds: Option<Formation>,
@@ -92,6 +97,14 @@ impl Awaited {
 }
 
 impl Lobby {
+    /// With `refounds` it founds also beside a cluster that is stopped: `replica/identity/refounding.rs`.
+    pub(crate) fn refounding(mut self, refounds: bool) -> Lobby {
+        if let Some(signs) = &mut self.auto {
+            signs.refounds = refounds;
+        }
+        self
+    }
+
     /// Whether it would found a cluster if nothing spoke against that.
     pub(crate) fn may_found(&self) -> bool {
         let signs = self.auto.as_ref();
@@ -233,6 +246,8 @@ impl Lobby {
         let since = *signs.listens_since.get_or_insert(now);
         let listens = if signs.was_cut_off {
             LISTEN_LONG
+        } else if signs.refounds && signs.leader.is_some() {
+            WAIT_FOR_STOPPED
         } else {
             LISTEN
         };
@@ -301,7 +316,7 @@ impl Lobby {
             voters.sort();
             return (!awaited.is_lost()).then_some(Trouble::Leaderless { voters });
         }
-        let (leader, topic) = signs.leader.clone()?;
+        let (leader, topic) = signs.leader.clone().filter(|_| !signs.refounds)?;
         let is_empty_leader = |(name, heard): (&Name, &Heard)| {
             name.as_str() == leader && heard.hello.holds == Holds::Nothing
         };

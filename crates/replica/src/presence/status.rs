@@ -272,7 +272,7 @@ impl Claim {
 
     /// Whether this end is the end of `claim`, rather than of an older session or of one with another
     /// broker.
-    pub(super) fn ends(&self, claim: &Claim) -> bool {
+    pub(crate) fn ends(&self, claim: &Claim) -> bool {
         let (session, ended) = (claim.session, self.session);
         self.is_of_process(claim) && session.link == ended.link && session.epoch <= ended.epoch
     }

@@ -42,6 +42,7 @@ use identity::conflicts::Conflicts;
 use identity::forks::Forks;
 use identity::name_probe::NameProbe;
 use identity::precedence::Precedence;
+use identity::refounding::Refounding;
 use identity::retirement::Retirement;
 use leadership::hand_over::HandOverState;
 use leadership::pace::Pace;
@@ -102,6 +103,7 @@ pub struct Replica {
     forks: Forks,
     precedence: Precedence,
     retirement: Retirement,
+    refounding: Refounding,
     // `members`
     membership: Membership,
     autopilot: AutopilotState,
@@ -173,6 +175,7 @@ impl Replica {
             ring,
             version,
             hand_over,
+            refound,
             autopilot,
             relinquish_timeout,
             frame_version,
@@ -201,7 +204,7 @@ impl Replica {
             .asking_for_lease(failover.map(Failover::lease));
         Ok(Replica {
             endpoint,
-            lobby: Lobby::new(name, key, plan, settings, witness, holds),
+            lobby: Lobby::new(name, key, plan, settings, witness, holds).refounding(refound),
             presence: Presence::default(),
             requests: Requests::new(client),
             store: Store::default().bounded(bounds),
@@ -225,6 +228,7 @@ impl Replica {
             forks: Forks::default(),
             precedence: Precedence::default(),
             retirement: Retirement::default(),
+            refounding: Refounding::new(refound),
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
             growth: Growth::default(),
@@ -297,6 +301,7 @@ impl Replica {
             self.leaving_deadline(),
             self.growth_deadline(),
             self.retirement_deadline(),
+            self.refounding.deadline(),
             self.leases_deadline(),
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
@@ -323,6 +328,7 @@ impl Replica {
         self.end_leases();
         self.keep_ledger();
         self.propose_retirement();
+        self.consider_refounding();
         self.see_to_tasks();
         let proposals = std::mem::take(&mut self.consensus.proposals);
         match proposals.is_empty() {

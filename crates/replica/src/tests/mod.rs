@@ -30,6 +30,7 @@ mod presence;
 mod random_meetings;
 mod random_starts;
 mod reads;
+mod refounding;
 mod requests;
 mod retained;
 mod retirement;

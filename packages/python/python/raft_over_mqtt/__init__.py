@@ -4,7 +4,7 @@ Everything here is for `asyncio`; :mod:`raft_over_mqtt.sync` has the same for pr
 """
 
 from ._native import generate_key
-from ._node import ActiveNode, RaftClient, RaftNode, Status
+from ._node import ActiveNode, HandOver, RaftClient, RaftNode, Status
 from ._state import Candidate, Change, Claim, Claiming, Data, Entry, Member, Prefix, Transacted, Watch, Written
 from .errors import (
     BrokerError,
@@ -41,6 +41,7 @@ __all__ = [
     "Entry",
     "FileError",
     "Full",
+    "HandOver",
     "LeaseEnded",
     "Member",
     "NotFormed",

@@ -14,7 +14,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from ._native import Engine
+from ._native import Engine, forked, guard_signal, signal_handled
 from .errors import Closed, OptionError, RaftError, error_of
 
 # How often an event loop shows that it does not hang, in seconds.
@@ -115,7 +115,7 @@ class Bridge:
                 number = self.engine.ask({"op": op, **request})
                 self._waiting[number] = answer
         except ValueError as error:
-            _fail(answer, OptionError(f"{op}: {error}"))
+            _fail(answer, OptionError(f"{op}: {_spelled(str(error))}"))
         return Asked(number, answer)
 
     def give_up(self, asked: Asked) -> None:
@@ -153,6 +153,11 @@ class Bridge:
         self.has_ended = True
 
 
+def _spelled(message: str) -> str:
+    """The message with the names of options as Python spells them."""
+    return re.sub(r"`[a-z]\w*", lambda name: re.sub("([A-Z])", r"_\1", name[0]).lower(), message)
+
+
 def _fail(answer: asyncio.Future[Any], error: RaftError) -> None:
     answer.set_exception(error)
     # Marks it as retrieved: a caller that was cancelled gets no warning of it.
@@ -174,6 +179,7 @@ def _shut_down() -> None:
 
 
 def _on_terminate(number: int, _frame: object) -> None:
+    signal_handled(number)
     _shut_down()
     signal.signal(number, signal.SIG_DFL)
     os.kill(os.getpid(), number)
@@ -183,13 +189,22 @@ def _on_terminate(number: int, _frame: object) -> None:
 
 
 def hand_over_at_end() -> None:
-    """Has SIGTERM hand the lead over first, unless the program has its own way with it."""
-    if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-        signal.signal(signal.SIGTERM, _on_terminate)
+    """Has SIGTERM and SIGHUP hand over all that is held first, unless the program has its own way with them."""
+    if threading.current_thread() is not threading.main_thread():
+        return
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) == signal.SIG_DFL:
+            signal.signal(number, _on_terminate)
+        if signal.getsignal(number) is _on_terminate:
+            # Python calls no handler while an extension hangs.
+            guard_signal(number)
+            # The guard would have system calls go on, and Python calls handlers only between them.
+            signal.siginterrupt(number, True)
 
 
 def _after_fork() -> None:
     """Lets go of the locks that the parent's nodes hold: it could not start them again while this process lives."""
+    forked()
     _bridges.clear()
     stores = list(directories)
     directories.clear()

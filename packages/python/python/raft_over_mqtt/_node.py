@@ -3,19 +3,37 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, TypedDict, TypeVar
 
+from ._arguments import check_callable, milliseconds
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
-from ._state import Claim, Claiming, State, milliseconds, while_held
+from ._state import Claim, Claiming, State, while_held
 from .errors import RaftError, error_of
 
 T = TypeVar("T")
 
 StrPath = str | os.PathLike[str]
+
+#: The name of a PEM file, or its content.
+Pem = StrPath | bytes
+
+_TIMES = ("request_timeout", "failover", "election_timeout", "heartbeat_interval", "stall_timeout", "keep_alive")
+
+
+class HandOver(TypedDict, total=False):
+    """When a leader hands the lead to a node with a better metric."""
+
+    #: By how much the other's metric must be better.
+    hysteresis: float
+    #: For how many seconds it must have been better.
+    hold: float
+    #: For how many seconds a node leads at least.
+    tenure: float
 
 
 @dataclass(frozen=True)
@@ -52,11 +70,17 @@ def _camel(name: str) -> str:
 
 def _options(given: Mapping[str, object]) -> dict[str, object]:
     """What was given, by the names and types of the native part. What was not given is left to it."""
-    return {
-        _camel(name): os.fspath(value) if isinstance(value, os.PathLike) else value
-        for name, value in given.items()
-        if value is not None
-    }
+    return {_camel(name): _option(name, value) for name, value in given.items() if value is not None}
+
+
+def _option(name: str, value: object) -> object:
+    if name == "stall_timeout" and isinstance(value, bool):
+        return value
+    if name in (*_TIMES, "hold", "tenure"):
+        return milliseconds(value, f"`{name}`")
+    if name == "hand_over" and isinstance(value, Mapping):
+        return _options(value)
+    return os.fspath(value) if isinstance(value, os.PathLike) else value
 
 
 class RaftClient(State):
@@ -79,9 +103,9 @@ class RaftClient(State):
         username: str | None = None,
         password: str | None = None,
         password_file: StrPath | None = None,
-        ca: StrPath | None = None,
-        certificate: StrPath | None = None,
-        key: StrPath | None = None,
+        ca: Pem | None = None,
+        certificate: Pem | None = None,
+        key: Pem | None = None,
         client_id: str | None = None,
         keep_alive: float | None = None,
         mqtt_version: str | None = None,
@@ -92,8 +116,6 @@ class RaftClient(State):
         given = dict(locals())
         given = {name: value for name, value in given.items() if name not in ("self", "__class__")}
         given["broker"] = broker if isinstance(broker, str) else list(broker)
-        given["request_timeout"] = milliseconds(request_timeout)
-        given["keep_alive"] = milliseconds(keep_alive)
         self._given = _options(given)
 
     async def connect(self) -> None:
@@ -101,9 +123,10 @@ class RaftClient(State):
         way = bridge()
         self._handle = (await way.ask("connect", options=self._given))["handle"]
         self._way = way
+        hand_over_at_end()
 
     async def close(self) -> None:
-        """End the connection."""
+        """Give up its locks and elections, and end the connection."""
         way, handle = self._way, self._handle
         self._handle = None
         if way is not None and handle is not None:
@@ -157,7 +180,7 @@ class RaftNode(State):
         failover: float | None = None,
         election_timeout: float | None = None,
         heartbeat_interval: float | None = None,
-        hand_over: bool | None = None,
+        hand_over: bool | HandOver | None = None,
         autopilot: int | None = None,
         frame_version: int | None = None,
         witness: bool | None = None,
@@ -170,9 +193,9 @@ class RaftNode(State):
         username: str | None = None,
         password: str | None = None,
         password_file: StrPath | None = None,
-        ca: StrPath | None = None,
-        certificate: StrPath | None = None,
-        key: StrPath | None = None,
+        ca: Pem | None = None,
+        certificate: Pem | None = None,
+        key: Pem | None = None,
         client_id: str | None = None,
         keep_alive: float | None = None,
         mqtt_version: str | None = None,
@@ -191,16 +214,15 @@ class RaftNode(State):
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, `on_error` when it has stopped by itself, and `log` with each line that it logs. Without `on_error`
-        the event loop's exception handler is told.
+        the event loop's exception handler is told. One that is an `async def` runs as a task.
+
+        `ca`, `certificate` and `key` are the names of PEM files, or their content.
         """
         calls = ("self", "__class__", "calls", "on_leader", "on_follower", "on_error", "log")
         # Copied first: under a debugger Python 3.12 adds to `locals()` while it is read.
         given = dict(locals())
         given = {name: value for name, value in given.items() if name not in calls}
         given["broker"] = broker if isinstance(broker, str) else list(broker)
-        times = ("request_timeout", "failover", "election_timeout", "heartbeat_interval", "stall_timeout", "keep_alive")
-        for name in times:
-            given[name] = milliseconds(given[name])
         self._given = _options(given)
         self._given["log"] = log is not None
         self._stall_timeout = stall_timeout
@@ -211,6 +233,11 @@ class RaftNode(State):
             "error": on_error,
             "log": log,
         }
+        for name, call in self._calls.items():
+            if call is not None:
+                check_callable(call, name if name == "log" else f"on_{name}")
+        #: The callbacks that are coroutines, while they run.
+        self._calling: set[asyncio.Future[object]] = set()
         self._telling: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -256,14 +283,27 @@ class RaftNode(State):
         call = self._calls.get(event)
         if call is None:
             return
-        try:
-            call(*values)
-        except Exception as error:
+
+        def report(error: BaseException) -> None:
             context = {"message": f"the callback for {event!r} of a RaftNode failed", "exception": error}
             asyncio.get_running_loop().call_exception_handler(context)
 
+        def ended(task: asyncio.Future[object]) -> None:
+            self._calling.discard(task)
+            if not task.cancelled() and (error := task.exception()):
+                report(error)
+
+        try:
+            result = call(*values)
+        except Exception as error:
+            return report(error)
+        if inspect.iscoroutine(result):
+            task = asyncio.ensure_future(result)
+            self._calling.add(task)
+            task.add_done_callback(ended)
+
     async def stop(self) -> None:
-        """Hand the lead over if it has it, and stop."""
+        """Give up its locks and elections, hand the lead over if it has it, and stop."""
         if self._handle is None or self._way is None:
             return
         await self._way.ask("stop", on=self._handle)

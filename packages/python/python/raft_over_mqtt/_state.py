@@ -13,8 +13,9 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ._arguments import check_callable, milliseconds
 from ._bridge import Asked, Bridge, hiding_nothing
-from .errors import Closed, LeaseEnded, RaftError, error_of
+from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
 
 if TYPE_CHECKING:
     from ._native import Failure
@@ -98,11 +99,6 @@ Entries = list[Entry]
 Members = list[Member]
 
 
-def milliseconds(seconds: float | None) -> float | None:
-    """A time as the native part takes it."""
-    return None if seconds is None else seconds * 1_000
-
-
 def _range(keys: Data | Prefix) -> dict[str, Data]:
     return {"prefix": keys.prefix} if isinstance(keys, Prefix) else {"key": keys}
 
@@ -115,7 +111,6 @@ class Claim:
         self._way = way
         self._handle = claim["handle"]
         self._is_released = False
-        self._is_candidate = False
         #: The fencing token: it only ever grows from holder to holder.
         self.token = claim["token"]
 
@@ -141,9 +136,8 @@ class Claim:
         self._way.release(self._handle)
 
     def _will_release(self) -> None:
-        """Promises a release, so that a candidate that has to give way is not released by itself."""
-        if self._is_candidate:
-            self._way.engine.ask({"op": "willRelease", "on": self._handle})
+        """Promises a release, which a candidate that has to give way, and the end of its node, then wait for."""
+        self._way.engine.ask({"op": "willRelease", "on": self._handle})
 
 
 if sys.version_info >= (3, 11):
@@ -251,19 +245,16 @@ class Candidate:
         return self._campaign(patient=False)
 
     def _campaign(self, *, patient: bool) -> Claiming:
-        async def stand() -> Claim:
-            claim = await self._state._claim("campaign", **self._request, patient=patient)
-            claim._is_candidate = True
-            return claim
-
-        return Claiming(stand)
+        return Claiming(lambda: self._state._claim("campaign", **self._request, patient=patient))
 
     async def while_elected(self, work: Callable[[Claim], Awaitable[T]]) -> T:
         """Run `work` while it is the winner, as `while_elected` of a node."""
         return await while_held(lambda: self._campaign(patient=True), work)
 
-    async def set_unfit(self, why: str) -> None:
+    async def set_unfit(self, why: str | Exception) -> None:
         """Give way, and win no more until `set_fit`. Operators see the reason."""
+        if not isinstance(why, str | Exception):
+            raise OptionError(f"the reason is text, not a {type(why).__name__}; `set_fit()` declares it fit again")
         await self._way.ask("setUnfit", on=self._handle, why=str(why))
 
     async def set_fit(self) -> None:
@@ -410,8 +401,8 @@ class State:
     def watch(self, keys: Data | Prefix, *, since: int | None = None, current: bool = False) -> Watch:
         """Tell every change from the revision `since` on; without it, from when the watch has begun.
 
-        `await watch.begun()` waits for that: what is written before it may be missed. With `current` the watch tells
-        first what is there, as changes of kind `put`.
+        `await watch.begun()` waits for that: what is written before it may be missed. With `current` in place of
+        `since` the watch tells first what is there, as changes of kind `put`.
         """
         way, handle = self._running()
         # Outside of one it fails here, before there is a watch to close.
@@ -542,6 +533,7 @@ class State:
 
 async def while_held(claiming: Callable[[], Claiming], work: Callable[[Claim], Awaitable[T]]) -> T:
     """Do work while a claim is held, and begin anew after it was lost, until the work comes to its end."""
+    check_callable(work, "work")
     while True:
         block, done = claiming(), False
         try:

@@ -15,6 +15,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import functools
+import inspect
 import os
 import queue
 import sys
@@ -22,15 +23,17 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from . import _node, _state
+from ._arguments import check_plain_function
 from ._bridge import hand_over_at_end, hiding_nothing
 from ._node import ActiveNode, Status
 from ._state import Change, Data, Entries, Entry, Members, Prefix, Transacted, Written
 from .errors import Closed, LeaseEnded, RaftError
 
 T = TypeVar("T")
+P = ParamSpec("P")
 Of = TypeVar("Of", _node.RaftNode, _node.RaftClient)
 
 _lock = threading.Lock()
@@ -44,6 +47,18 @@ def _after_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_after_fork)
+
+
+def _with_options_of(
+    model: Callable[Concatenate[Any, P], None],
+) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
+    """Gives a constructor the parameters of another one, for type checkers, editors and `help`."""
+
+    def decorate(constructor: Callable[..., None]) -> Callable[Concatenate[Any, P], None]:
+        vars(constructor)["__signature__"] = inspect.signature(model)
+        return constructor
+
+    return decorate
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:
@@ -139,6 +154,7 @@ class Claim:
 
 def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T]) -> T:
     """Does work when a claim is held, and begins anew if it was lost meanwhile."""
+    check_plain_function(work, "work")
     while True:
         claim = claiming()
         claim._claim._will_release()
@@ -174,7 +190,7 @@ class Candidate:
         """Run `work` when it is the winner, and anew if it has lost or given way meanwhile."""
         return _while_held(lambda: _claim(self._candidate._campaign(patient=True))[0], work)
 
-    def set_unfit(self, why: str) -> None:
+    def set_unfit(self, why: str | Exception) -> None:
         """Give way, and win no more until `set_fit`. Operators see the reason."""
         _wait(self._candidate.set_unfit(why))
 
@@ -351,13 +367,15 @@ class _State(Generic[Of]):
 class RaftClient(_State[_node.RaftClient]):
     """A process that uses a cluster and is no node of it; the options are those of `raft_over_mqtt.RaftClient`."""
 
+    @_with_options_of(_node.RaftClient.__init__)
     def __init__(self, *args: Any, **options: Any) -> None:
         """Connect to the broker."""
         self._inner = _node.RaftClient(*args, **options)
         _wait(self._inner.connect(), self._inner.close)
+        hand_over_at_end()
 
     def close(self) -> None:
-        """End the connection."""
+        """Give up its locks and elections, and end the connection."""
         _end(self._inner.close())
 
     def __enter__(self) -> RaftClient:
@@ -405,11 +423,13 @@ class _Callbacks:
 class RaftNode(_State[_node.RaftNode]):
     """A node of a cluster; the options are those of `raft_over_mqtt.RaftNode`. Callbacks come on another thread."""
 
+    @_with_options_of(_node.RaftNode.__init__)
     def __init__(self, *args: Any, **options: Any) -> None:
         """Start it."""
         self._callbacks: _Callbacks | None = None
         for name in ("on_leader", "on_follower", "on_error", "log"):
             if options.get(name) is not None:
+                check_plain_function(options[name], name)
                 self._callbacks = self._callbacks or _Callbacks()
                 options[name] = self._callbacks.later(options[name])
         self._inner = _node.RaftNode(*args, **options)
@@ -419,7 +439,7 @@ class RaftNode(_State[_node.RaftNode]):
         hand_over_at_end()
 
     def stop(self) -> None:
-        """Hand the lead over if it has it, and stop."""
+        """Give up its locks and elections, hand the lead over if it has it, and stop."""
         _end(self._inner.stop())
         if self._callbacks is not None:
             self._callbacks.end()

@@ -59,6 +59,7 @@ impl Replica {
         if node.name == self.endpoint.name {
             return;
         }
+        self.refounding.on_claim(claim);
         match node.role.as_str() {
             // A status that one broker kept may be older than another broker's.
             "starting" if claim.is_online() && !retained => self.lobby.on_newcomer(&node.name),

@@ -7,4 +7,5 @@ mod founding;
 mod hellos;
 pub(super) mod name_probe;
 pub(super) mod precedence;
+pub(super) mod refounding;
 pub(super) mod retirement;

@@ -352,6 +352,11 @@ impl Replica {
         self.now >= own.max(since + least)
     }
 
+    /// This node leaves its cluster by itself: for that of `other`, or with its own name for a new one.
+    pub(super) fn retire_now(&mut self, other: Name) {
+        self.retirement.decided = Some((other, self.now));
+    }
+
     /// Whether the cluster has ended: nothing more of it is applied, and no node is let in.
     pub(crate) fn is_retiring(&self) -> bool {
         self.retirement.decided.is_some()

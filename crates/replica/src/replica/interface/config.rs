@@ -26,6 +26,8 @@ pub struct Config {
     pub cluster: Name,
     /// The nodes that form the cluster, if it is formed now.
     pub plan: Plan,
+    /// With [`Plan::Auto`]: a cluster that holds no keys and has lost its majority is given up for a new one.
+    pub refound: bool,
     /// The node's metric at start.
     pub metric: Metric,
     /// The node's tags.
@@ -80,6 +82,7 @@ impl Config {
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),
+            refound: false,
             autopilot: None,
             relinquish_timeout: Duration::from_secs(10),
             frame_version: VERSION,

@@ -208,7 +208,7 @@ impl Replica {
         })
     }
 
-    pub(super) fn is_leader_at(&self, now: Time) -> bool {
+    pub(crate) fn is_leader_at(&self, now: Time) -> bool {
         self.lease()
             .is_some_and(|lease| lease.from <= now && now < lease.until)
     }

@@ -1,0 +1,78 @@
+//! Removes the data directories that a program leaves behind if it draws a new id at each start.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// A directory is abandoned once so many others were made since it was last written.
+const SUCCESSORS: usize = 8;
+
+struct DataDir {
+    path: PathBuf,
+    made: SystemTime,
+    written: SystemTime,
+}
+
+impl DataDir {
+    /// `None` for anything but a node's directory.
+    fn read(path: PathBuf) -> Option<DataDir> {
+        let modified = |file: PathBuf| fs::metadata(file).ok()?.modified().ok();
+        let made = modified(path.join("identity"))?;
+        let files = fs::read_dir(&path).ok()?.flatten();
+        let written = files.filter_map(|file| modified(file.path())).max()?;
+        Some(DataDir {
+            path,
+            made,
+            written,
+        })
+    }
+}
+
+/// Removes the abandoned data directories in this folder that no process uses. What cannot be removed stays.
+pub(crate) fn remove(folder: &Path) {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let dirs: Vec<DataDir> = entries
+        .filter_map(|dir| DataDir::read(dir.path()))
+        .collect();
+    for dir in &dirs {
+        let successors = dirs.iter().filter(|other| other.made > dir.written);
+        if successors.count() >= SUCCESSORS
+            && let Ok(lock) = File::open(dir.path.join("LOCK"))
+            && lock.try_lock().is_ok()
+        {
+            let _ = fs::remove_dir_all(&dir.path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn only_what_many_have_followed_and_none_uses_is_removed() {
+        let folder = testkit::temp_dir();
+        let make = |name: &str, made: u64, written: u64| {
+            let dir = folder.path().join(name);
+            fs::create_dir(&dir).unwrap();
+            for (file, at) in [("identity", made), ("LOCK", written)] {
+                let at = SystemTime::UNIX_EPOCH + Duration::from_secs(at);
+                let file = File::create(dir.join(file)).unwrap();
+                file.set_modified(at).unwrap();
+            }
+            dir
+        };
+        let abandoned = make("abandoned", 1, 2);
+        let mut kept = vec![make("stopped", 1, 100), make("running", 1, 2)];
+        let lock = File::open(kept[1].join("LOCK")).unwrap();
+        lock.lock().unwrap();
+        kept.extend((10..18).map(|at| make(&format!("new-{at}"), at, at)));
+        kept.push(folder.path().join("foreign"));
+        fs::create_dir(folder.path().join("foreign")).unwrap();
+        remove(folder.path());
+        assert!(!abandoned.exists());
+        assert!(kept.iter().all(|dir| dir.exists()));
+    }
+}

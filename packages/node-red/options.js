@@ -1,0 +1,84 @@
+// The options of the node that this Node-RED is, from the fields of its configuration and the flow's own settings.
+
+const fs = require('node:fs');
+const path = require('node:path');
+
+/** @typedef {Partial<import('node-raft-over-mqtt').NodeOptions>} Options */
+
+/** @type {(message: string) => Error} */
+const wrong = (message) => Object.assign(new Error(message), { code: 'OPTION' });
+
+/** @type {(text?: string) => string[]} Of a text with commas. */
+const list = (text) =>
+  (text ?? '')
+    .split(',')
+    .map((word) => word.trim())
+    .filter(Boolean);
+
+/** @type {(options: object) => Options} A field that is left empty is left to the library. */
+const filled = (options) =>
+  Object.fromEntries(Object.entries(options).filter(([, value]) => value && value.length !== 0));
+
+/** @type {(options: Record<string, any>) => Options} Of what Node-RED gives to `tls.connect`. */
+function ofTls({ ca, cert, key, passphrase, ALPNProtocols }) {
+  return filled({ ca, certificate: cert, key, passphrase: key && passphrase, alpn: ALPNProtocols?.[0] });
+}
+
+/** @type {(RED: any, config: Record<string, any>) => Options} Of the `mqtt-broker` and `tls-config` that it names. */
+function ofFlow(RED, config) {
+  const [broker, tls] = ['mqtt', 'tls'].map((field) => {
+    const node = config[field] && RED.nodes.getNode(config[field]);
+    if (config[field] && (!node || node.valid === false))
+      throw wrong(`its ${field.toUpperCase()} settings cannot be used`);
+    return node;
+  });
+  const { username, password } = broker ? broker.options : {};
+  return {
+    // Not its client id, which only one connection may have.
+    ...(broker && { ...filled({ broker: broker.brokerurl, username, password }), ...ofTls(broker.options) }),
+    ...(tls && ofTls(tls.addTLSOptions({}))),
+  };
+}
+
+/** @type {(dir: string) => boolean} */
+const holdsNode = (dir) => fs.existsSync(path.join(dir, 'identity'));
+
+/**
+ * The data directory, below the user directory unless its path is absolute. Data that lies at the same path below the
+ * working directory is moved there.
+ * @type {(userDir: string, config: Record<string, any>, log: (line: string) => void) => string}
+ */
+function dataDir(userDir, config, log) {
+  const given = config.dataDir || path.join('raft-data', config.cluster || 'default');
+  const [dir, found] = [path.resolve(userDir, given), path.resolve(given)];
+  if (!config.dataDir || holdsNode(dir) || !holdsNode(found)) return dir;
+  try {
+    fs.mkdirSync(path.dirname(dir), { recursive: true });
+    fs.renameSync(found, dir);
+    log(`moved the data folder from ${found} to ${dir}`);
+    return dir;
+  } catch (error) {
+    log(`the data folder stays at ${found}, since it cannot be moved (${error.code}): move it to ${dir}`);
+    return found;
+  }
+}
+
+/** @type {(RED: any, node: any, config: Record<string, any>) => Options} */
+function optionsOf(RED, node, config) {
+  const userDir = RED.settings.userDir ?? '.';
+  const voters = list(config.voters);
+  const { clusterKey, username, password } = node.credentials ?? {};
+  const { ca, certificate, key } = config;
+  const options = {
+    ...ofFlow(RED, config),
+    ...filled({ broker: list(config.broker), username, password, ca, certificate, key }),
+    ...filled({ cluster: config.cluster, id: config.member }),
+    dataDir: dataDir(userDir, config, (line) => node.warn(line)),
+    ...(voters.length > 0 ? { voters } : { auto: true }),
+    ...(clusterKey ? { clusterKey } : { insecure: true }),
+  };
+  if (!options.broker) throw wrong('no broker: choose the MQTT settings of the flow, or give a URL');
+  return options;
+}
+
+module.exports = { optionsOf, wrong };
