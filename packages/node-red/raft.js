@@ -241,9 +241,11 @@ module.exports = (RED) => {
       return { grace, candidate: await cluster.raft.candidate(config.election ?? '', cluster.member, options) };
     })();
     // `stand` reports it.
-    made.catch((error) => {
-      failed = error;
-    });
+    made.catch(() => {});
+    const mayPass = (error) => {
+      if (['OPTION', 'REFUSED'].includes(error.code)) failed = error;
+      return !failed;
+    };
     const stand = async (begun) => {
       const { grace, candidate } = await made;
       await running(cluster, signal);
@@ -265,7 +267,7 @@ module.exports = (RED) => {
     };
     const begin = () => {
       tell(undefined);
-      standing = persist(this, signal, stand, (error) => !['OPTION', 'REFUSED'].includes(error.code));
+      standing = persist(this, signal, stand, mayPass);
     };
     waiting.add(begin);
     this.on('input', async (message, send, done) => {

@@ -54,6 +54,8 @@ pub(crate) fn hide(message: &str) -> String {
 
 /// What `serde` says of a value that does not fit, without that value.
 pub(crate) fn without_value(message: &str) -> String {
+    // The errors of Node.js begin with their status.
+    let message = message.trim_start_matches("InvalidArg, ");
     let found = ["invalid type: ", "invalid value: "].map(|start| message.strip_prefix(start));
     let found = found.into_iter().flatten().next();
     let Some((found, expected)) = found.and_then(|rest| rest.rsplit_once(", expected ")) else {
@@ -116,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_value_of_the_wrong_kind_is_not_repeated() {
-        let said = without_value("invalid type: integer `4711`, expected a string");
+        let said = without_value("InvalidArg, invalid type: integer `4711`, expected a string");
         assert_eq!(said, "expected a string, not this number");
         let said = without_value(r#"invalid type: string "a, expected b", expected f64"#);
         assert_eq!(said, "expected a number, not text");

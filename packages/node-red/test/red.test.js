@@ -306,7 +306,7 @@ test('a problem is logged once, and every node shows it', async (t) => {
   await until('it is logged', () => cluster.warnings.length > 0);
   await broker.start();
   await show(nodes, /waits for y/);
-  assert.equal(cluster.warnings.filter((line) => line.includes(broker.url)).length, 1);
+  assert.equal(cluster.warnings.filter((line) => line.includes('cannot reach the broker')).length, 1);
   assert.equal(wrong.errors.length, 1);
   assert.deepEqual(
     [...nodes, ...others].flatMap((node) => node.errors),
