@@ -214,6 +214,9 @@ impl Options {
         if let Some(name) = &self.alpn {
             mqtt = mqtt.alpn(name);
         }
+        if let Some(url) = &self.proxy {
+            mqtt = mqtt.proxy(url)?;
+        }
         if self.trust_broker == Some(true) {
             mqtt = mqtt.trust_broker()?;
         }
@@ -306,6 +309,11 @@ impl Options {
         let username = self.username.as_ref();
         options.credentials = username.map(|name| mqtt::Credentials::new(name, password));
         options.password_file = self.password_file.clone();
+        if let Some(url) = &self.proxy {
+            options.proxy = url
+                .parse()
+                .map_err(|error| Error::Mqtt(mqtt::OptionsError::Proxy(error)))?;
+        }
         if let Some(time) = self.keep_alive {
             options.keep_alive = time.0;
         }

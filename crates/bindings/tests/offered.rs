@@ -196,6 +196,7 @@ connection.rs keep_alive          keepAlive
 connection.rs failover            failover
 connection.rs version             mqttVersion
 connection.rs alpn                alpn
+connection.rs proxy               proxy
 connection.rs trust_broker        trustBroker
 connection.rs url                 - the caller has it
 presence.rs   active_nodes        nodes

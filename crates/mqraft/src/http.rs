@@ -109,7 +109,8 @@ impl HttpSettings {
 
 fn read_token(file: &Path) -> Result<Token, Failure> {
     let wrong = |why: String| Failure::usage(format!("the token file {}: {why}", file.display()));
-    let text = input::read_text(file).map_err(|error| wrong(error.to_string()))?;
+    let text = input::read_secret(file);
+    let text = text.map_err(|error| Failure::usage(format!("the token file: {error}")))?;
     if places::is_readable_by_all(file) {
         let file = file.display();
         tracing::warn!("every user of this machine can read {file}: chmod 600 {file}");

@@ -95,7 +95,9 @@ pub fn main() -> ExitCode {
 /// The parser's message. A tip of ours replaces the parser's own, which only go by spelling.
 fn refusal(words: &[String], said: &clap::Error) -> String {
     let text = exit::plain_words(&said.render().to_string());
-    match habits::tip(words, said) {
+    let is_key = raft_over_mqtt::input::holds_key(&text);
+    let of_key = is_key.then(|| "a key or certificate stands on the command line: name its file instead".to_owned());
+    match of_key.or_else(|| habits::tip(words, said)) {
         Some(tip) => format!(
             "{}\n\n  tip: {tip}",
             text.split("\n\n").next().unwrap_or_default()

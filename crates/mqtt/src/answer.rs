@@ -40,6 +40,19 @@ impl Answer {
         }
     }
 
+    /// The code of a CONNACK. Brokers mix up the versions, whose refusals have no code in common.
+    pub(crate) fn of_connack(code: u8) -> Self {
+        match code {
+            ..0x80 => Self::v311(code),
+            _ => Self::v5(code),
+        }
+    }
+
+    /// `None` for a success: outside CONNACK, every code below 0x80.
+    pub(crate) fn if_failure(self) -> Option<Self> {
+        (self.code >= 0x80).then_some(self)
+    }
+
     /// Adds the properties Reason String and Server Reference.
     pub(crate) fn with(self, reason: Option<String>, server: Option<String>) -> Self {
         let added = Added {
@@ -59,6 +72,44 @@ impl Answer {
     /// answers a publish so when one of several subscribers has just gone; the others get the message.
     pub fn is_mishap(&self) -> bool {
         matches!(self.code, 0x80 | 0x83) && !self.has_words()
+    }
+
+    /// Whether this client lacks the right.
+    pub fn is_forbidden(&self) -> bool {
+        self.code == 0x87
+    }
+
+    /// Whether the broker is busy, or a quota or a rate is exceeded: the same may be taken later.
+    pub fn is_throttled(&self) -> bool {
+        matches!(self.code, 0x88 | 0x89 | 0x91 | 0x93 | 0x96 | 0x97 | 0x9F)
+    }
+
+    /// Whether the packet is larger than the broker takes.
+    pub fn is_too_large(&self) -> bool {
+        self.code == 0x95
+    }
+
+    /// Whether the fault lies in the packet itself, so that the broker will never take it.
+    pub(crate) fn blames_content(&self) -> bool {
+        matches!(
+            self.code,
+            0x81 | 0x82 | 0x8F | 0x90 | 0x94 | 0x95 | 0x99 | 0x9A | 0x9B | 0x9E | 0xA1 | 0xA2
+        )
+    }
+
+    /// What an operator can do about the refusal of a message or a subscription.
+    pub fn remedy(&self) -> &'static str {
+        match self.code {
+            0x87 => "allow it in the broker's ACL",
+            0x8F | 0x90 => {
+                "check the broker's limits on the length, levels and characters of topics"
+            }
+            0x95 => "raise the broker's limit on messages (Mosquitto: message_size_limit)",
+            0x9A => "allow retained messages on the broker",
+            0xA2 => "allow subscriptions with wildcards on the broker",
+            _ if self.is_throttled() => "if this lasts, raise the broker's quotas",
+            _ => "check the broker's ACL, limits and log",
+        }
     }
 
     /// Whether the broker added anything to the code.
@@ -136,6 +187,7 @@ fn name_v5(code: u8) -> &'static str {
         0x8F => "topic filter invalid",
         0x90 => "topic name invalid",
         0x91 => "packet identifier in use",
+        0x92 => "packet identifier not found",
         0x93 => "receive maximum exceeded",
         0x94 => "topic alias invalid",
         0x95 => "packet too large",

@@ -24,6 +24,7 @@ use crate::negotiation::Negotiation;
 use crate::options::{Options, OptionsError, Qos};
 use crate::queue::{Queue, Refused};
 use crate::reason::DisconnectReason;
+use crate::repeats::IsCurrent;
 use crate::secrets::{Keeper, Secrets};
 use crate::session::{Attempt, Ended, OpenError, Session};
 
@@ -111,6 +112,7 @@ fn start(options: Options, setup: Setup) -> Result<(Publisher, Events), OptionsE
         link: Arc::clone(&link),
         in_background: false,
         after_answers: false,
+        repeat: None,
     };
     Ok((publisher, Events { link }))
 }
@@ -121,6 +123,7 @@ pub struct Publisher {
     link: Arc<Link>,
     in_background: bool,
     after_answers: bool,
+    repeat: Option<IsCurrent>,
 }
 
 impl fmt::Debug for Publisher {
@@ -148,6 +151,23 @@ impl Publisher {
     pub fn after_answers(&self) -> Publisher {
         Publisher {
             after_answers: true,
+            ..self.clone()
+        }
+    }
+
+    /// A handle whose retained QoS 1 messages are sent again, after growing pauses, while the broker refuses them or does
+    /// not answer. That ends with the session, with a newer retained message of any handle on the topic, and with a
+    /// refusal of the message itself, such as "packet too large". A [`Delivery`] tells of the first try.
+    ///
+    /// `is_current` is asked right before each copy, which is left out unless it says yes. Where other clients publish on
+    /// the topic too, it has to rule out that one of them has published since.
+    #[must_use]
+    pub fn repeating_while(
+        &self,
+        is_current: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Publisher {
+        Publisher {
+            repeat: Some(Arc::new(is_current)),
             ..self.clone()
         }
     }
@@ -252,7 +272,10 @@ impl Publisher {
         let (receipt, answer) = oneshot::channel();
         let (topic, qos) = (topic.into(), Qos::AtLeastOnce);
         self.send(topic, payload, qos, retain, properties, Some(receipt))?;
-        Ok(Delivery(answer))
+        Ok(Delivery {
+            answer,
+            refusal: None,
+        })
     }
 
     fn send(
@@ -301,6 +324,7 @@ impl Publisher {
             publish,
             receipt,
             after_answers: self.after_answers,
+            repeat: self.repeat.as_ref().filter(|_| retain).cloned(),
         };
         match self.queue().try_push(outgoing) {
             Ok(()) => Ok(()),
@@ -378,24 +402,48 @@ impl Publisher {
 
 /// A message on its way to the broker, see [`Publisher::publish_acknowledged`].
 #[derive(Debug)]
-pub struct Delivery(oneshot::Receiver<Option<Answer>>);
+pub struct Delivery {
+    answer: oneshot::Receiver<Option<Answer>>,
+    refusal: Option<Answer>,
+}
 
 impl Delivery {
     /// Waits for the broker's answer.
     ///
     /// # Errors
     /// See [`Publisher::publish_acknowledged`].
-    pub async fn done(self) -> Result<(), PublishError> {
-        self.0.await.map_or(Err(PublishError::Unanswered), outcome)
+    pub async fn done(mut self) -> Result<(), PublishError> {
+        self.wait().await
+    }
+
+    /// The same, for a caller that then asks for [`Delivery::refusal`].
+    ///
+    /// # Errors
+    /// See [`Publisher::publish_acknowledged`]. The answer is told once; afterwards there is none.
+    pub async fn wait(&mut self) -> Result<(), PublishError> {
+        if self.answer.is_terminated() {
+            return Err(PublishError::Unanswered);
+        }
+        let answer = (&mut self.answer).await;
+        self.refusal = answer.map_err(|_| PublishError::Unanswered)?;
+        outcome(self.refusal.clone())
     }
 
     /// The same if it is known by now; to be asked until then.
     pub fn answer(&mut self) -> Option<Result<(), PublishError>> {
-        match self.0.try_recv() {
-            Ok(answer) => Some(outcome(answer)),
+        match self.answer.try_recv() {
+            Ok(answer) => {
+                self.refusal.clone_from(&answer);
+                Some(outcome(answer))
+            }
             Err(oneshot::error::TryRecvError::Empty) => None,
             Err(oneshot::error::TryRecvError::Closed) => Some(Err(PublishError::Unanswered)),
         }
+    }
+
+    /// The broker's reason code, once an answer was told that is no success.
+    pub fn refusal(&self) -> Option<&Answer> {
+        self.refusal.as_ref()
     }
 }
 
@@ -490,7 +538,11 @@ impl Runner {
                     (None, self.contest.on_failed(error.reason))
                 }
             };
-            let retry_in = self.backoff.next(&reason);
+            let retry_in = match epoch {
+                // The broker let this session in, whatever ended it.
+                Some(_) => self.backoff.pause(false),
+                None => self.backoff.next(&reason),
+            };
             self.link.inbound.push_over(Event::Disconnected {
                 epoch,
                 reason,
@@ -645,11 +697,11 @@ impl Backoff {
     }
 
     fn next(&mut self, reason: &DisconnectReason) -> Duration {
-        let base = if reason.is_permanent() {
-            self.max
-        } else {
-            self.current
-        };
+        self.pause(reason.is_permanent())
+    }
+
+    fn pause(&mut self, is_longest: bool) -> Duration {
+        let base = if is_longest { self.max } else { self.current };
         self.current = (self.current * 2).min(self.max);
         base.mul_f64(0.5 + fastrand::f64() / 2.0)
     }

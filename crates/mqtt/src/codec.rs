@@ -1,7 +1,7 @@
 //! Both versions of MQTT behind one set of packets: those that a client at QoS 0 and 1 exchanges.
 //!
-//! The library's codecs do the bytes. What remains here is the union of the two versions and
-//! their reason codes in our words. Nothing from outside may panic here: the test below feeds
+//! The library's codecs do the bytes, but for the packets with reason codes (`acks`). What remains here is
+//! the union of the two versions. Nothing from outside may panic here: the test below feeds
 //! mutated packets.
 
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use rumqttc_v4::mqttbytes as m4;
 use rumqttc_v5::mqttbytes as m5;
 
+use crate::acks::{self, Ack};
 use crate::answer::Answer;
 use crate::options::{Qos, Will};
 use crate::reason::DisconnectReason;
@@ -52,7 +53,7 @@ pub(crate) struct Connect<'a> {
 }
 
 /// A publish on its way out.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Publish {
     pub(crate) topic: Arc<str>,
     pub(crate) payload: Bytes,
@@ -113,7 +114,8 @@ impl Properties {
 #[derive(Debug)]
 pub(crate) enum Received {
     ConnAck(Accepted),
-    Refused(Refusal),
+    /// A CONNACK that refuses.
+    Refused(Answer),
     Publish {
         topic: String,
         payload: Bytes,
@@ -136,7 +138,7 @@ pub(crate) enum Received {
         packet_id: u16,
     },
     PingResp,
-    Disconnect(Closing),
+    Disconnect(Answer),
 }
 
 /// What the broker allows us, from its CONNACK.
@@ -152,51 +154,14 @@ pub(crate) struct Accepted {
     pub(crate) keep_alive_secs: Option<u16>,
 }
 
-/// Why the broker refused CONNECT.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
-    pub(crate) kind: RefusalKind,
-    pub(crate) answer: Answer,
-}
-
-/// What a refusal of CONNECT is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RefusalKind {
-    Version,
-    ClientId,
-    Credentials,
-    NotAuthorised,
-    /// A will that is to be retained.
-    Retain,
-    /// A will at a higher QoS than the broker has.
-    Qos,
-    Other,
-}
-
-/// Why the broker sent DISCONNECT.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Closing {
-    TakenOver,
-    PacketTooLarge,
-    NotAuthorised(Answer),
-    Other(Answer),
-}
-
 impl Codec {
     /// Takes the next whole packet from the front of `buffer`, if it is all there.
     pub(crate) fn decode(
         &self,
         buffer: &mut BytesMut,
     ) -> Result<Option<Received>, DisconnectReason> {
-        if self.protocol == Protocol::V5 && is_v311_version_refusal(buffer) {
-            buffer.clear();
-            return Ok(Some(Received::Refused(Refusal {
-                kind: RefusalKind::Version,
-                answer: Answer::v311(1),
-            })));
-        }
-        if self.protocol == Protocol::V5 {
-            complete_disconnect(buffer);
+        if let Some(ack) = acks::take(buffer, self.protocol == Protocol::V5, self.max_incoming) {
+            return received_ack(ack).map(Some);
         }
         // The library says `InsufficientBytes` of a packet that has not all arrived, which stays in
         // the buffer, and of a whole packet too short for its fields, which is taken out.
@@ -384,14 +349,9 @@ fn write_whole<E: std::fmt::Display>(
     })
 }
 
-/// A broker of 3.1.1 only answers a CONNECT of version 5 in its own format, which is no MQTT 5
-/// packet: CONNACK, two bytes, return code 1.
-fn is_v311_version_refusal(buffer: &BytesMut) -> bool {
-    matches!(buffer[..], [0x20, 0x02, _, 0x01, ..])
-}
-
 /// A DISCONNECT may end after its reason code, and means the same as with an empty list of properties
 /// [MQTT-3.14.2.2.1], which the library does not expect.
+#[cfg(feature = "broker")]
 pub(crate) fn complete_disconnect(buffer: &mut BytesMut) {
     if matches!(buffer[..], [0xE0, 0x01, _, ..]) {
         let rest = buffer.split_off(3);
@@ -445,9 +405,20 @@ fn connect_v311(connect: &Connect<'_>) -> v311::Packet {
     v311::Packet::Connect(packet)
 }
 
+fn received_ack(ack: Ack) -> Result<Received, DisconnectReason> {
+    Ok(match ack {
+        Ack::NotConnected(answer) => Received::Refused(answer),
+        Ack::Published(packet_id, refused) => Received::PubAck { packet_id, refused },
+        Ack::Subscribed(packet_id, refused) => Received::SubAck { packet_id, refused },
+        Ack::Unsubscribed(packet_id) => Received::UnsubAck { packet_id },
+        Ack::Disconnect(answer) => Received::Disconnect(answer),
+        Ack::Malformed => return Err(protocol_error("an answer that is too short")),
+    })
+}
+
 fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
     Ok(match packet {
-        v5::Packet::ConnAck(connack) => connack_v5(connack),
+        v5::Packet::ConnAck(connack) => Received::ConnAck(accepted_v5(connack.properties.as_ref())),
         v5::Packet::Publish(publish) => Received::Publish {
             packet_id: packet_id(publish.qos, publish.pkid)?,
             topic: topic(&publish.topic)?,
@@ -455,173 +426,39 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
             retain: publish.retain,
             properties: Properties::of_v5(publish.properties),
         },
-        v5::Packet::PubAck(ack) => Received::PubAck {
-            packet_id: ack.pkid,
-            refused: match ack.reason {
-                v5::PubAckReason::Success | v5::PubAckReason::NoMatchingSubscribers => None,
-                reason => {
-                    let said = ack.properties.and_then(|said| said.reason_string);
-                    Some(Answer::v5(reason as u8).with(said, None))
-                }
-            },
-        },
-        v5::Packet::SubAck(ack) => {
-            let said = ack.properties.and_then(|said| said.reason_string);
-            let refused = ack.return_codes.into_iter().map(subscribe_code);
-            Received::SubAck {
-                packet_id: ack.pkid,
-                refused: refused
-                    .map(|code| Some(Answer::v5(code?).with(said.clone(), None)))
-                    .collect(),
-            }
-        }
-        v5::Packet::UnsubAck(ack) => Received::UnsubAck {
-            packet_id: ack.pkid,
-        },
         v5::Packet::PingResp => Received::PingResp,
-        v5::Packet::Disconnect(disconnect) => {
-            let (text, server) = match disconnect.properties {
-                Some(said) => (said.reason_string, said.server_reference),
-                None => (None, None),
-            };
-            let answer = Answer::v5(disconnect.reason_code as u8).with(text, server);
-            Received::Disconnect(match disconnect.reason_code {
-                v5::DisconnectReasonCode::SessionTakenOver => Closing::TakenOver,
-                v5::DisconnectReasonCode::PacketTooLarge => Closing::PacketTooLarge,
-                v5::DisconnectReasonCode::NotAuthorized => Closing::NotAuthorised(answer),
-                _ => Closing::Other(answer),
-            })
-        }
         other => return Err(unexpected(&other.packet_type())),
     })
 }
 
-fn connack_v5(connack: v5::ConnAck) -> Received {
-    let v5::ConnAck {
-        code, properties, ..
-    } = connack;
-    let Some((code, kind)) = connect_code(code) else {
-        let properties = properties.as_ref();
-        return Received::ConnAck(Accepted {
-            // Zero is a protocol error; one at a time is the careful reading of it.
-            receive_maximum: properties
-                .and_then(|properties| properties.receive_max)
-                .unwrap_or(u16::MAX)
-                .max(1),
-            max_packet: properties
-                .and_then(|properties| properties.max_packet_size)
-                .map(|size| size as usize),
-            max_qos: match properties.and_then(|properties| properties.max_qos) {
-                Some(0) => Qos::AtMostOnce,
-                _ => Qos::AtLeastOnce,
-            },
-            retains: properties.and_then(|properties| properties.retain_available) != Some(0),
-            keep_alive_secs: properties.and_then(|properties| properties.server_keep_alive),
-        });
-    };
-    let (text, server) = match properties {
-        Some(said) => (said.reason_string, said.server_reference),
-        None => (None, None),
-    };
-    let answer = Answer::v5(code).with(text, server);
-    Received::Refused(Refusal { kind, answer })
-}
-
-/// The reason code of a refusal as it stood in CONNACK, and what it is about; `None` for success. The
-/// library gives no numbers.
-fn connect_code(code: v5::ConnectReturnCode) -> Option<(u8, RefusalKind)> {
-    use RefusalKind::{ClientId, Credentials, NotAuthorised, Other, Version};
-    use v5::ConnectReturnCode as Code;
-    Some(match code {
-        Code::Success => return None,
-        Code::MalformedPacket => (0x81, Other),
-        Code::ProtocolError => (0x82, Other),
-        Code::ImplementationSpecificError => (0x83, Other),
-        Code::RefusedProtocolVersion | Code::UnsupportedProtocolVersion => (0x84, Version),
-        Code::BadClientId | Code::ClientIdentifierNotValid => (0x85, ClientId),
-        Code::BadUserNamePassword => (0x86, Credentials),
-        Code::NotAuthorized => (0x87, NotAuthorised),
-        Code::ServiceUnavailable | Code::ServerUnavailable => (0x88, Other),
-        Code::ServerBusy => (0x89, Other),
-        Code::Banned => (0x8A, NotAuthorised),
-        Code::BadAuthenticationMethod => (0x8C, Credentials),
-        Code::TopicNameInvalid => (0x90, Other),
-        Code::PacketTooLarge => (0x95, Other),
-        Code::QuotaExceeded => (0x97, Other),
-        Code::PayloadFormatInvalid => (0x99, Other),
-        Code::RetainNotSupported => (0x9A, RefusalKind::Retain),
-        Code::QoSNotSupported => (0x9B, RefusalKind::Qos),
-        Code::UseAnotherServer => (0x9C, Other),
-        Code::ServerMoved => (0x9D, Other),
-        Code::ConnectionRateExceeded => (0x9F, Other),
-        Code::UnspecifiedError => (0x80, Other),
-    })
-}
-
-/// The reason code of a refused filter; `None` if it was granted.
-fn subscribe_code(code: v5::SubscribeReasonCode) -> Option<u8> {
-    use v5::SubscribeReasonCode as Code;
-    Some(match code {
-        Code::Success(_) => return None,
-        Code::Failure | Code::Unspecified => 0x80,
-        Code::ImplementationSpecific => 0x83,
-        Code::NotAuthorized => 0x87,
-        Code::TopicFilterInvalid => 0x8F,
-        Code::PkidInUse => 0x91,
-        Code::QuotaExceeded => 0x97,
-        Code::SharedSubscriptionsNotSupported => 0x9E,
-        Code::SubscriptionIdNotSupported => 0xA1,
-        Code::WildcardSubscriptionsNotSupported => 0xA2,
-    })
+fn accepted_v5(properties: Option<&v5::ConnAckProperties>) -> Accepted {
+    Accepted {
+        // Zero is a protocol error; one at a time is the careful reading of it.
+        receive_maximum: properties
+            .and_then(|properties| properties.receive_max)
+            .unwrap_or(u16::MAX)
+            .max(1),
+        max_packet: properties
+            .and_then(|properties| properties.max_packet_size)
+            .map(|size| size as usize),
+        max_qos: match properties.and_then(|properties| properties.max_qos) {
+            Some(0) => Qos::AtMostOnce,
+            _ => Qos::AtLeastOnce,
+        },
+        retains: properties.and_then(|properties| properties.retain_available) != Some(0),
+        keep_alive_secs: properties.and_then(|properties| properties.server_keep_alive),
+    }
 }
 
 fn received_v311(packet: v311::Packet) -> Result<Received, DisconnectReason> {
-    use v311::ConnectReturnCode as Code;
     Ok(match packet {
-        v311::Packet::ConnAck(connack) => {
-            let kind = match connack.code {
-                Code::Success => {
-                    return Ok(Received::ConnAck(Accepted {
-                        receive_maximum: u16::MAX,
-                        max_packet: None,
-                        max_qos: Qos::AtLeastOnce,
-                        retains: true,
-                        keep_alive_secs: None,
-                    }));
-                }
-                Code::RefusedProtocolVersion => RefusalKind::Version,
-                Code::BadClientId => RefusalKind::ClientId,
-                Code::BadUserNamePassword => RefusalKind::Credentials,
-                Code::NotAuthorized => RefusalKind::NotAuthorised,
-                Code::ServiceUnavailable => RefusalKind::Other,
-            };
-            let answer = Answer::v311(connack.code as u8);
-            Received::Refused(Refusal { kind, answer })
-        }
+        v311::Packet::ConnAck(_) => Received::ConnAck(accepted_v5(None)),
         v311::Packet::Publish(publish) => Received::Publish {
             packet_id: packet_id(publish.qos, publish.pkid)?,
             topic: topic(&publish.topic)?,
             payload: publish.payload,
             retain: publish.retain,
             properties: Properties::default(),
-        },
-        v311::Packet::PubAck(ack) => Received::PubAck {
-            packet_id: ack.pkid,
-            refused: None,
-        },
-        v311::Packet::SubAck(ack) => Received::SubAck {
-            packet_id: ack.pkid,
-            refused: ack
-                .return_codes
-                .iter()
-                .map(|code| match code {
-                    v311::SubscribeReasonCode::Success(_) => None,
-                    v311::SubscribeReasonCode::Failure => Some(Answer::v311(0x80)),
-                })
-                .collect(),
-        },
-        v311::Packet::UnsubAck(ack) => Received::UnsubAck {
-            packet_id: ack.pkid,
         },
         v311::Packet::PingResp => Received::PingResp,
         other => return Err(unexpected(&other.packet_type())),
@@ -802,13 +639,7 @@ mod tests {
     fn a_311_broker_refusing_version_5_is_understood() {
         let mut bytes = BytesMut::from(&[0x20, 2, 0, 1][..]);
         let packet = codec(Protocol::V5).decode(&mut bytes).unwrap();
-        assert_matches!(
-            packet,
-            Some(Received::Refused(Refusal {
-                kind: RefusalKind::Version,
-                ..
-            }))
-        );
+        assert_matches!(packet, Some(Received::Refused(answer)) if answer.code() == 1);
     }
 
     /// Mosquitto 2.0 says goodbye like this, and was told not to speak MQTT as it should.
@@ -817,7 +648,7 @@ mod tests {
         let mut bytes = BytesMut::from(&[0xE0, 1, 0x8E, 0xD0, 0][..]);
         let codec = codec(Protocol::V5);
         let goodbye = codec.decode(&mut bytes).unwrap();
-        assert_matches!(goodbye, Some(Received::Disconnect(Closing::TakenOver)));
+        assert_matches!(goodbye, Some(Received::Disconnect(answer)) if answer.code() == 0x8E);
         let next = codec.decode(&mut bytes).unwrap();
         assert_matches!(next, Some(Received::PingResp));
         let mut half = BytesMut::from(&[0xE0, 1][..]);

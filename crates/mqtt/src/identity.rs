@@ -16,8 +16,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::addresses::{Avoided, resolve};
+use crate::addresses::Avoided;
 use crate::options::Options;
+use crate::reason::DisconnectReason;
+use crate::route::Route;
 use crate::stream::{ByteStream, dial};
 use crate::tls;
 
@@ -56,17 +58,35 @@ async fn refusal(options: &Options, named: bool) -> Option<u8> {
         true => Some(tls::client_config(&options.tls, options.effective_alpn()).ok()?),
         false => None,
     };
-    let asking = async {
-        let avoided = Avoided::default();
-        let addresses = resolve(&options.broker, &avoided).await.ok()?;
-        let connected_at = std::sync::OnceLock::new();
-        let (_, mut stream) = dial(options, tls.as_ref(), addresses, &connected_at)
-            .await
-            .ok()?;
-        ask(&mut *stream, named).await
-    };
     let patience = PATIENCE.min(options.connect_timeout);
-    timeout(patience, asking).await.ok()?
+    loop {
+        let route = Route::of(options);
+        let asking = async {
+            let addresses = route.resolve(&Avoided::default()).await?;
+            let connected_at = std::sync::OnceLock::new();
+            let dialing = dial(
+                options,
+                route.proxy(),
+                tls.as_ref(),
+                addresses,
+                &connected_at,
+            );
+            let (_, mut stream) = dialing.await?;
+            Ok(ask(&mut *stream, named).await)
+        };
+        let late = DisconnectReason::ConnectTimeout {
+            timeout: patience,
+            doing: "connecting",
+        };
+        match timeout(patience, asking).await.unwrap_or(Err(late)) {
+            Ok(answer) => return answer,
+            Err(reason) => {
+                if route.proxy().is_none() || route.on_failed(reason).await.is_some() {
+                    return None;
+                }
+            }
+        }
+    }
 }
 
 async fn ask(stream: &mut dyn ByteStream, named: bool) -> Option<u8> {

@@ -10,12 +10,14 @@
 //! | a password | [`read_password`] | that, and the line end after it |
 //! | a value, a list | [`value`], [`words`], [`urls`] | spaces and quotes around it |
 //!
-//! No error repeats what was read: it may be a secret.
+//! No error repeats what was read: it may be a secret. Nor does one repeat a secret that was given in place of its path.
 
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+
+pub use crate::redact::{holds_key, redact};
 
 /// The longest file that is read as text, in bytes: many times the largest bundle of authorities, and
 /// a bound for a path that leads to a device.
@@ -36,6 +38,16 @@ pub enum InputError {
         /// What the system said.
         source: io::Error,
     },
+    /// A key or certificate stands where the path of its file is expected.
+    #[error(
+        "the content of a file was given in place of its path: save it in a file, and name that"
+    )]
+    Content,
+    /// The file of a password or token does not exist, and its name may be the secret itself.
+    #[error(
+        "there is no such file in the working directory; check the path (it is not shown, since it may be the secret itself, which belongs into the file)"
+    )]
+    NoSecretFile,
     /// It is longer than any such file.
     #[error("cannot read {}: it is longer than {} MiB; check the path", path.display(), MAX_FILE >> 20)]
     TooLarge {
@@ -136,11 +148,41 @@ pub fn read_text(path: &Path) -> Result<String, InputError> {
     Ok(text.into_owned())
 }
 
-/// A file's PEM sections, each line as the format wants it.
+/// The text of a file that holds a password or a token.
+///
+/// # Errors
+/// As [`read_text`], but a missing file is named only if its name is evidently a path.
+pub fn read_secret(path: &Path) -> Result<String, InputError> {
+    let is_path = || path.is_absolute() || path.parent().is_some_and(Path::is_dir);
+    read_text(path).map_err(|error| match error {
+        InputError::Unreadable { .. } if path.symlink_metadata().is_err() && !is_path() => {
+            InputError::NoSecretFile
+        }
+        error => error,
+    })
+}
+
+/// Whether this is no path, but PEM itself.
+pub fn is_pem(path: &Path) -> bool {
+    path.to_string_lossy().contains("-----BEGIN ")
+}
+
+/// A path as messages show it: PEM that stands in its place is not repeated.
+pub(crate) fn shown(path: &Path) -> PathBuf {
+    match is_pem(path) {
+        true => "the given PEM text".into(),
+        false => redact(&path.to_string_lossy()).into_owned().into(),
+    }
+}
+
+/// A file's PEM sections, each line as the format wants it. In place of the path the PEM text itself may be given.
 ///
 /// # Errors
 /// When the file cannot be read, or is binary. Whether it holds sections is not looked at here.
 pub fn read_pem(path: &Path) -> Result<String, InputError> {
+    if is_pem(path) {
+        return Ok(pem(path.as_os_str().as_encoded_bytes()));
+    }
     match &read(path)?[..] {
         // A sequence with a long length, as every certificate is.
         [0x30, 0x80..=0xff, ..] => Err(InputError::Der {
@@ -156,7 +198,7 @@ pub fn read_pem(path: &Path) -> Result<String, InputError> {
 /// # Errors
 /// [`InputError`] names the file, what is wrong with it and what to do.
 pub fn read_password(path: &Path) -> Result<String, InputError> {
-    let text = read_text(path)?;
+    let text = read_secret(path)?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -166,7 +208,10 @@ fn read(path: &Path) -> Result<Vec<u8>, InputError> {
         source,
     };
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(unreadable)?;
+    let file = File::open(path).map_err(|error| match holds_key(&path.to_string_lossy()) {
+        true => InputError::Content,
+        false => unreadable(error),
+    })?;
     let mut file = file.take(MAX_FILE + 1);
     file.read_to_end(&mut bytes).map_err(unreadable)?;
     match bytes.len() as u64 > MAX_FILE {

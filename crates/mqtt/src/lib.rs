@@ -45,6 +45,7 @@
 
 #![forbid(unsafe_code)]
 
+mod acks;
 mod addresses;
 mod answer;
 #[cfg(feature = "broker")]
@@ -63,8 +64,12 @@ mod link;
 mod negotiation;
 mod options;
 mod oversize;
+mod proxy;
 mod queue;
 mod reason;
+mod redact;
+mod repeats;
+mod route;
 mod secrets;
 mod session;
 mod stream;
@@ -84,6 +89,7 @@ pub use identity::takes_username_as_client_id;
 pub use limit::LimitSource;
 pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter};
 pub use options::{MIN_PROGRESS_TIMEOUT, Options, OptionsError, Qos, Version, VersionError, Will};
+pub use proxy::{Proxy, ProxyError, ProxyUrl};
 pub use reason::DisconnectReason;
 /// Whether a topic, the first argument, matches a filter. No topic that begins with `$` does.
 pub use rumqttc_v5::mqttbytes::matches as topic_matches;

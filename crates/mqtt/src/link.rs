@@ -15,6 +15,7 @@ use crate::limit::LimitSource;
 use crate::options::{Options, Qos, Will};
 use crate::queue::{Queue, Refused, Weight};
 use crate::reason::DisconnectReason;
+use crate::repeats::IsCurrent;
 use crate::subscriptions::Subscriptions;
 
 /// What an event or a publish costs beside its bytes.
@@ -188,6 +189,11 @@ impl Link {
             Event::Subscribed { filter } | Event::SubscribeRefused { filter, .. } => {
                 self.encoding.decode(filter);
             }
+            Event::PublishRefused { topic, .. } => {
+                let mut decoded = topic.to_string();
+                self.encoding.decode(&mut decoded);
+                *topic = decoded.into();
+            }
             _ => {}
         }
         event
@@ -211,6 +217,8 @@ pub(crate) struct Outgoing {
     pub(crate) receipt: Option<Receipt>,
     /// It waits until no other is under way.
     pub(crate) after_answers: bool,
+    /// If it is retained, it is sent again until the broker takes it.
+    pub(crate) repeat: Option<IsCurrent>,
 }
 
 /// What the broker answered to a QoS 1 publish: nothing, or why it did not take it.

@@ -56,6 +56,20 @@ pub(crate) enum Objection {
     Silent,
 }
 
+impl Objection {
+    /// That of a CONNACK with this code.
+    pub(crate) fn of_refusal(code: u8) -> Self {
+        match code {
+            1 | 0x84 => Self::Version,
+            0x9A => Self::Retain,
+            0x9B => Self::Qos,
+            // Malformed packet, protocol error: it does not say what it dislikes.
+            0x81 | 0x82 => Self::HungUp,
+            _ => Self::None,
+        }
+    }
+}
+
 pub(crate) struct Negotiation {
     version: Version,
     next: Features,

@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::input::InputError;
+use crate::proxy::{Proxy, ProxyError};
 use crate::reason::DisconnectReason;
 use crate::tls::{TlsError, TlsFiles};
 use crate::url::{BrokerUrl, Credentials, Scheme, UrlError};
@@ -93,6 +96,11 @@ pub struct Options {
     /// The application protocol to name in the TLS handshake (ALPN), for a port that serves several.
     /// `None`, the default, means none, and on port 443 of AWS IoT Core the one that it asks for.
     pub alpn: Option<String>,
+    /// The HTTP proxy on the way. Default: [`Proxy::Environment`].
+    pub proxy: Proxy,
+    /// The proxy of the environment has failed, and the broker answers without it. Shared by all copies, so that a
+    /// process finds it out once.
+    pub(crate) bypasses_proxy: Arc<AtomicBool>,
     /// Default: [`Version::Auto`].
     pub version: Version,
     /// The keep alive promised to the broker, in whole seconds rounded up; 1 s to 65,535 s.
@@ -155,6 +163,9 @@ pub enum OptionsError {
     /// The broker's URL.
     #[error(transparent)]
     Url(#[from] UrlError),
+    /// The proxy's URL.
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
     /// One of the TLS files.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -189,6 +200,8 @@ impl Options {
             password_file: None,
             tls: TlsFiles::default(),
             alpn: None,
+            proxy: Proxy::Environment,
+            bypasses_proxy: Arc::default(),
             version: Version::Auto,
             keep_alive: Duration::from_secs(5),
             progress_timeout: None,
@@ -214,6 +227,12 @@ impl Options {
     /// [`Options::progress_timeout`] with its default worked out.
     pub fn effective_progress_timeout(&self) -> Duration {
         self.progress_timeout.unwrap_or(self.keep_alive)
+    }
+
+    /// Whether no byte leaves this machine: the broker is on it, and so is the proxy if there is one.
+    pub fn is_loopback(&self) -> bool {
+        let is_far = matches!(&self.proxy, Proxy::Through(url) if !url.address().is_loopback());
+        self.broker.is_loopback() && !is_far
     }
 
     pub(crate) fn effective_credentials(&self) -> Option<&Credentials> {

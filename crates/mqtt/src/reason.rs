@@ -58,6 +58,27 @@ pub enum DisconnectReason {
         /// What it said.
         detail: String,
     },
+    /// The broker will not take this CONNECT, whoever sends it, or has moved for good.
+    #[error(
+        "the broker refused the connection: {answer}; {}",
+        connect_remedy(answer)
+    )]
+    Refused {
+        /// What it said.
+        answer: Answer,
+    },
+    /// No tunnel through the HTTP proxy.
+    #[error("cannot reach the broker at {broker} through the proxy {proxy}: {detail}")]
+    Proxy {
+        /// The proxy's URL, without user and password.
+        proxy: String,
+        /// The broker's host and port.
+        broker: String,
+        /// What went wrong, and what to check.
+        detail: String,
+        /// The proxy will not do it until it is configured otherwise.
+        is_refusal: bool,
+    },
     /// TLS failed.
     #[error("{0}")]
     Tls(TlsFault),
@@ -143,7 +164,7 @@ pub enum DisconnectReason {
         needed: usize,
     },
     /// A packet exceeds what we or the broker accept.
-    #[error("a packet of {size} bytes exceeds the limit of {max}")]
+    #[error("{}", too_large(*size, *max))]
     PacketTooLarge {
         /// The packet's size; 0 if the broker did not tell.
         size: usize,
@@ -155,6 +176,21 @@ pub enum DisconnectReason {
 /// What to check when the broker hangs up in place of an answer to SUBSCRIBE.
 const AT_SUBSCRIBE: &str = "it was asked for subscriptions, and its access list may forbid one; \
                             `mqraft doctor` finds out which";
+
+fn too_large(size: usize, max: usize) -> String {
+    match size {
+        0 => format!("the broker closed the connection: {}", Answer::v5(0x95)),
+        _ => format!("a packet of {size} bytes exceeds the limit of {max}"),
+    }
+}
+
+fn connect_remedy(answer: &Answer) -> &'static str {
+    match answer.code() {
+        0x90 => "check the broker's limits on topics, for that of the Last Will",
+        0x9D => "use the broker's new address",
+        _ => "the broker's log may say more",
+    }
+}
 
 /// The broker's words in the place of ours, and the same advice.
 fn explained(refusal: &DisconnectReason, answer: &Answer) -> String {
@@ -170,13 +206,62 @@ fn explained(refusal: &DisconnectReason, answer: &Answer) -> String {
             "{refused} client id {client_id:?}: {answer}; check the broker's rules for client ids"
         ),
         DisconnectReason::SubscribeRefused { filter } => {
-            format!("{refused} subscription to {filter:?}: {answer}; allow it in the broker's ACL")
+            format!(
+                "{refused} subscription to {filter:?}: {answer}; {}",
+                answer.remedy()
+            )
         }
+        DisconnectReason::ClosedByBroker { .. } if answer.is_forbidden() => format!(
+            "{refusal}; its ACL forbids a message or a subscription, which `mqraft doctor` finds out, or the login has expired"
+        ),
+        DisconnectReason::ClosedByBroker { .. } => format!("{refusal}; {}", answer.remedy()),
         other => format!("{other}: {answer}"),
     }
 }
 
 impl DisconnectReason {
+    /// The broker's answer to a CONNECT of this version and client id.
+    pub(crate) fn of_refusal(answer: Answer, version: &'static str, client_id: &str) -> Self {
+        match answer.code() {
+            1 | 0x84 => Self::UnsupportedVersion { version },
+            2 | 0x85 => {
+                let client_id = client_id.to_owned();
+                Self::IdentifierRejected { client_id }.with_answer(answer)
+            }
+            4 | 0x86 | 0x8C => Self::BadCredentials.with_answer(answer),
+            5 | 0x87 | 0x8A => Self::NotAuthorised.with_answer(answer),
+            code if code == 0x9D || answer.blames_content() => Self::Refused { answer },
+            _ => Self::Unavailable {
+                detail: answer.to_string(),
+            },
+        }
+    }
+
+    /// The broker's DISCONNECT, in a session whose packets have up to `max` bytes. It ends this session and says nothing of
+    /// the next: "not authorized" is also how brokers end a session whose token has expired.
+    pub(crate) fn of_disconnect(answer: Answer, max: usize) -> Self {
+        let closed = Self::ClosedByBroker {
+            detail: Some(answer.to_string()),
+        };
+        match answer.code() {
+            0x8E => Self::TakenOver,
+            0x95 => Self::PacketTooLarge { size: 0, max },
+            0x81 | 0x82 => closed,
+            _ if answer.is_forbidden() || answer.blames_content() => closed.with_answer(answer),
+            _ => closed,
+        }
+    }
+
+    /// The broker's answer, if it ended the session for a message or a subscription that it forbids or cannot take.
+    pub fn objection(&self) -> Option<&Answer> {
+        match self {
+            Self::Explained { refusal, answer } => {
+                matches!(**refusal, Self::ClosedByBroker { .. }).then_some(answer)
+            }
+            _ => None,
+        }
+    }
+
     /// A refusal with what the broker said of it, where that is more than the refusal itself tells.
     pub(crate) fn with_answer(self, answer: Answer) -> Self {
         let usual: &[u8] = match self {
@@ -240,26 +325,29 @@ impl DisconnectReason {
         matches!(self, Self::TakenOver | Self::Contested | Self::HangsUp)
     }
 
-    /// Whether this is a fault of configuration that no retry will mend. The session retries all
-    /// the same, at its slowest pace, since the fault may be mended on the broker.
+    /// Whether this is a fault of configuration that no retry will mend: the connection itself is refused. What a broker
+    /// says once it has let this client in never is. The session retries all the same, at its slowest pace, since the
+    /// fault may be mended on the broker.
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Explained { refusal, .. } => refusal.is_permanent(),
             // The clock of a machine without a battery is right some time after boot.
             Self::Tls(TlsFault::NotYetValid) => false,
+            Self::Proxy { is_refusal, .. } => *is_refusal,
             Self::NotAuthorised
+            | Self::Refused { .. }
             | Self::BadCredentials
             | Self::IdentifierRejected { .. }
             | Self::UnsupportedVersion { .. }
             | Self::Tls(_)
             | Self::WebSocket { .. }
             | Self::Protocol { .. }
-            | Self::SubscribeRefused { .. }
             | Self::PacketLimit { .. }
             | Self::InvalidSetup { .. } => true,
             Self::Unreachable { .. }
             | Self::Broken { .. }
             | Self::Unavailable { .. }
+            | Self::SubscribeRefused { .. }
             | Self::Stalled { .. }
             | Self::ConnectTimeout { .. }
             | Self::ClosedByBroker { .. }

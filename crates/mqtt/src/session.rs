@@ -26,12 +26,9 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::addresses::{Avoided, resolve};
+use crate::addresses::Avoided;
 use crate::answer::Answer;
-use crate::codec::{
-    Accepted, Closing, Codec, Connect, Properties, Protocol, Publish, Received, Refusal,
-    RefusalKind,
-};
+use crate::codec::{Accepted, Codec, Connect, Properties, Protocol, Publish, Received};
 use crate::limit::PacketLimit;
 use crate::link::{Event, Incoming, Link, Outgoing, Receipt, SessionEpoch, SessionSetup, Stop};
 use crate::negotiation::{Features, Objection};
@@ -39,6 +36,8 @@ use crate::options::{Options, Qos};
 use crate::oversize::{Head, Oversize};
 use crate::queue::Queue;
 use crate::reason::DisconnectReason;
+use crate::repeats::{Repeats, Serial};
+use crate::route::Route;
 use crate::secrets::Secrets;
 use crate::stream::{ByteStream, dial};
 use crate::subscriptions::{Ask, Asked, MAX_FILTERS};
@@ -112,18 +111,38 @@ pub(crate) struct Attempt<'a> {
 impl Attempt<'_> {
     /// Connects and subscribes.
     pub(crate) async fn open(&self, setup: &SessionSetup) -> Result<Session, OpenError> {
-        let mut progress = Opening {
-            doing: "connecting",
-            address: None,
-            limit: self.patience,
-        };
-        let addresses = self.look_up().await?;
-        let result = self.open_in_time(setup, addresses, &mut progress).await;
+        setup.validate()?;
+        loop {
+            let route = Route::of(self.options);
+            let mut progress = Opening {
+                doing: "connecting",
+                address: None,
+                limit: self.patience,
+            };
+            match self.open_by(&route, setup, &mut progress).await {
+                Err(error) if progress.address.is_none() => {
+                    if let Some(reason) = route.on_failed(error.reason).await {
+                        return Err(reason.into());
+                    }
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    async fn open_by(
+        &self,
+        route: &Route<'_>,
+        setup: &SessionSetup,
+        progress: &mut Opening,
+    ) -> Result<Session, OpenError> {
+        let addresses = self.look_up(route).await?;
+        let result = self.open_in_time(route, setup, addresses, progress).await;
         let Opening {
             doing,
             address,
             limit,
-        } = progress;
+        } = *progress;
         let result = result.unwrap_or_else(|| {
             Err(OpenError {
                 objection: match doing {
@@ -145,17 +164,21 @@ impl Attempt<'_> {
     /// `None` if the time ran out. The time that the connection took tells how slow the link is.
     async fn open_in_time(
         &self,
+        route: &Route<'_>,
         setup: &SessionSetup,
         addresses: Vec<SocketAddr>,
         progress: &mut Opening,
     ) -> Option<Result<Session, OpenError>> {
-        if let Err(error) = setup.validate() {
-            return Some(Err(error.into()));
-        }
         let started = Instant::now();
         let connected_at = std::sync::OnceLock::new();
         let tls = self.secrets.tls.as_ref();
-        let mut dialing = std::pin::pin!(dial(self.options, tls, addresses, &connected_at));
+        let mut dialing = std::pin::pin!(dial(
+            self.options,
+            route.proxy(),
+            tls,
+            addresses,
+            &connected_at
+        ));
         let dialed = match timeout(self.patience, &mut dialing).await {
             Ok(dialed) => dialed,
             // TLS and WebSocket take up to three more round trips.
@@ -179,9 +202,9 @@ impl Attempt<'_> {
         timeout(left, opening).await.ok()
     }
 
-    async fn look_up(&self) -> Result<Vec<SocketAddr>, DisconnectReason> {
+    async fn look_up(&self, route: &Route<'_>) -> Result<Vec<SocketAddr>, DisconnectReason> {
         let patience = self.options.lookup_timeout;
-        let found = timeout(patience, resolve(&self.options.broker, self.avoided)).await;
+        let found = timeout(patience, route.resolve(self.avoided)).await;
         found.unwrap_or(Err(DisconnectReason::ConnectTimeout {
             timeout: patience,
             doing: "looking up its name",
@@ -213,6 +236,8 @@ pub(crate) struct Session {
     undelivered: VecDeque<Event>,
     /// QoS 1 publishes that the broker has not acknowledged, at most `max_in_flight`.
     in_flight: VecDeque<InFlight>,
+    /// Retained messages that the broker has yet to take.
+    repeats: Repeats,
     /// The answer by which the round trip is measured, and since when the session waits for it.
     timed: Option<(Awaited, Instant)>,
     /// The round trip that was measured and not reported yet.
@@ -240,6 +265,8 @@ struct InFlight {
     sent: Instant,
     topic: Arc<str>,
     receipt: Option<Receipt>,
+    /// Its number in [`Repeats`], if it is kept there.
+    serial: Option<Serial>,
 }
 
 /// An answer by which the way to the broker and back is measured.
@@ -280,6 +307,7 @@ impl Session {
             oversize: Oversize::default(),
             undelivered: VecDeque::new(),
             in_flight: VecDeque::new(),
+            repeats: Repeats::default(),
             timed: None,
             round_trip: None,
             max_in_flight: MAX_IN_FLIGHT,
@@ -338,9 +366,10 @@ impl Session {
         // A broker that refuses this client's certificate closes the connection during the write. The reason
         // is in the TLS alert, which only a read shows.
         let written = self.write_out().await;
-        let refusal = match self.receive().await {
+        let answer = match self.receive().await {
             Ok(Received::ConnAck(accepted)) => return Ok(accepted),
-            Ok(Received::Refused(refusal)) => refusal,
+            // Some brokers refuse by DISCONNECT.
+            Ok(Received::Refused(answer) | Received::Disconnect(answer)) => answer,
             Err(read @ DisconnectReason::Tls(_)) => return Err(read.into()),
             other => {
                 let read = other.map_or_else(|read| read, |packet| unexpected(&packet));
@@ -355,29 +384,9 @@ impl Session {
                 return Err(OpenError { reason, objection });
             }
         };
-        let Refusal { kind, answer } = refusal;
-        let objection = match kind {
-            RefusalKind::Version => Objection::Version,
-            RefusalKind::Retain => Objection::Retain,
-            RefusalKind::Qos => Objection::Qos,
-            _ => Objection::None,
-        };
-        let reason = match kind {
-            RefusalKind::Version => DisconnectReason::UnsupportedVersion {
-                version: self.codec.protocol.name(),
-            },
-            RefusalKind::ClientId => {
-                let client_id = setup.client_id.clone();
-                DisconnectReason::IdentifierRejected { client_id }.with_answer(answer)
-            }
-            RefusalKind::Credentials => DisconnectReason::BadCredentials.with_answer(answer),
-            RefusalKind::NotAuthorised => DisconnectReason::NotAuthorised.with_answer(answer),
-            RefusalKind::Retain | RefusalKind::Qos | RefusalKind::Other => {
-                DisconnectReason::Unavailable {
-                    detail: answer.to_string(),
-                }
-            }
-        };
+        let objection = Objection::of_refusal(answer.code());
+        let version = self.codec.protocol.name();
+        let reason = DisconnectReason::of_refusal(answer, version, &setup.client_id);
         Err(OpenError { reason, objection })
     }
 
@@ -440,6 +449,7 @@ impl Session {
                 Stop::Run => {}
                 Stop::Abandon => return Ended::Stopped,
                 Stop::Disconnect { deadline } => {
+                    self.repeats.hurry();
                     if self.is_drained(link) || Instant::now() >= deadline {
                         let _ = timeout_at(deadline, self.say_goodbye()).await;
                         return Ended::Stopped;
@@ -447,7 +457,8 @@ impl Session {
                 }
             }
             let (blocked, writing) = (self.is_blocked(), !self.tx.is_empty() || self.needs_flush);
-            let stop_deadline = asked.deadline();
+            let repeat_at = self.repeats.next_due().filter(|_| self.may_repeat());
+            let wake_at = asked.deadline().into_iter().chain(repeat_at).min();
             reserve(&mut self.rx);
             let result = select! {
                 read = self.reader.read_buf(&mut self.rx), if !blocked => self.on_read(read),
@@ -471,7 +482,7 @@ impl Session {
                     Ok(())
                 }
                 _ = stop.changed() => Ok(()),
-                () = at(stop_deadline), if stop_deadline.is_some() => Ok(()),
+                () = at(wake_at), if wake_at.is_some() => Ok(()),
             };
             if let Err(error) = result {
                 return Ended::Lost(self.lost(error, link));
@@ -493,6 +504,12 @@ impl Session {
         self.encode_asked(link)?;
         let (in_flight, high_water) = (self.max_in_flight, WRITE_HIGH_WATER);
         while self.encode_publish(&link.outbound, in_flight, high_water)? {}
+        while !self.repeats.is_empty()
+            && self.may_repeat()
+            && let Some((copy, serial)) = self.repeats.take_due(Instant::now())
+        {
+            self.encode(copy, None, Some(serial))?;
+        }
         // The background takes at most half of what may be under way: the rest is free for other messages.
         let (in_flight, high_water) = (in_flight.div_ceil(2), BACKGROUND_HIGH_WATER);
         loop {
@@ -505,6 +522,10 @@ impl Session {
             }
             self.window.on_sent();
         }
+    }
+
+    fn may_repeat(&self) -> bool {
+        self.in_flight.len() < self.max_in_flight && self.tx.len() < WRITE_HIGH_WATER
     }
 
     fn tell_limit(&mut self, link: &Link) {
@@ -531,6 +552,7 @@ impl Session {
     pub(crate) fn report_round_trip(&mut self, link: &Link) {
         if let Some(round_trip) = self.round_trip.take() {
             link.set_round_trip(round_trip);
+            self.repeats.set_round_trip(round_trip);
         }
     }
 
@@ -574,6 +596,10 @@ impl Session {
                 let Some(publish) = answered.and_then(|at| self.in_flight.remove(at)) else {
                     return Ok(());
                 };
+                if let Some(serial) = publish.serial {
+                    let (topic, now) = (&publish.topic, Instant::now());
+                    self.repeats.on_answer(topic, serial, refused.as_ref(), now);
+                }
                 if let Some(receipt) = publish.receipt {
                     // The publisher may wait no longer.
                     let _ = receipt.send(refused.clone());
@@ -599,19 +625,9 @@ impl Session {
                 self.window.on_ping_answered(Instant::now());
                 Ok(())
             }
-            Received::Disconnect(closing) => Err(match closing {
-                Closing::TakenOver => DisconnectReason::TakenOver,
-                Closing::NotAuthorised(answer) => {
-                    DisconnectReason::NotAuthorised.with_answer(answer)
-                }
-                Closing::PacketTooLarge => DisconnectReason::PacketTooLarge {
-                    size: 0,
-                    max: self.limit.max(),
-                },
-                Closing::Other(answer) => DisconnectReason::ClosedByBroker {
-                    detail: Some(answer.to_string()),
-                },
-            }),
+            Received::Disconnect(answer) => {
+                Err(DisconnectReason::of_disconnect(answer, self.limit.max()))
+            }
             Received::ConnAck(_)
             | Received::Refused(_)
             | Received::SubAck { .. }
@@ -674,30 +690,46 @@ impl Session {
             }
             next.publish.qos = next.publish.qos.min(self.max_qos);
             next.publish.retain &= self.retains;
-            let packet_id = match next.publish.qos {
-                Qos::AtMostOnce => 0,
-                Qos::AtLeastOnce => self.next_packet_id(),
-            };
-            let before = self.tx.len();
-            self.codec.publish(&next.publish, packet_id, &mut self.tx)?;
-            if self.limit.on_sent(self.tx.len() - before) {
-                self.ping();
+            let mut serial = None;
+            if next.publish.retain {
+                let repeat = next.repeat.filter(|_| next.publish.qos == Qos::AtLeastOnce);
+                serial = self.repeats.on_sent(&next.publish, repeat, Instant::now());
             }
-            if packet_id != 0 {
-                self.time(Awaited::PubAck(packet_id));
-                self.in_flight.push_back(InFlight {
-                    packet_id,
-                    sent: Instant::now(),
-                    topic: next.publish.topic,
-                    receipt: next.receipt,
-                });
-            } else if let Some(receipt) = next.receipt {
-                // This broker answers no publish.
-                let _ = receipt.send(None);
-            }
+            self.encode(next.publish, next.receipt, serial)?;
             return Ok(true);
         }
         Ok(false)
+    }
+
+    fn encode(
+        &mut self,
+        publish: Publish,
+        receipt: Option<Receipt>,
+        serial: Option<Serial>,
+    ) -> Result<(), DisconnectReason> {
+        let packet_id = match publish.qos {
+            Qos::AtMostOnce => 0,
+            Qos::AtLeastOnce => self.next_packet_id(),
+        };
+        let before = self.tx.len();
+        self.codec.publish(&publish, packet_id, &mut self.tx)?;
+        if self.limit.on_sent(self.tx.len() - before) {
+            self.ping();
+        }
+        if packet_id != 0 {
+            self.time(Awaited::PubAck(packet_id));
+            self.in_flight.push_back(InFlight {
+                packet_id,
+                sent: Instant::now(),
+                topic: publish.topic,
+                receipt,
+                serial,
+            });
+        } else if let Some(receipt) = receipt {
+            // This broker answers no publish.
+            let _ = receipt.send(None);
+        }
+        Ok(())
     }
 
     /// At most [`MAX_IN_FLIGHT`] ids are taken, so a free one is near.
@@ -763,6 +795,7 @@ impl Session {
         self.tx.is_empty()
             && !self.needs_flush
             && self.in_flight.is_empty()
+            && self.repeats.is_empty()
             && link.outbound.is_empty()
             && link.background.is_empty()
     }

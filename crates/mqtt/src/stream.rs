@@ -1,4 +1,4 @@
-//! The bytes' way to the broker: TCP, then TLS, then WebSocket, each only if the URL asks for it.
+//! The bytes' way to the broker: TCP, then a proxy's tunnel, TLS and WebSocket, each only where it is asked for.
 //!
 //! Under them all lies [`Eager`], which keeps both ends from waiting for each other. A broker that
 //! leaves Nagle's algorithm on (Mosquitto's default) holds back a small packet until the one
@@ -30,6 +30,7 @@ use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 
 use crate::addresses;
 use crate::options::Options;
+use crate::proxy::{self, ProxyUrl};
 use crate::reason::DisconnectReason;
 use crate::tls;
 use crate::url::BrokerUrl;
@@ -42,21 +43,23 @@ pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Opens the way to the broker, by the first of its addresses that answers: which one that is. `connected_at` is set
-/// when the first TCP connection stands.
+/// when the first TCP connection stands. With a proxy the addresses are the proxy's.
 pub(crate) async fn dial(
     options: &Options,
+    proxy: Option<&ProxyUrl>,
     tls: Option<&Arc<ClientConfig>>,
     addresses: Vec<SocketAddr>,
     connected_at: &OnceLock<Instant>,
 ) -> Result<(SocketAddr, Box<dyn ByteStream>), DisconnectReason> {
     addresses::race(addresses, |address| {
-        dial_address(options, tls, address, connected_at)
+        dial_address(options, proxy, tls, address, connected_at)
     })
     .await
 }
 
 async fn dial_address(
     options: &Options,
+    proxy: Option<&ProxyUrl>,
     tls: Option<&Arc<ClientConfig>>,
     address: SocketAddr,
     connected_at: &OnceLock<Instant>,
@@ -64,7 +67,10 @@ async fn dial_address(
     let Options {
         broker, max_packet, ..
     } = options;
-    let tcp = Eager::connect(broker, address, options.quick_ack).await?;
+    let mut tcp = Eager::connect(broker, address, options.quick_ack).await?;
+    if let Some(proxy) = proxy {
+        proxy::open_tunnel(&mut tcp, proxy, broker).await?;
+    }
     connected_at.get_or_init(Instant::now);
     let stream: Box<dyn ByteStream> = match (tls, broker.scheme().is_websocket()) {
         (None, false) => Box::new(tcp),

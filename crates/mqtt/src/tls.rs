@@ -1,5 +1,6 @@
 //! TLS: files into a client configuration, failures into words.
 
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use tokio_rustls::rustls::{
     self, AlertDescription, CertificateError, ClientConfig, InconsistentKeys, RootCertStore,
 };
 
-use crate::input::{self, InputError};
+use crate::input::{self, InputError, shown};
 use crate::verifier::{OwnAuthorities, version_1};
 
 /// PEM files for TLS. All `None` means the authorities that the operating system trusts and no
-/// client certificate.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// client certificate. Each may be the PEM text itself in place of a path, which no message shows.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The authority that signed the broker's certificate; only it is trusted then.
     pub ca: Option<PathBuf>,
@@ -25,6 +26,16 @@ pub struct TlsFiles {
     pub certificate: Option<PathBuf>,
     /// Our private key: PKCS#8, PKCS#1 or SEC1, not encrypted; needs `certificate`.
     pub key: Option<PathBuf>,
+}
+
+impl fmt::Debug for TlsFiles {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("TlsFiles")
+            .field("ca", &self.ca.as_deref().map(shown))
+            .field("certificate", &self.certificate.as_deref().map(shown))
+            .field("key", &self.key.as_deref().map(shown))
+            .finish()
+    }
 }
 
 /// What is wrong with a TLS file. Each message names the file and what to do.
@@ -289,7 +300,7 @@ fn system_authorities() -> Result<RootCertStore, TlsError> {
 
 fn own_authorities(path: &Path) -> Result<OwnAuthorities, TlsError> {
     let unusable = |source| TlsError::Unusable {
-        path: path.to_owned(),
+        path: shown(path),
         source,
     };
     let authorities = certificates(path)?;
@@ -326,17 +337,13 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = input::read_pem(path)?;
     // Left out without a word, it would be missed when a broker comes with it.
     if pem.contains("-----BEGIN TRUSTED CERTIFICATE-----") {
-        return Err(TlsError::OpensslTrust {
-            path: path.to_owned(),
-        });
+        return Err(TlsError::OpensslTrust { path: shown(path) });
     }
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<_, pem::Error>>()
         .map_err(|error| damaged(path, &error))?;
     if certificates.is_empty() {
-        return Err(TlsError::NotACertificate {
-            path: path.to_owned(),
-        });
+        return Err(TlsError::NotACertificate { path: shown(path) });
     }
     Ok(certificates)
 }
@@ -346,16 +353,14 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| match error {
         // An encrypted one has lines of its own in its section.
         pem::Error::MissingSectionEnd { .. } => damaged(path, &error),
-        _ => TlsError::NotAKey {
-            path: path.to_owned(),
-        },
+        _ => TlsError::NotAKey { path: shown(path) },
     })
 }
 
 /// What the library says of a section holds a part of it, which may be a key.
 fn damaged(path: &Path, error: &pem::Error) -> TlsError {
     TlsError::Damaged {
-        path: path.to_owned(),
+        path: shown(path),
         detail: match error {
             pem::Error::MissingSectionEnd { .. } => "its end is missing",
             pem::Error::IllegalSectionStart { .. } => "its first line is cut off",
@@ -367,14 +372,14 @@ fn damaged(path: &Path, error: &pem::Error) -> TlsError {
 fn pair_error(certificate: &Path, key: &Path, error: rustls::Error) -> TlsError {
     match error {
         rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => TlsError::KeyMismatch {
-            certificate: certificate.to_owned(),
-            key: key.to_owned(),
+            certificate: shown(certificate),
+            key: shown(key),
         },
         rustls::Error::InvalidCertificate(_) => TlsError::NotACertificate {
-            path: certificate.to_owned(),
+            path: shown(certificate),
         },
         source => TlsError::Unusable {
-            path: key.to_owned(),
+            path: shown(key),
             source,
         },
     }
@@ -420,6 +425,44 @@ mod tests {
                 message.contains(word) && message.contains("bundle.pem"),
                 "{message}"
             );
+        }
+    }
+
+    #[test]
+    fn pem_text_is_taken_in_place_of_a_path_and_never_shown() {
+        let dir = testkit::temp_dir();
+        let certificates = Certificates::generate(dir.path());
+        let (good, other) = (certificates.client("good"), certificates.client("other"));
+        let [ca, certificate, key, wrong] =
+            [certificates.ca, good.certificate, good.key, other.key]
+                .map(|path| std::fs::read_to_string(path).unwrap());
+        let files = |ca: &str, certificate: &str, key: &str| TlsFiles {
+            ca: Some(ca.into()),
+            certificate: Some(certificate.into()),
+            key: Some(key.into()),
+        };
+        assert!(client_config(&files(&ca, &certificate, &key), None).is_ok());
+        let without_first_line = key.split_once('\n').unwrap().1;
+        for (files, why) in [
+            (files(&ca, &certificate, &wrong), "does not belong"),
+            (files(&key, &certificate, &key), "holds no PEM certificate"),
+            (files(&ca, &key, &key), "holds no PEM certificate"),
+            (files(&ca, &certificate, &key[..150]), "its end is missing"),
+            (
+                files(&ca, &certificate, without_first_line),
+                "in place of its path",
+            ),
+        ] {
+            let error = client_config(&files, None).unwrap_err();
+            let said = format!("{error} {error:?} {files:?}");
+            assert!(said.contains(why), "{said}");
+            for line in key
+                .lines()
+                .chain(wrong.lines())
+                .filter(|line| !line.starts_with('-'))
+            {
+                assert!(!said.contains(line), "{said}");
+            }
         }
     }
 

@@ -6,5 +6,7 @@ mod common;
 mod embedded;
 mod mosquitto;
 mod packets;
+mod proxy;
+mod refusals;
 mod scripted;
 mod subscriptions;

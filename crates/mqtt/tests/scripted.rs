@@ -62,7 +62,7 @@ async fn a_refused_subscription_ends_the_session_and_names_the_filter() {
         panic!("it should not be connected");
     };
     assert_eq!(epoch, None);
-    assert!(reason.is_permanent());
+    assert!(!reason.is_permanent(), "only a refused CONNECT is");
     assert_matches!(&reason, DisconnectReason::SubscribeRefused { filter, .. } if filter == "theirs/#");
 }
 

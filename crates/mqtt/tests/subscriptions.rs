@@ -13,13 +13,13 @@ const UNSUBSCRIBE: u8 = 0xA2;
 const PUBLISH_QOS_1: u8 = 0x32;
 
 /// A broker of one client, which the test plays packet by packet.
-struct Played {
+pub(crate) struct Played {
     listener: TcpListener,
     socket: Option<TcpStream>,
 }
 
 impl Played {
-    async fn start() -> (Played, Options) {
+    pub(crate) async fn start() -> (Played, Options) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("mqtt://{}", listener.local_addr().expect("an address"));
         let mut options = options(&url);
@@ -29,22 +29,26 @@ impl Played {
     }
 
     /// Takes a connection, with CONNACK's properties.
-    async fn accept(&mut self, properties: &[u8]) {
+    pub(crate) async fn accept(&mut self, properties: &[u8]) {
+        self.answer_connect(0, properties).await;
+    }
+
+    pub(crate) async fn answer_connect(&mut self, code: u8, properties: &[u8]) {
         let (socket, _) = self.listener.accept().await.expect("a client");
         self.socket = Some(socket);
         self.packet(0x10).await;
         let length = properties.len() as u8;
-        let head = [0x20, 3 + length, 0, 0, length];
+        let head = [0x20, 3 + length, 0, code, length];
         self.send(&[&head, properties].concat()).await;
     }
 
-    async fn send(&mut self, packet: &[u8]) {
+    pub(crate) async fn send(&mut self, packet: &[u8]) {
         let socket = self.socket.as_mut().expect("a connection");
         socket.write_all(packet).await.expect("a living client");
     }
 
     /// The rest of the next packet but PINGREQ, which is of this kind and shorter than 128 bytes.
-    async fn packet(&mut self, kind: u8) -> Vec<u8> {
+    pub(crate) async fn packet(&mut self, kind: u8) -> Vec<u8> {
         let socket = self.socket.as_mut().expect("a connection");
         loop {
             let mut head = [0; 2];

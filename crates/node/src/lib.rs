@@ -102,8 +102,8 @@ pub use log::history::LogLine;
 pub use log::outage::Outage;
 pub use metrics::{BrokerMetrics, Durations, Metrics};
 pub use mqtt::{
-    Answer, DisconnectReason, OptionsError, TlsError, TlsFault, UrlError, Version, VersionError,
-    input,
+    Answer, DisconnectReason, OptionsError, ProxyError, TlsError, TlsFault, UrlError, Version,
+    VersionError, input,
 };
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
 pub use recipes::contender::{Claim, Contender, Progress};

@@ -36,6 +36,8 @@ macro_rules! settings_table {
             /// ALPN protocol name for the TLS handshake
             alpn: String { value: "NAME", default: "none; on port 443 of AWS IoT Core the name it requires" }
                 option alpn;
+            /// HTTP proxy on the way to the broker: http://HOST:PORT, with USER:PASSWORD@ if it asks for them; or none
+            proxy: String { value: "URL", default: "HTTPS_PROXY, unless NO_PROXY covers the broker" } option proxy;
         }
         CLUSTER {
             /// Name of the cluster

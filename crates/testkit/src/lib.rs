@@ -16,6 +16,7 @@
 
 mod certificates;
 mod hosts;
+mod http_proxy;
 mod lan;
 mod legacy;
 mod mosquitto;
@@ -35,6 +36,7 @@ mod wait;
 pub use certificates::{Certificates, KeyPair};
 pub use fastrand::Rng;
 pub use hosts::rerun_with_hosts;
+pub use http_proxy::HttpProxy;
 pub use lan::Lan;
 pub use legacy::{DEFAULT_METRIC, LegacyNode, LegacyProcess, LegacyState};
 pub use mosquitto::{Builder, Mosquitto, mosquitto_available, mosquitto_or_skip};

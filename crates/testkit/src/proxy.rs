@@ -1,5 +1,6 @@
 //! A path to a broker that takes its time, loses what comes in a burst, or hangs up.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -126,6 +127,40 @@ impl SlowPath {
         SlowPath { hang_ups, ..path }
     }
 
+    /// Opens a path to `port` as to a broker that takes one retained message a second on each topic, from all clients
+    /// together. It refuses the others by a PUBACK with this code, or drops them without an answer.
+    ///
+    /// # Panics
+    ///
+    /// If no port can be had.
+    pub fn throttling_retained(port: u16, code: Option<u8>) -> SlowPath {
+        let taken = Arc::<Mutex<BTreeMap<Vec<u8>, Instant>>>::default();
+        SlowPath::open(port, move |client, broker| {
+            // Whole packets, so that an answer of ours falls between two.
+            carry_packets(broker, client, |_| true);
+            let (mut back, taken) = (client.try_clone().expect("a handle"), Arc::clone(&taken));
+            carry_packets(client, broker, move |packet| {
+                if packet[0] != RETAINED_AT_QOS_1 {
+                    return true;
+                }
+                let digits = packet[1..].iter().take_while(|byte| **byte >= 0x80).count();
+                let body = &packet[2 + digits..];
+                let (topic, rest) =
+                    body[2..].split_at(usize::from(u16::from_be_bytes([body[0], body[1]])));
+                let mut taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
+                let is_soon = |at: &Instant| at.elapsed() < Duration::from_secs(1);
+                if !taken.get(topic).is_some_and(is_soon) {
+                    taken.insert(topic.to_owned(), Instant::now());
+                    return true;
+                }
+                if let Some(code) = code {
+                    let _ = back.write_all(&[0x40, 3, rest[0], rest[1], code]);
+                }
+                false
+            });
+        })
+    }
+
     /// How many connections were closed for a packet of a client.
     pub fn hang_ups(&self) -> usize {
         self.hang_ups.load(Ordering::SeqCst)
@@ -173,6 +208,9 @@ impl SlowPath {
         format!("mqtt://127.0.0.1:{}", self.port)
     }
 }
+
+/// The first byte of such a PUBLISH.
+const RETAINED_AT_QOS_1: u8 = 0x33;
 
 /// What comes within it is one burst.
 const MOMENT: Duration = Duration::from_millis(100);

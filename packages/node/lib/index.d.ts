@@ -36,6 +36,8 @@ export interface BrokerOptions {
   mqttVersion?: '5' | '3.1.1' | 'auto';
   /** The protocol name for the TLS handshake, on a port that serves several. */
   alpn?: string;
+  /** An HTTP proxy, `http://[user:password@]host:port`, or `'none'`. Default: that of `HTTPS_PROXY` and `NO_PROXY`. */
+  proxy?: string;
 }
 
 /** Which cluster is meant. */

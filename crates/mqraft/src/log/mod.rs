@@ -68,12 +68,13 @@ static SERVICE: OnceLock<String> = OnceLock::new();
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
 /// Stderr, through the queue where there is one. Control characters are escaped also for a file, since logs are read
-/// on terminals. Each write is to be whole lines.
+/// on terminals. Secrets are hidden. Each write is to be whole lines.
 struct Stderr;
 
 impl io::Write for Stderr {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(lines);
+        let text = raft_over_mqtt::input::redact(&text);
         let text = escape::lines(&text);
         match QUEUE.get() {
             Some(queue) => queue.push(text.as_bytes()),

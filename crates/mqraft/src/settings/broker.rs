@@ -46,6 +46,10 @@ pub(crate) fn mqtt(layer: Layer) -> Result<Mqtt, Failure> {
     if let Some(name) = layer.alpn {
         mqtt = mqtt.alpn(name);
     }
+    if let Some(url) = layer.proxy {
+        let wrong = |error| Failure::usage(format!("--proxy: {error}"));
+        mqtt = mqtt.proxy(&url).map_err(wrong)?;
+    }
     if layer.trust_broker == Some(true) {
         let untrusted = |error| Failure::usage(format!("--trust-broker: {error}"));
         mqtt = mqtt.trust_broker().map_err(untrusted)?;

@@ -109,6 +109,12 @@ pub(crate) fn broker_variables(layer: &Layer) -> Vec<(&'static str, OsString)> {
         ("MQRAFT_KEY", path(&layer.key)),
         ("MQRAFT_MQTT_VERSION", version.map(Into::into)),
         ("MQRAFT_ALPN", text(&layer.alpn)),
+        // An empty variable would count as not set.
+        (
+            "MQRAFT_PROXY",
+            text(&layer.proxy)
+                .map(|url: OsString| if url.is_empty() { "none".into() } else { url }),
+        ),
     ];
     let set = { variables.into_iter() }.filter_map(|(name, value)| Some((name, value?)));
     set.chain([("MQRAFT_BROKER", brokers.join(",").into())])
@@ -146,6 +152,9 @@ pub(crate) fn setting_variables() -> impl Iterator<Item = String> {
 
 /// A child process may have another working directory.
 fn absolute(path: &Path) -> OsString {
+    if input::is_pem(path) {
+        return path.into();
+    }
     std::path::absolute(path).map_or_else(|_| path.into(), Into::into)
 }
 

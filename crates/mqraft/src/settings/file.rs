@@ -32,7 +32,9 @@ impl File {
             .map_err(|why| Failure::usage(format!("{}, {why}", path.display())))?;
         let dir = path.parent().unwrap_or(Path::new(""));
         for named in file.layer.fields().filter_map(|(_, field)| field.path()) {
-            *named = dir.join(&named);
+            if !input::is_pem(named) {
+                *named = dir.join(&named);
+            }
         }
         file.layer.broker_from = Some(format!("{}, `broker`", path.display()));
         file.layer.file = Some(path.to_owned());

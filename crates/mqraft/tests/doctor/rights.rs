@@ -87,6 +87,15 @@ fn each_missing_right_is_named() {
             }
         }
         assert_eq!(found, expected(missing), "{missing:?}: {report:?}");
+        let short = missing.filter.strip_prefix("raft/default/").unwrap();
+        let is_needed = ["rpc/", "roll/", "nodes/"]
+            .iter()
+            .any(|branch| short.starts_with(branch));
+        assert_eq!(
+            report.severity() == Severity::Fault,
+            is_needed,
+            "{missing:?}: {report:?}"
+        );
         assert_eq!(
             retained(&broker.url(), Some(("admin", "p"))),
             [],

@@ -175,7 +175,7 @@ impl Mqtt {
     }
 
     /// PEM files: the authority that the broker's certificate must come from, and this client's
-    /// certificate and key.
+    /// certificate and key. Each may be the PEM text itself in place of a path; no message shows it.
     pub fn load_certificates(
         self,
         authority: impl Into<PathBuf>,
@@ -246,6 +246,17 @@ impl Mqtt {
         self.each(|options| options.alpn = Some(name.clone()))
     }
 
+    /// The HTTP proxy through which the brokers given so far are reached, `http://[user:password@]host[:port]`, or `none`.
+    /// By default it is that of `HTTPS_PROXY`, unless a broker is on this machine or `NO_PROXY` covers it; where that
+    /// proxy fails and the broker answers without it, it is left out.
+    ///
+    /// # Errors
+    /// When the text is neither.
+    pub fn proxy(self, url: &str) -> Result<Mqtt> {
+        let proxy: mqtt::Proxy = url.parse().map_err(mqtt::OptionsError::Proxy)?;
+        Ok(self.each(|options| options.proxy = proxy.clone()))
+    }
+
     /// Tries again often enough for a caller that waits no longer than that.
     pub(crate) fn with_patience(self, timeout: Timeout) -> Mqtt {
         self.each(|options| {
@@ -301,9 +312,18 @@ impl Mqtt {
 
     /// A cluster may do without a key only if the brokers are on this machine, or are trusted.
     pub(crate) fn check_keys(&self, ring: &replica::KeyRing) -> Result<()> {
-        let is_loopback = |options: &mqtt::Options| options.broker.is_loopback();
+        let is_loopback = mqtt::Options::is_loopback;
         match ring.is_insecure() && !self.is_trusted && !self.brokers.iter().all(is_loopback) {
-            true => Err(Error::Insecure { broker: self.url() }),
+            true => {
+                let way = |options: &mqtt::Options| match &options.proxy {
+                    mqtt::Proxy::Through(proxy) => format!("{} behind {proxy}", options.broker),
+                    _ => options.broker.to_string(),
+                };
+                let ways: Vec<String> = self.brokers.iter().map(way).collect();
+                Err(Error::Insecure {
+                    broker: ways.join(", "),
+                })
+            }
             false => Ok(()),
         }
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::{Delivery, DisconnectReason, Properties, PublishError, Publisher};
+use mqtt::{Answer, Delivery, DisconnectReason, Properties, PublishError, Publisher};
 use tokio::time::Instant;
 
 /// How many sessions in a row have to end at a topic where the broker gives no reason.
@@ -47,11 +47,14 @@ pub(crate) struct ForbiddenTopics {
     suspect: Option<Suspect>,
     /// Branches at which sessions have ended since the broker last took a message there.
     branches: BTreeMap<String, Branch>,
+    /// The last message that it refused in this session as too large, of those not retained and those retained.
+    too_large: [Option<Sent>; 2],
 }
 
 struct Sent {
     topic: Arc<str>,
     size: usize,
+    retain: bool,
     is_doubted: bool,
     delivery: Delivery,
 }
@@ -84,7 +87,8 @@ impl ForbiddenTopics {
     /// Publishes at QoS 1.
     ///
     /// # Errors
-    /// As [`Publisher::publish_acknowledged`]; [`PublishError::Refused`] where the broker forbids the topic, and
+    /// As [`Publisher::publish_acknowledged`]; [`PublishError::Refused`] where the broker forbids the topic,
+    /// [`PublishError::TooLarge`] where it has refused a message of this size in this session, and
     /// [`PublishError::Full`] while its branch is paused: it may be allowed, and is worth another try.
     pub(crate) fn publish(
         &mut self,
@@ -98,9 +102,23 @@ impl ForbiddenTopics {
             && let Some(answer) = first.delivery.answer()
         {
             let first = self.sent.pop_front();
-            if let (Some(first), Ok(())) = (first, answer) {
-                self.allow(first.topic);
+            match (first, answer) {
+                (Some(first), Ok(())) => self.allow(first.topic),
+                (Some(first), _) if first.delivery.refusal().is_some_and(Answer::is_too_large) => {
+                    let kind = usize::from(first.retain);
+                    self.too_large[kind] = Some(first);
+                }
+                _ => {}
             }
+        }
+        let size = topic.len() + payload.len();
+        // Some brokers count the payload, others the packet.
+        if let Some(refused) = &self.too_large[usize::from(retain)]
+            && size >= refused.size
+            && payload.len() >= refused.size - refused.topic.len()
+        {
+            let max = refused.size - 1;
+            return Err(PublishError::TooLarge { size, max });
         }
         // The session has learned a limit on packets, which explains that end.
         let is_too_large = |suspect: &mut Suspect| suspect.size > publisher.max_packet();
@@ -121,7 +139,6 @@ impl ForbiddenTopics {
             true => &publisher.after_answers(),
             false => publisher,
         };
-        let size = topic.len() + payload.len();
         let delivery =
             publisher.publish_acknowledged_with(Arc::clone(topic), payload, retain, properties)?;
         for name in names {
@@ -130,6 +147,7 @@ impl ForbiddenTopics {
         self.sent.push_back(Sent {
             topic: Arc::clone(topic),
             size,
+            retain,
             is_doubted,
             delivery,
         });
@@ -173,11 +191,12 @@ impl ForbiddenTopics {
     /// Takes that the session has ended. Returns the topic, or the filter of a branch, if it has come out that the
     /// broker forbids it.
     pub(crate) fn on_disconnected(&mut self, reason: &DisconnectReason) -> Option<Arc<str>> {
-        let is_refused = matches!(reason.kind(), DisconnectReason::NotAuthorised);
+        let is_refused = reason.objection().is_some_and(Answer::is_forbidden);
+        self.too_large = Default::default();
         let mut not_taken = self.not_taken(is_refused);
         let allowed = std::mem::take(&mut self.allowed);
         not_taken.retain(|sent| !allowed.contains(&sent.topic));
-        if not_taken.is_empty() || !(is_refused || gives_no_reason(reason)) {
+        if not_taken.is_empty() || !may_be_for_a_message(reason) {
             return None;
         }
         let Sent { topic, size, .. } = self.cause_among(not_taken)?;
@@ -215,10 +234,12 @@ impl ForbiddenTopics {
     }
 }
 
-/// Whether the broker may have closed the connection for something that it forbids, without saying so.
-pub(crate) fn gives_no_reason(reason: &DisconnectReason) -> bool {
+/// Whether the broker may have closed the connection for a message that it forbids or cannot take.
+pub(crate) fn may_be_for_a_message(reason: &DisconnectReason) -> bool {
     match reason.kind() {
-        DisconnectReason::ClosedByBroker { detail } => detail.is_none(),
+        DisconnectReason::ClosedByBroker { detail } => {
+            detail.is_none() || reason.objection().is_some()
+        }
         // A connection that is closed while something is under way breaks.
         DisconnectReason::Broken { .. }
         | DisconnectReason::Contested

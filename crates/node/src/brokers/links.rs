@@ -24,6 +24,8 @@ pub(crate) struct Links {
 struct One {
     link: Link,
     publisher: Publisher,
+    /// For topics on which no other process publishes: what is retained there is sent until the broker has it.
+    own: Publisher,
     background: Publisher,
     events: Events,
 }
@@ -47,12 +49,24 @@ impl Links {
             })?;
             links.push(One {
                 link,
+                own: publisher.repeating_while(|| true),
                 background: publisher.in_background(),
                 publisher,
                 events,
             });
         }
         Ok(Links { links, turn: 0 })
+    }
+
+    /// From now on, what is retained on topics that all nodes share is sent again while the broker refuses it and `leads`
+    /// says yes. Otherwise a copy could replace the message of the next leader.
+    pub(crate) fn repeat_while(
+        &mut self,
+        leads: impl Fn() -> bool + Clone + Send + Sync + 'static,
+    ) {
+        for one in &mut self.links {
+            one.publisher = one.publisher.repeating_while(leads.clone());
+        }
     }
 
     /// Each of the sessions, with what publishes in it.
@@ -170,7 +184,7 @@ impl Links {
         outcome
     }
 
-    /// Publishes in the session with one broker.
+    /// Publishes in the session with one broker, on a topic of this process alone.
     ///
     /// # Errors
     /// When it did not take it.
@@ -184,7 +198,7 @@ impl Links {
     ) -> std::result::Result<(), PublishError> {
         let one = self.links.get(link.place());
         let one = one.ok_or(PublishError::Disconnected)?;
-        one.publisher.publish(topic, payload, qos, retain)
+        one.own.publish(topic, payload, qos, retain)
     }
 
     /// Ends all sessions; see [`Publisher::disconnect`].

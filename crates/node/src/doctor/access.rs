@@ -370,10 +370,9 @@ impl Examination {
                 News::Message(message) => {
                     // Also after a refusal: RabbitMQ refuses what it could not bring to all of several.
                     let back = trials.iter_mut().find(|trial| {
-                        let waits = trial
-                            .outcome
-                            .as_ref()
-                            .is_none_or(|outcome| matches!(outcome, Outcome::PublishRefused(_)));
+                        let waits = trial.outcome.as_ref().is_none_or(|outcome| {
+                            matches!(outcome, Outcome::PublishRefused(_) | Outcome::Throttled(_))
+                        });
                         waits
                             && trial.topic == message.topic
                             && trial.payload == message.payload
@@ -384,12 +383,15 @@ impl Examination {
                         None => self.note(message),
                     }
                 }
-                News::Refused { topic, detail } => {
+                News::Refused { topic, answer } => {
                     let refused = trials
                         .iter_mut()
                         .find(|trial| trial.outcome.is_none() && trial.topic == topic);
                     if let Some(trial) = refused {
-                        trial.outcome = Some(Outcome::PublishRefused(detail));
+                        trial.outcome = Some(match answer.is_throttled() {
+                            true => Outcome::Throttled(answer.to_string()),
+                            false => Outcome::PublishRefused(answer.to_string()),
+                        });
                     }
                 }
                 News::Ended(reason) => return Ok(Some(reason)),

@@ -159,6 +159,14 @@ pub enum Purpose {
     Services,
 }
 
+impl Purpose {
+    /// Whether the topic serves other MQTT clients, so that the cluster itself works without it.
+    pub fn is_for_other_clients(self) -> bool {
+        use Purpose::{Answers, Leader, Mirror, Requests, Services};
+        matches!(self, Leader | Requests | Answers | Mirror | Services)
+    }
+}
+
 /// The outcome of a message on a topic, or of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -167,6 +175,8 @@ pub enum Outcome {
     Works,
     /// The broker said that we must not publish there.
     PublishRefused(String),
+    /// The broker did not take the message for now, because of a quota or its load.
+    Throttled(String),
     /// The broker said that we must not subscribe.
     SubscribeRefused,
     /// The message was taken, as far as MQTT 5 tells, and did not come back: reading is forbidden.
@@ -236,8 +246,10 @@ impl Finding {
             } => match outcome {
                 Outcome::Works | Outcome::Untried => Fine,
                 Outcome::NotTold => Advice,
-                // Services run without their topics.
-                _ if *purpose == Purpose::Services => Warning,
+                Outcome::Throttled(_) if *purpose != Purpose::Own => Warning,
+                // A node's session needs its subscriptions; those of requests and the mirror are apart from them.
+                Outcome::SubscribeRefused if *purpose == Purpose::Leader => Fault,
+                _ if purpose.is_for_other_clients() => Warning,
                 _ => Fault,
             },
             // Retained messages and wills are hints: without them a cluster is slower, and others see less.

@@ -80,6 +80,10 @@ const SLOW_CONNECT: Duration = Duration::from_millis(400);
 const ROOM_PATIENCE: Duration = Duration::from_millis(500);
 const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
+/// How long a broker may be busy, or limit the rate of connections or subscriptions, and how often to ask.
+const BUSY_PATIENCE: Duration = Duration::from_millis(1_500);
+const BUSY_PAUSE: Duration = Duration::from_millis(250);
+
 /// How long to listen for the cluster of a process that has our name.
 const CLUSTER_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -479,11 +483,13 @@ impl Examination {
                     reason @ (DisconnectReason::UnsupportedVersion { .. }
                     | DisconnectReason::ClosedByBroker { .. }
                     | DisconnectReason::ConnectTimeout { .. }
+                    | DisconnectReason::Refused { .. }
                     | DisconnectReason::Protocol { .. }),
                 ) => {
                     first_reason.get_or_insert(reason);
                 }
-                Err(reason) => return Err(End::Ended(first_reason.unwrap_or(reason))),
+                // It has answered in this version: that says more than its objection to the other.
+                Err(reason) => return Err(End::Ended(reason)),
             }
         }
         let reason = first_reason.expect("each version that was tried left a reason");
@@ -493,7 +499,7 @@ impl Examination {
     async fn try_open(
         &mut self,
         filters: &[String],
-    ) -> Result<std::result::Result<TestSession, DisconnectReason>> {
+    ) -> Step<std::result::Result<TestSession, DisconnectReason>> {
         let (client_id, _) = self.messages.session();
         self.open_with(client_id, None, filters).await
     }
@@ -505,14 +511,20 @@ impl Examination {
         client_id: String,
         will: Option<Will>,
         filters: &[String],
-    ) -> Result<std::result::Result<TestSession, DisconnectReason>> {
-        let until = Instant::now() + ROOM_PATIENCE;
+    ) -> Step<std::result::Result<TestSession, DisconnectReason>> {
+        let since = Instant::now();
         loop {
             let (options, will) = (self.options.clone(), will.clone());
             let opened = TestSession::open(options, client_id.clone(), will, filters).await?;
             match &opened {
-                Err(reason) if self.is_in && is_for_room(reason) && Instant::now() < until => {
+                Err(reason)
+                    if self.is_in && is_for_room(reason) && since.elapsed() < ROOM_PATIENCE =>
+                {
                     tokio::time::sleep(ROOM_PAUSE).await;
+                }
+                Err(reason) if is_busy(reason) && since.elapsed() < BUSY_PATIENCE => {
+                    self.until(BUSY_PAUSE, "a session with a broker that is busy")?;
+                    tokio::time::sleep(BUSY_PAUSE).await;
                 }
                 _ => return Ok(opened),
             }
@@ -695,6 +707,14 @@ fn is_for_room(reason: &DisconnectReason) -> bool {
         reason.kind(),
         DisconnectReason::Unavailable { .. } | DisconnectReason::NotAuthorised
     )
+}
+
+/// Whether the broker has refused a session for now. A node would try again.
+fn is_busy(reason: &DisconnectReason) -> bool {
+    match reason {
+        DisconnectReason::Explained { answer, .. } => answer.is_throttled(),
+        reason => matches!(reason, DisconnectReason::Unavailable { .. }),
+    }
 }
 
 /// A status is JSON; whether it is true is for nodes to find out.

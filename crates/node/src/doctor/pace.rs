@@ -64,17 +64,13 @@ impl Examination {
     /// no fault.
     async fn ordinary(&mut self, test: &mut TestSession, first: Pace) -> Step<Pace> {
         let again = self.measure(test).await?;
-        let large_frame = match first.large_frame {
-            Some(took) => Some(took.min(self.payload_again(test).await?.unwrap_or(took))),
-            None => None,
-        };
         let round_trip = match again.samples {
             0 => first.round_trip,
             _ => first.round_trip.min(again.max),
         };
         Ok(Pace {
             round_trip,
-            large_frame,
+            ..first
         })
     }
 

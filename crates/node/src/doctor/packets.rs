@@ -63,22 +63,6 @@ impl Examination {
         Ok(took)
     }
 
-    /// How long the largest frame takes that came back, once more.
-    pub(super) async fn payload_again(&mut self, test: &mut TestSession) -> Step<Option<Duration>> {
-        let came_back = self
-            .findings
-            .iter()
-            .rev()
-            .find_map(|finding| match finding {
-                Finding::Payload { largest, .. } => Some(*largest),
-                _ => None,
-            });
-        match self.large(test, came_back.unwrap_or(SMALL)).await? {
-            Sent::CameBack(took) => Ok(Some(took)),
-            _ => Ok(None),
-        }
-    }
-
     async fn large(&mut self, test: &mut TestSession, size: usize) -> Step<Sent> {
         self.until(self.patience, "the largest frame")?;
         let patience = self.patience.max(LARGE_PATIENCE);

@@ -3,6 +3,8 @@
 //! Some brokers (RabbitMQ 3.10, AWS IoT Core) give them only to subscriptions without wildcards. So a
 //! status is looked for by both kinds of subscription, and what stands there is read by its exact topic.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use mqtt::{DisconnectReason, Incoming, Qos, Will};
 use replica::Name;
@@ -12,6 +14,9 @@ use super::{End, Examination, Finding, News, Step, TestSession};
 
 /// AWS IoT Core takes no more in one SUBSCRIBE.
 const MAX_FILTERS: usize = 8;
+
+/// How long a retained message may take that is sent again: some brokers take one a second on each topic.
+const REPEATED: Duration = Duration::from_secs(3);
 
 impl Examination {
     /// Reads this node's status by its exact topic, since a wildcard may not have shown it: what stands
@@ -97,6 +102,7 @@ impl Examination {
 
     async fn leave(&mut self, main: &mut TestSession, topic: &str, payload: Bytes) -> Step<()> {
         let until = self.until(self.patience, "retained messages")?;
+        let until = (until + REPEATED).min(self.deadline);
         let _ = main.say(topic, payload.clone(), Qos::AtLeastOnce, true);
         self.comes(main, topic, &payload, until).await?;
         Ok(())

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{
-    DisconnectReason, Event, Events, Incoming, Options, PublishError, Publisher, Qos, SessionSetup,
-    Will,
+    Answer, DisconnectReason, Event, Events, Incoming, Options, PublishError, Publisher, Qos,
+    SessionSetup, Will,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -26,7 +26,7 @@ pub(super) enum News {
     /// The broker said that it does not take what was published there.
     Refused {
         topic: String,
-        detail: String,
+        answer: Answer,
     },
     /// The session has ended.
     Ended(DisconnectReason),
@@ -49,6 +49,8 @@ impl TestSession {
             will: will.clone(),
             subscriptions: subscriptions.clone(),
         })?;
+        // It retains on the status of a node that does not run, and on no other topic.
+        let publisher = publisher.repeating_while(|| true);
         loop {
             match events.next().await {
                 Some(Event::Connected { .. }) => return Ok(Ok(TestSession { publisher, events })),
@@ -81,7 +83,7 @@ impl TestSession {
                 Ok(Some(Event::PublishRefused { topic, answer })) => {
                     return News::Refused {
                         topic: topic.to_string(),
-                        detail: answer.to_string(),
+                        answer,
                     };
                 }
                 Ok(Some(Event::Disconnected { reason, .. })) => return News::Ended(reason),

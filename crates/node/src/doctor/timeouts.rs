@@ -56,8 +56,8 @@ impl Timeouts {
         }
     }
 
-    /// A fault where leaders would be deposed in ordinary operation; a warning where a rare pause, or a
-    /// follower that catches up, may do it.
+    /// A fault where leaders would be deposed in ordinary operation; a warning where a rare pause, a large
+    /// write, or a follower that catches up may do it.
     pub fn severity(&self) -> Severity {
         if self.election_timeout < self.least() {
             Severity::Fault
@@ -69,14 +69,10 @@ impl Timeouts {
     }
 
     /// Three round trips; a heartbeat's interval and its answer, by which a lease is renewed, which lasts
-    /// an election timeout unless the cluster has settled otherwise; a heartbeat behind one large frame.
+    /// an election timeout unless the cluster has settled otherwise.
     fn least(&self) -> Duration {
-        let Pace {
-            round_trip,
-            large_frame,
-        } = self.pace;
-        let waits = (2 * round_trip).max(large_frame.unwrap_or_default());
-        (LEAST * round_trip).max(self.heartbeat_interval + waits)
+        let round_trip = self.pace.round_trip;
+        (LEAST * round_trip).max(self.heartbeat_interval + 2 * round_trip)
     }
 }
 
@@ -120,7 +116,7 @@ mod tests {
             ((1_000, 250, 300, None), (3_000, 3_000, Severity::Warning)),
             (
                 (1_000, 250, 5, Some(3_100)),
-                (13_000, 13_000, Severity::Fault),
+                (13_000, 13_000, Severity::Warning),
             ),
             ((1_000, 250, 340, None), (3_400, 3_400, Severity::Fault)),
             ((1_000, 250, 1, Some(240)), (960, 1_000, Severity::Fine)),
@@ -139,12 +135,12 @@ mod tests {
         }
     }
 
-    /// Three round trips fit, but a heartbeat and its answer do not, nor one behind a large frame.
+    /// Three round trips fit, but a heartbeat and its answer do not. Large frames are rare.
     #[test]
     fn a_lease_is_renewed_before_it_ends() {
         assert_eq!(judged(400, 200, 101, None).severity(), Severity::Fault);
         assert_eq!(judged(402, 200, 101, None).severity(), Severity::Warning);
-        assert_eq!(judged(400, 200, 2, Some(201)).severity(), Severity::Fault);
+        assert_eq!(judged(400, 200, 2, Some(201)).severity(), Severity::Warning);
         assert_eq!(judged(400, 200, 2, Some(200)).severity(), Severity::Warning);
     }
 

@@ -76,7 +76,7 @@ impl Observer {
             let session = Session::first(epoch.0);
             setup::session(&plan, client_id.as_ref(), session, subscriptions(&filters))
         })?;
-        let task = tokio::spawn(run(observer, publisher, events));
+        let task = tokio::spawn(run(observer, publisher.repeating_while(|| true), events));
         Ok(Observer { task })
     }
 }

@@ -7,17 +7,21 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use mqtt::{Delivery, DisconnectReason, Properties, PublishError, Publisher};
+use mqtt::{Answer, Delivery, DisconnectReason, Properties, PublishError, Publisher};
 use raft::{Role, Time};
 use replica::{
     Knowledge, Link, Replica, ServiceKeys, ServiceMessage, ServiceStatus, ServiceTopics,
 };
 
-use crate::brokers::forbidden_topics::{ForbiddenTopics, gives_no_reason};
+use crate::brokers::forbidden_topics::{ForbiddenTopics, may_be_for_a_message};
 use crate::brokers::links::Links;
+use crate::clock;
 
 /// How often the services are read from a state that keeps changing, at most.
 const READ_GAP: Duration = Duration::from_millis(250);
+
+/// How long after a refusal the right is tried again, and how soon after one the end of the session belongs to it.
+const RETRY: Duration = Duration::from_secs(20);
 
 pub(crate) struct ServicePublisher {
     topics: ServiceTopics,
@@ -43,6 +47,9 @@ enum Right {
     Untried,
     Asked(Delivery),
     Granted,
+    /// The broker said so at this time, and kept the session. Its access list may be mended.
+    Refused(Time),
+    /// The broker ends the session.
     Denied,
 }
 
@@ -75,10 +82,15 @@ impl ServicePublisher {
         let broker = &mut self.brokers[link.place()];
         let forbidden = broker.forbidden.on_disconnected(reason);
         broker.take_answer();
+        if matches!(broker.right, Right::Refused(at) if clock::now() < at + RETRY)
+            && may_be_for_a_message(reason)
+        {
+            broker.right = Right::Denied;
+        }
         if !matches!(broker.right, Right::Asked(_)) {
             return forbidden;
         }
-        if !matches!(reason.kind(), DisconnectReason::NotAuthorised) && !gives_no_reason(reason) {
+        if !may_be_for_a_message(reason) {
             broker.right = Right::Untried;
             return None;
         }
@@ -132,6 +144,9 @@ impl ServicePublisher {
             .step(knowledge, replica.campaign_timeout(), now, wall);
         for (link, publisher) in links.publishers() {
             let broker = &mut self.brokers[link.place()];
+            if matches!(broker.right, Right::Refused(at) if at + RETRY <= now) {
+                broker.right = Right::Untried;
+            }
             if matches!(broker.right, Right::Untried) && publisher.epoch().is_some() {
                 let probe =
                     publisher.publish_acknowledged(self.topics.probe_topic(), Bytes::new(), false);
@@ -153,15 +168,25 @@ impl Broker {
         };
         match delivery.answer() {
             Some(Ok(())) => self.right = Right::Granted,
-            Some(Err(PublishError::Refused { .. })) => self.right = Right::Denied,
+            Some(Err(PublishError::Refused { .. })) => {
+                // A quota costs single messages, which are sent again.
+                self.right = match delivery.refusal().is_some_and(Answer::is_forbidden) {
+                    true => Right::Refused(clock::now()),
+                    false => Right::Granted,
+                };
+            }
             // The reason of the session's end decides.
             Some(Err(_)) | None => {}
         }
     }
 
-    /// A message that is lost is made up for by the next renewal, or the next session.
+    /// The session sends a leader's message again that the broker refuses. Any other that is lost is made up for by the
+    /// next renewal, or the next session.
     fn publish(&mut self, publisher: &Publisher, message: &ServiceMessage) {
-        if matches!(self.right, Right::Untried | Right::Denied) {
+        if matches!(
+            self.right,
+            Right::Untried | Right::Refused(_) | Right::Denied
+        ) {
             return;
         }
         let properties = Properties {

@@ -1,6 +1,9 @@
 //! Removing a cluster from Home Assistant: what a process that is no node does, without any key.
 
-use mqtt::PublishError;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt::{Answer, PublishError, Publisher};
 use replica::{Publish, Topics, Withdrawal};
 
 use crate::brokers::client_id::ClientId;
@@ -11,6 +14,8 @@ use crate::timeout::Timeout;
 
 /// The kind of prefix, for errors.
 pub(crate) const HOME_ASSISTANT: &str = "Home Assistant";
+
+const THROTTLED_PAUSE: Duration = Duration::from_millis(550);
 
 /// Removes the cluster's device, announced below `discovery_prefix`, from Home Assistant, and what its
 /// entities read from the broker. Nodes that run with [`crate::NodeBuilder::home_assistant`] hear it and
@@ -58,11 +63,7 @@ async fn withdraw(
         plain_session(options, move |_| id.clone(), &[], timeout.left(), late).await?;
     let removed = tokio::time::timeout(timeout.left(), async {
         for Publish { topic, payload, .. } in withdrawal.iter().cloned() {
-            let sent = publisher.publish_acknowledged(topic.as_str(), payload, true);
-            let taken = match sent {
-                Ok(delivery) => delivery.done().await,
-                Err(error) => Err(error),
-            };
+            let taken = retain(&publisher, &topic, payload).await;
             taken.map_err(|error| not_taken(&topic, &error))?;
         }
         Ok(())
@@ -72,6 +73,22 @@ async fn withdraw(
         .unwrap_or(Err(Error::Unknown(timeout.limit())));
     let _ = tokio::time::timeout(timeout.left(), publisher.disconnect()).await;
     removed
+}
+
+/// Sends the message again while the broker limits the rate: a node may just have published on the topic.
+async fn retain(
+    publisher: &Publisher,
+    topic: &str,
+    payload: Bytes,
+) -> std::result::Result<(), PublishError> {
+    loop {
+        let mut delivery = publisher.publish_acknowledged(topic, payload.clone(), true)?;
+        let taken = delivery.wait().await;
+        if !delivery.refusal().is_some_and(Answer::is_throttled) {
+            return taken;
+        }
+        tokio::time::sleep(THROTTLED_PAUSE).await;
+    }
 }
 
 fn not_taken(topic: &str, error: &PublishError) -> Error {

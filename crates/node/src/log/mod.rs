@@ -139,6 +139,7 @@ pub(crate) fn refused(broker: &str, topic: &str, answer: &mqtt::Answer) -> Optio
         return None;
     }
     Some(format!(
-        "{broker} refused a message on {topic}: {answer}; allow it in its ACL or limits"
+        "{broker} refused a message on {topic}: {answer}; {}",
+        answer.remedy()
     ))
 }

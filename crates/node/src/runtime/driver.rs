@@ -120,6 +120,8 @@ pub(crate) struct DriverState {
     /// The log state of the sessions with each broker.
     contacts: BTreeMap<Link, Contact>,
     leader_topic: LeaderTopic,
+    /// The term that the node leads.
+    led_term: Option<raft::Term>,
     /// Brokers where another client has our client id, and when that was last told.
     contested: BTreeMap<Link, Time>,
     /// Something changed that a watcher of the status waits for.
@@ -199,6 +201,7 @@ impl Driver {
             self.plan.set(self.replica.session_plan());
             self.log.info("cluster keys changed");
         }
+        self.repeat_as_leader();
         self.carry_out(effects).await?;
         let integrations = self.integrations.step(
             &self.replica,
@@ -588,6 +591,18 @@ impl Driver {
         }
         self.writer.persist(writes);
         Ok(())
+    }
+
+    /// What a leader retains is sent again only while it holds a lease of the term in which it said it. What a node says
+    /// without leading is sent once.
+    fn repeat_as_leader(&mut self) {
+        let led = (self.replica.role() == Some(raft::Role::Leader)).then(|| self.replica.term());
+        if std::mem::replace(&mut self.state.led_term, led) != led {
+            let shared = Arc::clone(&self.shared);
+            let is_of_term = move |lease: raft::Lease| Some(lease.epoch.term) == led;
+            self.links
+                .repeat_while(move || shared.current_lease().is_some_and(is_of_term));
+        }
     }
 
     /// In one session, or in all that are up.

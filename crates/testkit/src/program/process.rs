@@ -27,7 +27,8 @@ pub fn todays_program() -> &'static Path {
 pub(super) fn clean_command(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if name.as_encoded_bytes().starts_with(b"MQRAFT_") {
+        let upper = name.as_encoded_bytes().to_ascii_uppercase();
+        if upper.starts_with(b"MQRAFT_") || upper.ends_with(b"_PROXY") {
             command.env_remove(name);
         }
     }

@@ -110,6 +110,7 @@ class RaftClient(State):
         keep_alive: float | None = None,
         mqtt_version: str | None = None,
         alpn: str | None = None,
+        proxy: str | None = None,
     ) -> None:
         """Say what to connect to; nothing is done yet."""
         # Copied first: under a debugger Python 3.12 adds to `locals()` while it is read.
@@ -200,6 +201,7 @@ class RaftNode(State):
         keep_alive: float | None = None,
         mqtt_version: str | None = None,
         alpn: str | None = None,
+        proxy: str | None = None,
         on_leader: Callable[[int], object] | None = None,
         on_follower: Callable[[], object] | None = None,
         on_error: Callable[[RaftError], object] | None = None,

@@ -95,7 +95,13 @@ impl Words {
                 topic,
                 purpose,
                 outcome,
-            } => self.topic(topic, *purpose, outcome),
+            } => {
+                let mut said = self.topic(topic, *purpose, outcome);
+                if finding.severity() == Severity::Warning && purpose.is_for_other_clients() {
+                    said.finding += "; the cluster works, but other MQTT clients go without this";
+                }
+                said
+            }
             Finding::Retain { kept, cleared } => retain(*kept, *cleared),
             Finding::RetainedWithoutWildcards => said(
                 "retain",
@@ -164,6 +170,13 @@ impl Words {
                 format!("{subject}: the broker refuses the publish: {detail}"),
                 Some(format!("let this user write {write}")),
             ),
+            Outcome::Throttled(detail) => (
+                format!("{subject}: the broker did not take the message for now: {detail}"),
+                Some(
+                    "nodes send again what is lost; if this lasts, raise the broker's quotas"
+                        .to_owned(),
+                ),
+            ),
             Outcome::SubscribeRefused => (
                 format!("{subject}: the broker refuses the subscription"),
                 Some(format!("let this user read {read}")),
@@ -189,6 +202,7 @@ impl Words {
         let outcome = match outcome {
             Outcome::Works => "works",
             Outcome::PublishRefused(_) => "publish-refused",
+            Outcome::Throttled(_) => "throttled",
             Outcome::SubscribeRefused => "subscribe-refused",
             Outcome::NotReadable => "not-readable",
             Outcome::Lost => "lost",
@@ -353,7 +367,7 @@ fn payload(
     let said = match severity {
         Severity::Fault => said(
             "payload",
-            format!("frames of {largest} bytes come back, larger ones vanish; nodes send up to {needed}"),
+            format!("frames of {largest} bytes come back, larger ones vanish; nodes send up to {needed}: large writes fail, and a node that is behind cannot catch up"),
         )
         .or("let the broker take 262144 bytes (Mosquitto: message_size_limit), or announce its limit (max_packet_size): nodes stay below an announced limit"),
         Severity::Warning => {

@@ -30,6 +30,7 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
             .map(|version| quoted(&version.to_string())),
     );
     file.set("alpn", text(&layer.alpn));
+    file.set("proxy", text(&layer.proxy));
     file.set("client-id", text(&layer.client_id));
     file.part("This node's user at the broker, and a file with the password.");
     file.set_or_show("username", text(&layer.username), "\"gw-1\"");

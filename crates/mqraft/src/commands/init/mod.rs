@@ -80,6 +80,14 @@ fn write_all(
     if asks {
         section.complete(ask)?;
     }
+    // The configuration names files, and other users may read it.
+    if [&layer.ca, &layer.cert, &layer.key]
+        .into_iter()
+        .flatten()
+        .any(|path| input::holds_key(&path.to_string_lossy()))
+    {
+        return Err(Failure::usage(input::InputError::Content.to_string()));
+    }
     let copies = match service::reads(&config) {
         true => Copied::find(&mut layer, &dir)?,
         false => Vec::new(),
@@ -91,7 +99,11 @@ fn write_all(
     fs::create_dir_all(&dir).map_err(cannot("make", &dir))?;
     key.write()?;
     copies.iter().try_for_each(Copied::write)?;
-    let has_secret = layer.brokers().iter().any(|url| holds_secret(url));
+    let has_secret = layer
+        .brokers()
+        .iter()
+        .chain(&layer.proxy)
+        .any(|url| holds_secret(url));
     let is_known = has_secret
         || layer.username.is_some()
         || layer.password_file.is_some()
@@ -239,6 +251,17 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
     let ca = layer.ca.as_deref().and_then(Path::file_name);
     flag("ca", ca.map(|name| name.to_string_lossy().into_owned()));
     flag("alpn", layer.alpn.clone());
+    let without_login = |url: &str| {
+        url.rsplit_once('@')
+            .map(|(_, host)| format!("http://{host}"))
+    };
+    flag(
+        "proxy",
+        layer
+            .proxy
+            .clone()
+            .map(|url| without_login(&url).unwrap_or(url)),
+    );
     flag("cluster", layer.cluster.clone());
     flag("prefix", layer.prefix.clone());
     flag(

@@ -395,7 +395,8 @@ impl SharedSession {
             } => {
                 let was_up = std::mem::take(&mut self.is_up);
                 let is_unanswered = !std::mem::take(&mut self.unanswered).is_empty();
-                if epoch.is_some() && is_unanswered && may_be_a_takeover(reason) {
+                let is_for_it = may_be_a_takeover(reason) || reason.objection().is_some();
+                if epoch.is_some() && is_unanswered && is_for_it {
                     self.own.hang_ups.fetch_add(1, Ordering::Relaxed);
                 }
                 was_up.then_some(event)

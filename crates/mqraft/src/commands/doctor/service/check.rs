@@ -12,6 +12,12 @@ use crate::commands::doctor::verdict::{Verdict, said};
 /// The least packet that a cluster works with.
 const SMALLEST_PACKET: u64 = 4 << 10;
 
+/// Nodes put no more topic filters into one SUBSCRIBE.
+const FILTERS_AT_ONCE: usize = 8;
+
+/// What makes a node's own subscriptions fewer.
+const OWN_FILTERS: &str = "leave out --homeassistant-prefix or --legacy-prefix";
+
 /// The largest value of a key.
 const LARGEST_VALUE: u64 = 64 << 10;
 
@@ -29,18 +35,8 @@ pub(super) fn check(service: &Service, needs: &Needs) -> Vec<Verdict> {
         tls(service, needs),
         topics(service, needs),
         levels(service, needs),
-        counted(
-            service.filters_at_once,
-            needs.subscriptions,
-            "subscribe",
-            "topic filters in one SUBSCRIBE packet",
-        ),
-        counted(
-            service.subscriptions,
-            needs.subscriptions,
-            "subscriptions",
-            "subscriptions of one node",
-        ),
+        filters_at_once(service, needs),
+        subscriptions(service, needs),
         client_id(service, needs),
         packets(service),
         rate(service, needs),
@@ -115,16 +111,40 @@ fn levels(service: &Service, needs: &Needs) -> Option<Verdict> {
     })
 }
 
+fn filters_at_once(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let needed = needs.subscriptions.min(FILTERS_AT_ONCE);
+    let what = format!("{needed} topic filters in one SUBSCRIBE packet");
+    counted(
+        "subscribe",
+        service.filters_at_once,
+        needed,
+        what,
+        OWN_FILTERS,
+    )
+}
+
+fn subscriptions(service: &Service, needs: &Needs) -> Option<Verdict> {
+    let limit = service.subscriptions?;
+    let needed = needs.subscriptions + needs.shared_subscriptions;
+    let what = format!("{needed} subscriptions of one node");
+    if excess(needs.subscriptions, limit.value) > 0 {
+        return counted("subscriptions", Some(limit), needed, what, OWN_FILTERS);
+    }
+    let remedy = "the cluster works, but not --requests or --mirror: leave out --one-session";
+    let said = counted("subscriptions", Some(limit), needed, what, remedy)?;
+    let severity = said.severity.min(Severity::Warning);
+    Some(said.rated(severity))
+}
+
 fn counted(
+    check: &'static str,
     limit: Option<Limit>,
     needed: usize,
-    check: &'static str,
-    what: &str,
+    what: String,
+    remedy: &str,
 ) -> Option<Verdict> {
-    let need = (needed, format!("{needed} {what}"));
-    bounded(check, limit, need, |most, _| {
-        let remedy = "leave out --requests, --mirror or --homeassistant-prefix".to_owned();
-        (format!("{needed} {what}; {most} are allowed"), remedy)
+    bounded(check, limit, (needed, what.clone()), |most, _| {
+        (format!("{what}; {most} are allowed"), remedy.to_owned())
     })
 }
 
@@ -133,7 +153,7 @@ fn client_id(service: &Service, needs: &Needs) -> Option<Verdict> {
     let need = (bytes, format!("client ids have up to {bytes} bytes"));
     bounded("client-id", limit, need, |most, beyond| {
         let finding = format!("client ids may have {most} bytes; these have up to {bytes}");
-        (finding, format!("shorten the node names by {beyond} bytes"))
+        (finding, format!("shorten --client-id by {beyond} bytes"))
     })
 }
 
@@ -287,7 +307,7 @@ fn mirror(service: &Service, needs: &Needs) -> Option<Verdict> {
         None => said("mirror", limits).rated(Severity::Advice),
         Some(prefix) => {
             let remedy = format!("give --mirror a shorter prefix than {prefix}");
-            said("mirror", limits).rated(Severity::Fault).or(remedy)
+            said("mirror", limits).rated(Severity::Warning).or(remedy)
         }
     };
     for limit in [service.topic_bytes, service.topic_levels, value]
@@ -415,6 +435,33 @@ mod tests {
                 assert!(faults(service, &needs).is_empty(), "{}", service.name);
             }
         }
+    }
+
+    #[test]
+    fn settings_with_which_a_cluster_works_are_no_fault() {
+        let everything =
+            "auto = true\n[requests]\nenabled = true\n[mirror]\nprefixes = ['a/']\n[homeassistant]";
+        let table = [
+            everything.to_owned(),
+            format!("one-session = true\n{everything}"),
+            format!("client-id = '{}'", "c".repeat(128)),
+            "broker = ['mqtt://10.0.0.1', 'MQTTS://cloud.example']".to_owned(),
+            "[mirror]\nprefixes = ['a/b/c/d/e/f/g/h/i/j/k/l/m/n/']".to_owned(),
+        ];
+        for settings in table {
+            let needs = of(Layer::from_toml(&settings).expect("settings"));
+            for service in ALL {
+                assert_eq!(
+                    faults(service, &needs),
+                    [""; 0],
+                    "{}: {settings}",
+                    service.name
+                );
+            }
+        }
+        let too_many =
+            Layer::from_toml("[homeassistant]\n[legacy]\nprefix = 'p'").expect("settings");
+        assert_eq!(faults(&EMQX_SERVERLESS, &of(too_many)), ["subscriptions"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::doctor::{Access, Right, Timeouts};
+use raft_over_mqtt::doctor::{Right, Timeouts};
 
 use super::super::node::{ELECTION_TIMEOUT, rights};
 use crate::exit::Failure;
@@ -14,8 +14,10 @@ const USUAL_NODES: usize = 3;
 /// A client id is a node's name, eight random digits and a session's number.
 const CLIENT_ID_BESIDE_NAME: usize = "-01234567-99999".len();
 
-/// A leader's second session has the given client id and this.
-const CLIENT_ID_BESIDE_GIVEN: usize = "-out".len();
+/// The topic filters of every node, and those that settings add to its own session.
+const NODE_FILTERS: usize = 5;
+const HOME_ASSISTANT_FILTERS: usize = 3;
+const LEGACY_FILTERS: usize = 4;
 
 /// The demands of a cluster with these settings.
 #[derive(Debug)]
@@ -28,8 +30,10 @@ pub(super) struct Needs {
     /// The longest topic on which nodes speak; those of mirrored keys are not counted.
     pub(super) longest_topic: String,
     pub(super) client_id_bytes: usize,
-    /// The topic filters of one node.
+    /// The topic filters without which a node has no session.
     pub(super) subscriptions: usize,
+    /// Those of requests and the mirror, where they share that session.
+    pub(super) shared_subscriptions: usize,
     /// The prefixes of mirrored keys.
     pub(super) mirrored: Vec<String>,
     /// Whether `--broker` says TLS; `None` without it.
@@ -53,7 +57,12 @@ impl Needs {
         let each = each?;
         let election_timeout = layer.election_timeout().unwrap_or(ELECTION_TIMEOUT);
         let heartbeat = layer.heartbeat_interval();
-        let broker = layer.brokers().first().cloned();
+        // Beside the service there may be other brokers.
+        let has_tls = |url: &String| {
+            let url = url.to_ascii_lowercase();
+            url.starts_with("mqtts:") || url.starts_with("wss:")
+        };
+        let tls = layer.broker.as_ref().map(|urls| urls.iter().any(has_tls));
         Ok(Needs {
             root: rights.root().to_owned(),
             nodes,
@@ -62,12 +71,14 @@ impl Needs {
                 .unwrap_or_else(|| Timeouts::heartbeat_interval(election_timeout)),
             longest_topic: longest_topic(rights.root(), &each),
             client_id_bytes: match layer.client_id.take() {
-                Some(given) => given.len() + CLIENT_ID_BESIDE_GIVEN,
+                // Where the longer id of a second session is refused, the node does without one.
+                Some(given) => given.len(),
                 None => longest(&names).len() + CLIENT_ID_BESIDE_NAME,
             },
-            subscriptions: each.first().map_or(0, |rights| subscriptions(rights)),
+            subscriptions: subscriptions(&layer),
+            shared_subscriptions: shared_subscriptions(&layer),
             mirrored: layer.mirror.unwrap_or_default(),
-            tls: broker.map(|url| url.starts_with("mqtts:") || url.starts_with("wss:")),
+            tls,
         })
     }
 
@@ -103,11 +114,19 @@ impl Needs {
     }
 }
 
-/// Leading is told by publishing, not by a subscription.
-fn subscriptions(rights: &[Right]) -> usize {
-    let reads =
-        |right: &&Right| right.access != Access::Write && !right.filter.ends_with("/leader");
-    rights.iter().filter(reads).count()
+fn subscriptions(layer: &Layer) -> usize {
+    NODE_FILTERS
+        + usize::from(layer.is_auto())
+        + layer
+            .homeassistant_prefix
+            .as_ref()
+            .map_or(0, |_| HOME_ASSISTANT_FILTERS)
+        + layer.legacy_prefix.as_ref().map_or(0, |_| LEGACY_FILTERS)
+}
+
+fn shared_subscriptions(layer: &Layer) -> usize {
+    let filters = usize::from(layer.requests == Some(true)) + usize::from(layer.mirror.is_some());
+    filters * usize::from(layer.one_session == Some(true))
 }
 
 /// The longest of all topics that these rights allow, with the longest name in place of each `+`.
