@@ -12,7 +12,8 @@ fn the_proxy_of_the_flag_or_the_environment_is_used_where_it_applies() {
     }
     let bench = Bench::of(broker_or_skip!(Mosquitto::builder().nodelay(true)));
     let (port, closed) = (bench.mosquitto().port(), free_port());
-    let (key, dir) = (bench.keygen("key"), bench.path("a"));
+    let key = format!("--cluster-key-file {}", bench.keygen("key"));
+    let dir = bench.path("a");
     let proxy = HttpProxy::to(port);
     let refusing = HttpProxy::answering("HTTP/1.1 403 Forbidden\r\n\r\n");
     let (good, bad) = (proxy.address(), refusing.address());

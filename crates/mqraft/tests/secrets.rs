@@ -34,6 +34,7 @@ fn no_flag_variable_or_file_has_a_secret_repeated() {
         (&init, "key", &pem, line),
         (&login, "cluster-key-file", &cluster_key, &digits),
         (&login, "cluster-key-file", &pem, line),
+        (&login, "cluster-key-file", &digits, &digits),
         (&all, "cluster", &cluster_key, &digits),
         (&all, "password-file", "hunter2", "hunter2"),
         (

@@ -26,6 +26,9 @@ pub const MAX_FILE: u64 = 16 << 20;
 /// What some editors write at the start of a file.
 const MARK: char = '\u{feff}';
 
+/// Names and extensions of files that hold a password or a token.
+const SECRET_FILES: [&str; 6] = ["password", "passwd", "pw", "token", "key", "txt"];
+
 /// Why a file cannot be read as text.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -45,7 +48,7 @@ pub enum InputError {
     Content,
     /// The file of a password or token does not exist, and its name may be the secret itself.
     #[error(
-        "there is no such file in the working directory; check the path (it is not shown, since it may be the secret itself, which belongs into the file)"
+        "there is no such file in the working directory; check the path (it is not shown, since it may be the secret itself, which belongs in the file)"
     )]
     NoSecretFile,
     /// It is longer than any such file.
@@ -153,7 +156,9 @@ pub fn read_text(path: &Path) -> Result<String, InputError> {
 /// # Errors
 /// As [`read_text`], but a missing file is named only if its name is evidently a path.
 pub fn read_secret(path: &Path) -> Result<String, InputError> {
-    let is_path = || path.is_absolute() || path.parent().is_some_and(Path::is_dir);
+    let last_word = path.extension().or(path.file_name()).unwrap_or_default();
+    let is_usual = SECRET_FILES.iter().any(|usual| last_word == *usual);
+    let is_path = || is_usual || path.is_absolute() || path.parent().is_some_and(Path::is_dir);
     read_text(path).map_err(|error| match error {
         InputError::Unreadable { .. } if path.symlink_metadata().is_err() && !is_path() => {
             InputError::NoSecretFile
@@ -208,7 +213,7 @@ fn read(path: &Path) -> Result<Vec<u8>, InputError> {
         source,
     };
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(|error| match holds_key(&path.to_string_lossy()) {
+    let file = File::open(path).map_err(|error| match is_key(&path.to_string_lossy()) {
         true => InputError::Content,
         false => unreadable(error),
     })?;
@@ -220,6 +225,11 @@ fn read(path: &Path) -> Result<Vec<u8>, InputError> {
         }),
         false => Ok(bytes),
     }
+}
+
+/// Also the digits of a cluster key alone.
+fn is_key(path: &str) -> bool {
+    holds_key(path) || path.len() == 64 && path.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Why a file cannot be read, and what to do about it.

@@ -87,15 +87,22 @@ fn base64(text: &str) -> Option<Range<usize>> {
     };
     let start = starts.map(|(at, _)| at).filter(is_key).min()?;
     let mut end = start + run(&text[start..], is_base64);
-    // Further lines.
-    while let Some(line_end) = ["\r\n", "\n", "\\r\\n", "\\n"]
-        .iter()
-        .find(|line_end| text[end..].starts_with(*line_end))
-        && let length @ 1.. = run(&text[end + line_end.len()..], is_base64)
+    while let Some(line) = next_line(&text[end..])
+        && let length @ 1.. = run(line, is_base64)
     {
-        end += line_end.len() + length;
+        end = text.len() - line.len() + length;
     }
     Some(start..end)
+}
+
+/// What follows a line end at the start of `text`, which may be escaped, and the next line's indentation.
+fn next_line(text: &str) -> Option<&str> {
+    let after = |text, letters: [char; 2]| {
+        let rest = str::trim_start_matches(text, '\\');
+        rest.strip_prefix(letters[usize::from(rest.len() < str::len(text))])
+    };
+    let text = after(text, ['\r', 'r']).unwrap_or(text);
+    Some(after(text, ['\n', 'n'])?.trim_start_matches(' '))
 }
 
 fn cluster_key(text: &str) -> Option<Range<usize>> {
@@ -158,6 +165,7 @@ mod tests {
             (format!("{key:?} {key:?}"), "\"<hidden>\" \"<hidden>\""),
             (format!("'{}' found", &key[..60]), "'<hidden>' found"),
             (format!("/etc/{LINE}\nxx==: no"), "/etc/<hidden>: no"),
+            (format!("{LINE}\r\n  xx\\\\nxx\\r\\nxx no"), "<hidden> no"),
             (format!("LS0tLS1CRUdJTi{LINE}"), "<hidden>"),
             (
                 format!("\"mqraft-key-1:{}\"", "0f".repeat(32)),

@@ -87,10 +87,7 @@ fn each_missing_right_is_named() {
             }
         }
         assert_eq!(found, expected(missing), "{missing:?}: {report:?}");
-        let short = missing.filter.strip_prefix("raft/default/").unwrap();
-        let is_needed = ["rpc/", "roll/", "nodes/"]
-            .iter()
-            .any(|branch| short.starts_with(branch));
+        let is_needed = missing.filter.contains("/rpc/");
         assert_eq!(
             report.severity() == Severity::Fault,
             is_needed,
@@ -177,4 +174,21 @@ fn without_mqtt_5_a_loss_is_seen_by_what_does_not_come_back() {
         )
     };
     assert!(report.findings.iter().any(leader), "{report:?}");
+}
+
+/// Nodes that have no list of voters find each other by their statuses.
+#[test]
+fn without_its_status_only_a_node_that_names_its_voters_is_fit() {
+    require_mosquitto!();
+    let allowed = ["rpc/#", "roll/#", "leader", "services/#"];
+    let acl = allowed.map(|filter| format!("topic readwrite raft/default/{filter}\n"));
+    let broker = Mosquitto::builder()
+        .nodelay(true)
+        .acl(&acl.concat())
+        .start();
+    for (auto, severity) in [(false, Severity::Warning), (true, Severity::Fault)] {
+        let wait = Duration::from_secs(60);
+        let report = examine(doctor(at(&broker.url())).auto(auto).timing(wait, None));
+        assert_eq!(report.severity(), severity, "{report:?}");
+    }
 }

@@ -47,8 +47,8 @@ pub(crate) struct ForbiddenTopics {
     suspect: Option<Suspect>,
     /// Branches at which sessions have ended since the broker last took a message there.
     branches: BTreeMap<String, Branch>,
-    /// The last message that it refused in this session as too large, of those not retained and those retained.
-    too_large: [Option<Sent>; 2],
+    /// The last retained message that it refused in this session as too large.
+    too_large: Option<Sent>,
 }
 
 struct Sent {
@@ -87,8 +87,8 @@ impl ForbiddenTopics {
     /// Publishes at QoS 1.
     ///
     /// # Errors
-    /// As [`Publisher::publish_acknowledged`]; [`PublishError::Refused`] where the broker forbids the topic,
-    /// [`PublishError::TooLarge`] where it has refused a message of this size in this session, and
+    /// As [`Publisher::publish_acknowledged`]; [`PublishError::Refused`] where the broker forbids the topic or has
+    /// refused a retained message of this size in this session, and
     /// [`PublishError::Full`] while its branch is paused: it may be allowed, and is worth another try.
     pub(crate) fn publish(
         &mut self,
@@ -104,21 +104,24 @@ impl ForbiddenTopics {
             let first = self.sent.pop_front();
             match (first, answer) {
                 (Some(first), Ok(())) => self.allow(first.topic),
-                (Some(first), _) if first.delivery.refusal().is_some_and(Answer::is_too_large) => {
-                    let kind = usize::from(first.retain);
-                    self.too_large[kind] = Some(first);
+                (Some(first), _)
+                    if first.retain
+                        && first.delivery.refusal().is_some_and(Answer::is_too_large) =>
+                {
+                    self.too_large = Some(first);
                 }
                 _ => {}
             }
         }
         let size = topic.len() + payload.len();
         // Some brokers count the payload, others the packet.
-        if let Some(refused) = &self.too_large[usize::from(retain)]
+        if let Some(refused) = &self.too_large
+            && retain
             && size >= refused.size
             && payload.len() >= refused.size - refused.topic.len()
         {
-            let max = refused.size - 1;
-            return Err(PublishError::TooLarge { size, max });
+            let detail = "it is too large".to_owned();
+            return Err(PublishError::Refused { detail });
         }
         // The session has learned a limit on packets, which explains that end.
         let is_too_large = |suspect: &mut Suspect| suspect.size > publisher.max_packet();
@@ -192,7 +195,7 @@ impl ForbiddenTopics {
     /// broker forbids it.
     pub(crate) fn on_disconnected(&mut self, reason: &DisconnectReason) -> Option<Arc<str>> {
         let is_refused = reason.objection().is_some_and(Answer::is_forbidden);
-        self.too_large = Default::default();
+        self.too_large = None;
         let mut not_taken = self.not_taken(is_refused);
         let allowed = std::mem::take(&mut self.allowed);
         not_taken.retain(|sent| !allowed.contains(&sent.topic));

@@ -307,11 +307,18 @@ impl Examination {
         self.own_works |= purpose == Purpose::Own && outcome == Outcome::Works;
         self.status_works |=
             purpose == Purpose::Status && outcome == Outcome::Works && trial_retained;
+        let fails = matches!(
+            outcome,
+            Outcome::PublishRefused(_) | Outcome::NotReadable | Outcome::Lost
+        );
         self.found(Finding::Topic {
             topic,
             purpose,
             outcome,
         });
+        if fails && purpose == Purpose::Status && self.doctor.auto {
+            self.found(Finding::NoStatusForAuto);
+        }
     }
 
     /// All at once; where the broker hangs up, one after the other, to see at which.

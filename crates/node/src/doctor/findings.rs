@@ -75,6 +75,8 @@ pub enum Finding {
         /// The outcome of a message on the topic.
         outcome: Outcome,
     },
+    /// Statuses do not work, and the node has no list of voters: it cannot find the others.
+    NoStatusForAuto,
     /// Whether the broker keeps retained messages, and lets them go.
     Retain {
         /// A retained message was there for a later subscription.
@@ -160,6 +162,11 @@ pub enum Purpose {
 }
 
 impl Purpose {
+    /// Whether the topic tells which nodes are online. Voters that were named elect and write without that.
+    pub fn is_for_presence(self) -> bool {
+        matches!(self, Purpose::Status | Purpose::Roll | Purpose::OwnRoll)
+    }
+
     /// Whether the topic serves other MQTT clients, so that the cluster itself works without it.
     pub fn is_for_other_clients(self) -> bool {
         use Purpose::{Answers, Leader, Mirror, Requests, Services};
@@ -239,7 +246,7 @@ impl Finding {
             Finding::PacketLimit { .. } => Advice,
             Finding::SilentToVersion5(_) => Warning,
             Finding::NoTime(_) | Finding::Interrupted | Finding::NotLoggedIn => Warning,
-            Finding::NotConnected(_) | Finding::WillRefused(_) => Fault,
+            Finding::NotConnected(_) | Finding::WillRefused(_) | Finding::NoStatusForAuto => Fault,
             Finding::Heard(_) => Fine,
             Finding::Topic {
                 outcome, purpose, ..
@@ -248,8 +255,12 @@ impl Finding {
                 Outcome::NotTold => Advice,
                 Outcome::Throttled(_) if *purpose != Purpose::Own => Warning,
                 // A node's session needs its subscriptions; those of requests and the mirror are apart from them.
-                Outcome::SubscribeRefused if *purpose == Purpose::Leader => Fault,
-                _ if purpose.is_for_other_clients() => Warning,
+                Outcome::SubscribeRefused
+                    if *purpose == Purpose::Leader || purpose.is_for_presence() =>
+                {
+                    Fault
+                }
+                _ if purpose.is_for_other_clients() || purpose.is_for_presence() => Warning,
                 _ => Fault,
             },
             // Retained messages and wills are hints: without them a cluster is slower, and others see less.
@@ -288,6 +299,34 @@ impl Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_topic_is_a_fault_where_the_cluster_stops_without_it() {
+        use Purpose::*;
+        let of = |purpose, outcome| {
+            Finding::Topic {
+                topic: String::new(),
+                purpose,
+                outcome,
+            }
+            .severity()
+        };
+        let (needed, presence) = ([Own, Broadcast, Peer], [Status, Roll, OwnRoll]);
+        let extras = [Leader, Requests, Answers, Mirror, Services];
+        for purpose in [&needed[..], &presence, &extras].concat() {
+            let refused = of(purpose, Outcome::PublishRefused(String::new()));
+            assert_eq!(
+                refused == Severity::Fault,
+                needed.contains(&purpose),
+                "{purpose:?}"
+            );
+            let throttled = of(purpose, Outcome::Throttled(String::new()));
+            assert_eq!(throttled == Severity::Fault, purpose == Own, "{purpose:?}");
+        }
+        for purpose in [Own, Broadcast, Status, Roll, OwnRoll, Leader] {
+            assert_eq!(of(purpose, Outcome::SubscribeRefused), Severity::Fault);
+        }
+    }
 
     /// Three nodes went on without each of these: it is no fault.
     #[test]

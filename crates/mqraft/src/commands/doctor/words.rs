@@ -34,6 +34,7 @@ impl Words {
                 Finding::Connected { .. }
                     | Finding::SilentToVersion5(_)
                     | Finding::NameTaken
+                    | Finding::NoStatusForAuto
                     | Finding::Topic { .. }
             );
             if on_topics && let Some(works) = works.take() {
@@ -97,11 +98,16 @@ impl Words {
                 outcome,
             } => {
                 let mut said = self.topic(topic, *purpose, outcome);
-                if finding.severity() == Severity::Warning && purpose.is_for_other_clients() {
-                    said.finding += "; the cluster works, but other MQTT clients go without this";
+                if finding.severity() == Severity::Warning && !matches!(outcome, Outcome::Throttled(_)) {
+                    said.finding += match purpose.is_for_presence() {
+                        true => "; voters elect and write without this, but may not know which nodes are online",
+                        false => "; the cluster works, but other MQTT clients go without this",
+                    };
                 }
                 said
             }
+            Finding::NoStatusForAuto => said("auto", "with --auto or --join nodes find each other by their statuses")
+                .or("give the right above, or name the voters: --voters A,B,C"),
             Finding::Retain { kept, cleared } => retain(*kept, *cleared),
             Finding::RetainedWithoutWildcards => said(
                 "retain",
