@@ -96,7 +96,9 @@ pub fn main() -> ExitCode {
 fn refusal(words: &[String], said: &clap::Error) -> String {
     let text = exit::plain_words(&said.render().to_string());
     let is_key = raft_over_mqtt::input::holds_key(&text);
-    let of_key = is_key.then(|| "a key or certificate stands on the command line: name its file instead".to_owned());
+    let of_key = is_key.then(|| {
+        "a key or certificate stands on the command line: name its file instead".to_owned()
+    });
     match of_key.or_else(|| habits::tip(words, said)) {
         Some(tip) => format!(
             "{}\n\n  tip: {tip}",

@@ -192,3 +192,24 @@ fn without_its_status_only_a_node_that_names_its_voters_is_fit() {
         assert_eq!(report.severity(), severity, "{report:?}");
     }
 }
+
+/// A node stops publishing on `leader`, but not its status.
+#[test]
+fn a_topic_that_ends_sessions_is_a_fault_only_where_a_node_cannot_leave_it_out() {
+    require_mosquitto!();
+    fn publishes(packet: &[u8], level: &[u8]) -> bool {
+        packet[0] >> 4 == 3 && packet.windows(level.len()).any(|bytes| bytes == level)
+    }
+    type Forbids = fn(&[u8]) -> bool;
+    let table: [(Forbids, Severity); 2] = [
+        (|packet| publishes(packet, b"/leader"), Severity::Warning),
+        (|packet| publishes(packet, b"/status"), Severity::Fault),
+    ];
+    for (forbids, severity) in table {
+        let broker = Mosquitto::builder().nodelay(true).start();
+        let path = SlowPath::hanging_up_at(broker.port(), forbids, &[0xE0, 1, 0x87]);
+        let wait = Duration::from_secs(60);
+        let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));
+        assert_eq!(report.severity(), severity, "{report:?}");
+    }
+}

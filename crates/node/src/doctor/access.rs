@@ -311,11 +311,15 @@ impl Examination {
             outcome,
             Outcome::PublishRefused(_) | Outcome::NotReadable | Outcome::Lost
         );
+        let is_refused = matches!(outcome, Outcome::PublishRefused(_));
+        let ends_sessions = self.hangs_up && is_refused && purpose.is_for_presence();
+        let ends_sessions = ends_sessions.then(|| Finding::EndsSessions(topic.clone()));
         self.found(Finding::Topic {
             topic,
             purpose,
             outcome,
         });
+        self.findings.extend(ends_sessions);
         if fails && purpose == Purpose::Status && self.doctor.auto {
             self.found(Finding::NoStatusForAuto);
         }
@@ -332,6 +336,7 @@ impl Examination {
             None => return Ok(()),
             Some(reason) => tracing::debug!("the broker hung up on one of many topics: {reason}"),
         }
+        self.hangs_up = true;
         for trial in trials.iter_mut().filter(|trial| trial.outcome.is_none()) {
             let mut test = self.open(filters).await?;
             let Some(reason) = self.try_on(&mut test, std::slice::from_mut(trial)).await? else {

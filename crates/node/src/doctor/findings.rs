@@ -77,6 +77,8 @@ pub enum Finding {
     },
     /// Statuses do not work, and the node has no list of voters: it cannot find the others.
     NoStatusForAuto,
+    /// The broker ends the session for a message on this topic, on which every node publishes.
+    EndsSessions(String),
     /// Whether the broker keeps retained messages, and lets them go.
     Retain {
         /// A retained message was there for a later subscription.
@@ -247,6 +249,7 @@ impl Finding {
             Finding::SilentToVersion5(_) => Warning,
             Finding::NoTime(_) | Finding::Interrupted | Finding::NotLoggedIn => Warning,
             Finding::NotConnected(_) | Finding::WillRefused(_) | Finding::NoStatusForAuto => Fault,
+            Finding::EndsSessions(_) => Fault,
             Finding::Heard(_) => Fine,
             Finding::Topic {
                 outcome, purpose, ..

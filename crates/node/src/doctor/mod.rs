@@ -286,6 +286,7 @@ impl Doctor {
             heard: Heard::default(),
             own_works: false,
             status_works: false,
+            hangs_up: false,
             dirty: false,
             status_by_exact_topic: false,
             one_session: self.one_session,
@@ -315,6 +316,8 @@ struct Examination {
     own_works: bool,
     /// Publishing this node's status works.
     status_works: bool,
+    /// The broker ends a session for a message that it forbids.
+    hangs_up: bool,
     /// This node's status is not as it was.
     dirty: bool,
     /// A wildcard did not show this node's status, its exact topic did.

@@ -34,6 +34,7 @@ impl Words {
                 Finding::Connected { .. }
                     | Finding::SilentToVersion5(_)
                     | Finding::NameTaken
+                    | Finding::EndsSessions(_)
                     | Finding::NoStatusForAuto
                     | Finding::Topic { .. }
             );
@@ -108,6 +109,8 @@ impl Words {
             }
             Finding::NoStatusForAuto => said("auto", "with --auto or --join nodes find each other by their statuses")
                 .or("give the right above, or name the voters: --voters A,B,C"),
+            Finding::EndsSessions(topic) => said("session", format!("the broker ends the session for a message on {topic}: a node would lose it again and again"))
+                .or("give the right above"),
             Finding::Retain { kept, cleared } => retain(*kept, *cleared),
             Finding::RetainedWithoutWildcards => said(
                 "retain",
