@@ -188,11 +188,11 @@ impl Options {
             .next()
             .ok_or_else(|| Failure::option("`broker` holds no URL"))??;
         let mut mqtt = brokers.try_fold(first, |all, one| one.map(|one| all.and(one)))?;
-        if let Some(username) = &self.username {
-            mqtt = mqtt.credentials(username, self.password.as_deref().unwrap_or_default());
-        } else if self.password.is_some() {
-            return Err(Failure::option("a `password` needs a `username`"));
-        }
+        mqtt = mqtt
+            .login(self.username.as_deref(), self.password.as_deref())
+            .map_err(|_| {
+                Failure::option("a `password` needs a `username`, or a user in the URL")
+            })?;
         if let Some(file) = &self.password_file {
             mqtt = mqtt.password_file(file);
         }

@@ -184,6 +184,7 @@ connection.rs new                 broker
 connection.rs and                 broker
 connection.rs split               - of use only where brokers are examined one by one
 connection.rs credentials         username
+connection.rs login               password
 connection.rs client_id           clientId
 connection.rs client_id_below     - for a program that is beside a node
 connection.rs beside              - a program gives its own ids

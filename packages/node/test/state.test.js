@@ -253,6 +253,9 @@ test('what is wrong is told in the words of JavaScript', async () => {
     [{ ...options, broker: 'http://localhost' }, 'OPTION', /http/],
     [{ ...options, broker: undefined }, 'OPTION', /`broker` is a URL or a list of URLs/],
     [{ ...options, handOver: { hysteresys: 2 } }, 'OPTION', /`hysteresys`, expected one of `hysteresis`/],
+    [{ ...options, password: 'p' }, 'OPTION', /needs a `username`/],
+    // The user of the URL will do.
+    [{ ...options, broker: broker.url.replace('//', '//user@'), password: 'p' }, 'OPTION', /`clusterKey`/],
     [{ ...options, handOver: 'yes' }, 'OPTION', /`handOver`: expected true, false or .*, not text/],
   ];
   for (const [wrong, code, message] of starts) {
