@@ -11,14 +11,12 @@ use crate::closing::{Closing, Notice};
 use crate::failure::Failure;
 use crate::lock;
 use crate::node::Node;
-use crate::pem::PemFiles;
 use crate::session::Session;
 
-/// The way to a cluster through a node or a client, and what lives as long.
+/// The way to a cluster through a node or a client, and its end.
 pub(crate) struct Access {
     api: Arc<JsonApi>,
     closing: Closing,
-    _files: PemFiles,
 }
 
 #[derive(Clone)]
@@ -30,22 +28,14 @@ pub(crate) enum Handle {
     /// Taken out when it is released.
     Claim(Arc<Mutex<Option<Claim>>>),
     Candidate(Entrant),
-    Session {
-        session: Arc<Session>,
-        _files: Arc<PemFiles>,
-    },
+    Session(Arc<Session>),
 }
 
 impl Handle {
-    pub(crate) fn cluster(
-        cluster: impl Into<Cluster>,
-        node: Option<Node>,
-        files: PemFiles,
-    ) -> Handle {
+    pub(crate) fn cluster(cluster: impl Into<Cluster>, node: Option<Node>) -> Handle {
         let access = Access {
             api: Arc::new(JsonApi::new(cluster)),
             closing: Closing::default(),
-            _files: files,
         };
         Handle::Cluster(Arc::new(access), node.map(Arc::new))
     }
@@ -60,7 +50,7 @@ impl Handle {
                     Err(error) => return Err(error.into()),
                 }
             }
-            Handle::Session { session, .. } => session.end().await,
+            Handle::Session(session) => session.end().await,
             Handle::Claim(claim) => {
                 let claim = lock(&claim).take();
                 if let Some(claim) = claim {
@@ -118,7 +108,7 @@ impl Handles {
 
     pub(crate) fn session(&self, number: u64) -> Result<Arc<Session>, Failure> {
         match self.get(number) {
-            Some(Handle::Session { session, .. }) => Ok(session),
+            Some(Handle::Session(session)) => Ok(session),
             _ => Err(Failure::closed("the session")),
         }
     }

@@ -23,7 +23,6 @@ mod node;
 mod operations;
 mod options;
 mod outbox;
-mod pem;
 mod request;
 mod runtime;
 mod secrets;

@@ -49,18 +49,14 @@ pub(crate) async fn carry_out(
     };
     let made = |handle| Ok((Answer::Handle { handle: number }, Some(handle)));
     let answer = match operation {
-        Operation::Start { mut options } => {
-            let files = options.take_content()?;
-            let node = Node::start(&options, Arc::clone(heart)).await;
-            let node = node.map_err(|failure| files.reword(failure))?;
-            return made(Handle::cluster(node.raft.clone(), Some(node), files));
+        Operation::Start { options } => {
+            let node = Node::start(&options, Arc::clone(heart)).await?;
+            return made(Handle::cluster(node.raft.clone(), Some(node)));
         }
-        Operation::Connect { mut options } => {
-            let files = options.take_content()?;
-            let client = options.client().map_err(|failure| files.reword(failure));
-            let (mqtt, prefix, cluster, keys) = client?;
+        Operation::Connect { options } => {
+            let (mqtt, prefix, cluster, keys) = options.client()?;
             let client = Client::connect(mqtt, &prefix, &cluster, keys, options.request_timeout());
-            return made(Handle::cluster(client.await?, None, files));
+            return made(Handle::cluster(client.await?, None));
         }
         Operation::RemoveAbandoned { folder } => {
             let _ = tokio::task::spawn_blocking(move || crate::abandoned::remove(&folder)).await;
@@ -253,14 +249,11 @@ pub(crate) async fn carry_out(
                 token: token.value(),
             })
         }
-        Operation::Session { mut options } => {
-            let files = options.take_content()?;
+        Operation::Session { options } => {
             let (options, client_id) = options.session()?;
-            let session = Session::start(options, client_id);
-            return made(Handle::Session {
-                session: Arc::new(session.map_err(|failure| files.reword(failure))?),
-                _files: Arc::new(files),
-            });
+            return made(Handle::Session(Arc::new(Session::start(
+                options, client_id,
+            )?)));
         }
         Operation::Subscribe { topic, qos: level } => {
             handles.session(on)?.subscribe(topic, qos(level)).await?;

@@ -11,7 +11,6 @@ use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, Se
 
 use crate::data::Millis;
 use crate::failure::Failure;
-use crate::pem::PemFiles;
 use crate::secrets;
 
 /// One broker URL or several.
@@ -148,17 +147,17 @@ impl Options {
         })
     }
 
-    /// Moves certificates and keys that were given as content into files, and refuses other content in place of a file.
-    pub(crate) fn take_content(&mut self) -> Result<PemFiles, Failure> {
-        let mut files = PemFiles::default();
-        for (option, value) in [
-            ("ca", &mut self.ca),
-            ("certificate", &mut self.certificate),
-            ("key", &mut self.key),
-        ] {
-            let Some(value) = value else { continue };
-            files.take(option, value)?;
-            if secrets::is_content(value) {
+    /// Refuses content in place of a file, but for PEM where the library takes that.
+    fn check_content(&self) -> Result<(), Failure> {
+        let tls = [
+            ("ca", &self.ca),
+            ("certificate", &self.certificate),
+            ("key", &self.key),
+        ];
+        for (option, value) in tls {
+            let is_unusable =
+                |value| !raft_over_mqtt::input::is_pem(value) && secrets::is_content(value);
+            if value.as_deref().is_some_and(is_unusable) {
                 let why = "is neither the name of a file nor PEM content with its `BEGIN` and `END` lines";
                 return Err(Failure::new("FILE", format!("`{option}` {why}")));
             }
@@ -177,11 +176,12 @@ impl Options {
                 return Err(Failure::new("FILE", "no file has the name in ").naming(remedy));
             }
         }
-        Ok(files)
+        Ok(())
     }
 
     /// The brokers, with the login and TLS settings.
     pub(crate) fn mqtt(&self) -> Result<Mqtt, Failure> {
+        self.check_content()?;
         let urls: Vec<String> = self.broker.clone().into();
         let mut brokers = urls.iter().map(|url| Mqtt::new(url));
         let first = brokers
@@ -279,6 +279,7 @@ impl Options {
 
     /// A client's brokers, prefix, cluster name and cluster keys.
     pub(crate) fn client(&self) -> Result<(Mqtt, String, String, KeyRing), Failure> {
+        self.check_content()?;
         let keys = self.keys()?;
         let prefix = self.prefix.clone();
         let cluster = self.cluster.clone();
@@ -292,6 +293,7 @@ impl Options {
 
     /// Options of a plain MQTT session: the first broker, and the start of its client id.
     pub(crate) fn session(&self) -> Result<(mqtt::Options, String), Failure> {
+        self.check_content()?;
         let urls: Vec<String> = self.broker.clone().into();
         let url = urls
             .first()

@@ -44,9 +44,9 @@ test('no error repeats a secret', async () => {
     return true;
   };
   const starts = [
-    [{ cert: key }, /the content of `certificate` holds no PEM certificate/],
-    [{ key: otherKey }, /the content of `key` does not belong to .* the content of `certificate`/],
-    [{ key: String(key).slice(0, -30) }, /the content of `key` holds a damaged/],
+    [{ cert: key }, /the given PEM text holds no PEM certificate/],
+    [{ key: otherKey }, /the given PEM text does not belong to/],
+    [{ key: String(key).slice(0, -30) }, /the given PEM text holds a damaged/],
     [{ key: lines.join('\n') }, /`key` is neither/],
     [{ key: lines.join('') }, /`key` is neither/],
     [{ key: path.join(dir, 'key.pem'), passphrase: '47114711' }, /needs the content/],

@@ -67,8 +67,8 @@ def test_no_error_repeats_a_secret(options):
     cluster_key = generate_key()
     tls = {"broker": "mqtts://127.0.0.1:1", "ca": KEY, "certificate": KEY}
     for wrong, message in [
-        ({**tls, "key": KEY}, "the content of `ca` holds no PEM certificate"),
-        ({**tls, "key": KEY.encode()}, "the content of `ca` holds no PEM certificate"),
+        ({**tls, "key": KEY}, "the given PEM text holds no PEM certificate"),
+        ({**tls, "key": KEY.encode()}, "the given PEM text holds no PEM certificate"),
         ({"cluster_key": None, "cluster_key_file": cluster_key}, "give the key itself as `cluster_key`"),
         ({"username": "a", "password": 47114711}, "`password`: expected a string"),
     ]:
