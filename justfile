@@ -64,6 +64,10 @@ singleton faults="100":
 services faults="500" seed="1" lanes="4":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_SERVICE_FAULTS={{faults}} MQRAFT_SERVICE_SEED={{seed}} MQRAFT_SERVICE_LANES={{lanes}} cargo test -p mqraft --test services -- --nocapture
 
+# Two machines with a tiebreaker in network namespaces (root), under random faults.
+pair faults="300" seed="1" lanes="6":
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_PAIR_TIMED=1 MQRAFT_PAIR_FAULTS={{faults}} MQRAFT_PAIR_SEED={{seed}} MQRAFT_PAIR_LANES={{lanes}} cargo test -p mqraft --test pair -- --nocapture
+
 # Ten JSON clients while the leader is paused and cut off: no request done twice, no answer that is not so.
 requests faults="50" seed="1":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_REQUEST_FAULTS={{faults}} MQRAFT_REQUEST_SEED={{seed}} cargo test --release -p mqraft --test requests -- --nocapture

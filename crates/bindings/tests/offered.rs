@@ -21,6 +21,8 @@ builder.rs    data_dir            dataDir
 builder.rs    tag                 tags
 builder.rs    metric              metric
 builder.rs    failover            failover
+builder.rs    tiebreaker          tiebreaker
+builder.rs    fence               fence
 builder.rs    election_timeout    electionTimeout
 builder.rs    heartbeat_interval  heartbeatInterval
 builder.rs    hand_over           handOver

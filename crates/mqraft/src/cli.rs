@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::bench;
 use crate::commands::{
     cluster_settings, doctor, homeassistant, init, key, keygen, leader, member, node, nodes, run,
-    service, snapshot, state, status, transfer,
+    service, snapshot, state, status, take_over, transfer,
 };
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
@@ -93,6 +93,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Member(member::MemberCommand),
     Transfer(transfer::Transfer),
+    TakeOver(take_over::TakeOver),
     Settings(cluster_settings::ClusterSettings),
     #[command(flatten)]
     Keys(state::KeysCommand),
@@ -166,6 +167,7 @@ impl Command {
             Command::Nodes(args) => args.run(&context).await,
             Command::Member(args) => args.run(&context).await,
             Command::Transfer(args) => args.run(&context).await,
+            Command::TakeOver(args) => args.run(&context).await,
             Command::Settings(args) => args.run(&context).await,
             Command::Keys(args) => args.run(&context).await,
             Command::Txn(args) => args.run(&context).await,

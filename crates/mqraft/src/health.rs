@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal};
 use raft_over_mqtt::{AgreedMembers, AgreedRole, NodeStatus};
 
 use crate::output;
+use crate::survival::Survival;
 
 /// The width of the page.
 const WIDTH: usize = 80;
@@ -20,6 +21,7 @@ pub(crate) struct Answers<'a> {
     pub(crate) not_formed: &'a BTreeMap<String, Vec<String>>,
     /// The faults of services, each with its remedy.
     pub(crate) service_problems: &'a [String],
+    pub(crate) survival: &'a Survival<'a>,
 }
 
 impl Answers<'_> {
@@ -34,6 +36,7 @@ impl Answers<'_> {
             waits: self.not_formed.iter().next(),
             has_problems: self.statuses.iter().any(|status| status.trouble.is_some()),
             nodes: self.statuses.len(),
+            has_tiebreaker: self.survival.has_tiebreaker,
         };
         let verdict = health.verdict();
         if self.service_problems.is_empty() || verdict.condition == Condition::Down {
@@ -115,7 +118,11 @@ pub(crate) fn page(answers: &Answers<'_>, agreed: Option<&AgreedMembers>) -> Str
     for problem in problems(statuses) {
         page = page + "\n" + &wrapped(&problem, width);
     }
-    page + "\n" + &wrapped(&answers.verdict().to_string(), width)
+    let verdict = answers.verdict();
+    if verdict.condition != Condition::Down {
+        page = page + "\n" + &wrapped(&answers.survival.line(), width);
+    }
+    page + "\n" + &wrapped(&verdict.to_string(), width)
 }
 
 /// A metric in a table: a node without one ranks behind all that have one, so it is no number.
@@ -195,6 +202,7 @@ struct Health<'a> {
     has_problems: bool,
     /// How many nodes are online, with and without a vote.
     nodes: usize,
+    has_tiebreaker: bool,
 }
 
 impl Health<'_> {
@@ -246,6 +254,7 @@ impl Health<'_> {
     /// The remedy for a cluster of several nodes that cannot lose any voter.
     fn outlook(&self) -> String {
         let voter = match self.voters {
+            _ if self.has_tiebreaker => return String::new(),
             1 if self.nodes > 1 => "it",
             2 => "either",
             _ => return String::new(),
@@ -315,6 +324,7 @@ mod tests {
             waits: None,
             has_problems: false,
             nodes: 3,
+            has_tiebreaker: false,
         };
         let verdict = well.verdict().to_string();
         assert_eq!(verdict, "ok: a is leader, 3 of 3 voters online");

@@ -37,6 +37,7 @@ mod service;
 mod service_table;
 mod settings;
 mod statuses;
+mod survival;
 
 use std::process::ExitCode;
 

@@ -125,7 +125,7 @@ fn every_question_is_answered_as_text_and_as_json() {
         table.lines().count(),
         verdict.ends_with("3 of 3 voters online"),
     );
-    assert_eq!(shown, (5, true), "{table}");
+    assert_eq!(shown, (6, true), "{table}");
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
     let members = json("members");
     let voter = |member: &Value| member["voter"] == true && member["present"] == true;

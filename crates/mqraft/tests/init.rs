@@ -153,7 +153,7 @@ fn credentials_in_a_url_stay_on_their_machine() {
     said.assert_contains("are not in that command");
 }
 
-/// At a terminal it asks for the broker and a service, and for nothing else.
+/// At a terminal it asks for the broker, a service and a tiebreaker, and for nothing else.
 #[test]
 fn a_person_is_asked_what_must_be_known() {
     let bench = Bench::without_broker();
@@ -165,6 +165,8 @@ fn a_person_is_asked_what_must_be_known() {
     asking.expect_log("Command to keep running");
     rustix::io::write(&terminal, b"/opt/door.sh --fast\n").expect("it reads");
     asking.expect_log("Enter for door");
+    rustix::io::write(&terminal, b"\n").expect("it reads");
+    asking.expect_log("Tiebreaker (Enter for none)");
     rustix::io::write(&terminal, b"\n").expect("it reads");
     asking.expect_exit(0);
     let written = fs::read_to_string(dir.join("mqraft.toml")).expect("a file");

@@ -11,6 +11,8 @@
 
 #![cfg(target_os = "linux")]
 
+#[path = "upgrade/pair.rs"]
+mod pair;
 #[path = "upgrade/panel.rs"]
 mod panel;
 

@@ -107,7 +107,7 @@ pub use mqtt::{
 };
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
 pub use recipes::contender::{Claim, Contender, Progress};
-pub use recipes::lock::{Held, LOCK_HOLDERS, LockToken};
+pub use recipes::lock::{Held, LOCK_HOLDERS, LockToken, MAX_LOCK_NAME};
 pub use recipes::service::candidate::Candidate;
 pub use recipes::service::operator::Services;
 pub use recipes::service::order::GivenOrder;
@@ -127,11 +127,10 @@ pub use replica::{
     StandbyState,
 };
 pub use replica::{CheckRules, Finding, Pulse, Tally, short_line};
-pub use replica::{
-    Data, MAX_LOCK_NAME, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument,
-};
+pub use replica::{Data, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument};
 pub use replica::{Excess, KeyLine, LEASE_TTL_MS, LineError, MAX_VALUE, Survey};
-pub use replica::{Order, OrderReport, Outcome};
+pub use replica::{Order, OrderReport, Outcome, PairStatus, Tiebreaker};
+pub use runtime::fence::fence_process_group;
 pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
 pub use state::import::Imported;
 pub use state::kv::{Granted, Kv, Watch};

@@ -90,6 +90,14 @@ macro_rules! settings_table {
             /// How long a service may be down after its machine vanishes, 1s to 15m; give all machines the same. Other
             /// times follow from it unless they are set. A longer one survives longer outages and causes less traffic
             failover: Time { value: "TIME", default: "none" } option failover => |node, time| node.failover(time.0);
+            /// With `broker`, two machines fail over without a third: their one broker decides which goes on. It must
+            /// be a single process on another machine; a clustered or bridged broker may let both go on
+            tiebreaker: String { value: "KIND", default: "none", conflicts: &["--fence"] }
+                option tiebreaker => |node, kind| node.tiebreaker(kind);
+            /// Shell command that switches the other machine of a pair off, so that this one may go on. It must end
+            /// with 0 only once that machine is off; MQRAFT_PEER names its node
+            fence: String { value: "COMMAND", default: "none", verbatim: true }
+                option fence => |node, command| node.fence(command);
         }
         NODE {
             /// Label shown with the node in `mqraft nodes`; repeatable

@@ -84,6 +84,10 @@ pub enum Input {
     FetchSnapshot,
     /// Another cluster has given out fencing tokens of terms up to this one: a leader has itself elected above it.
     SkipTerms(Term),
+    /// A tiebreaker lets this node go on without this voter. Ignored unless that is [`crate::Raft::partner`].
+    GoAlone(NodeKey),
+    /// An operator lets this node go on as the only voter, in a term above this one. Committed entries may be lost.
+    TakeOver(Term),
 }
 
 /// What is to be done, as the core asks for it.

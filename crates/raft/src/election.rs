@@ -325,7 +325,7 @@ impl Raft {
         self.campaign(true, None);
     }
 
-    fn campaign(&mut self, transfer: bool, released: Option<LeaseEpoch>) {
+    pub(crate) fn campaign(&mut self, transfer: bool, released: Option<LeaseEpoch>) {
         let term = self.term().next();
         self.enter_term(HardState {
             term,

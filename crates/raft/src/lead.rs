@@ -710,7 +710,7 @@ impl Raft {
     }
 
     /// When the newest round that a quorum has confirmed was sent; at least the election itself.
-    fn quorum_confirmed_at(&self, leadership: &Leadership) -> Time {
+    pub(crate) fn quorum_confirmed_at(&self, leadership: &Leadership) -> Time {
         self.quorum_round(leadership)
             .map_or(leadership.won_at, |(_, at)| at.max(leadership.won_at))
     }

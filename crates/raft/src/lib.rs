@@ -19,11 +19,12 @@
 //!
 //! Read next: [`Effect`] and [`Input`] for the vocabulary, [`message`] for what travels, then
 //! `raft.rs` (the door), `election.rs`, `follow.rs`, `lead.rs`, `lease.rs`, `reads.rs`, `catch_up.rs`,
-//! `fetch.rs`, `reconfigure.rs` and `transfer.rs`.
+//! `fetch.rs`, `reconfigure.rs`, `transfer.rs` and `alone.rs`.
 //!
 //! What is deliberately absent: names and topics (the replica maps keys to them), the metric
 //! (only its rank comes in), encryption, presence, the state machine.
 
+mod alone;
 mod catch_up;
 pub mod codec;
 mod configuration;

@@ -221,14 +221,19 @@ impl Raft {
         }
     }
 
-    /// From when on a silence that began at `since` is a reason to measure the link; `None` if it never is.
-    pub(crate) fn probe_due_at(&self, since: Time) -> Option<Time> {
+    /// How long a silence lasts before a heartbeat or its answer is overdue: most of an election timeout.
+    pub fn overdue_after(&self) -> Duration {
         let timeout = self.election_timeout();
         let after_heartbeat = match self.options.follows_lease {
             true => (timeout + self.heartbeat_interval()) / 2,
             false => Duration::ZERO,
         };
-        let due = since + after_heartbeat.max(timeout * 3 / 4);
+        after_heartbeat.max(timeout * 3 / 4)
+    }
+
+    /// From when on a silence that began at `since` is a reason to measure the link; `None` if it never is.
+    pub(crate) fn probe_due_at(&self, since: Time) -> Option<Time> {
+        let due = since + self.overdue_after();
         let is_probed = self.pace.probed_at.is_some_and(|at| at >= due);
         self.next_probe_at()
             .filter(|_| !is_probed)

@@ -220,13 +220,12 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    fn begin(&mut self, write: &Persist, of_leader: bool) {
+    fn begin(&mut self, write: &Persist, is_own: bool) {
         if write.snapshot.is_some() {
             self.snapshot = write.seq;
         }
-        // What a leader itself adds to its log is a few entries for each term, and never refused.
-        let is_counted =
-            |entry: &&Entry| !of_leader || matches!(entry.payload, Payload::Command(_));
+        // What a leader or a candidate itself adds to its log is a few entries for each term, and never refused.
+        let is_counted = |entry: &&Entry| !is_own || matches!(entry.payload, Payload::Command(_));
         let bytes = write
             .entries
             .iter()
@@ -336,6 +335,8 @@ impl Raft {
             Input::Sources(sources) => self.on_sources(sources),
             Input::FetchSnapshot => self.on_fetch_snapshot(),
             Input::SkipTerms(floor) => self.on_skip_terms(floor),
+            Input::GoAlone(without) => self.on_go_alone(without),
+            Input::TakeOver(floor) => self.on_take_over(floor),
         }
         self.tick();
         self.flush_pending();
@@ -704,8 +705,8 @@ impl Raft {
         self.time_write(seq);
         let write = std::mem::take(&mut self.pending);
         let write = Persist { seq, ..write };
-        let leads = matches!(self.state, State::Leader(_));
-        self.backlog.begin(&write, leads);
+        let follows = matches!(self.state, State::Follower);
+        self.backlog.begin(&write, !follows);
         self.effects.push(Effect::Persist(write));
     }
 

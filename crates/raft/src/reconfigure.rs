@@ -1,6 +1,6 @@
 //! Other members and other settings.
 //!
-//! Voters change by joint consensus alone (Raft §6): an entry with both sets of voters, and, once it
+//! But for `alone.rs`, voters change by joint consensus (Raft §6): an entry with both sets of voters, and, once it
 //! is committed, one with the new set. The leader of that moment appends the second, so that the end of
 //! the first leader leaves no cluster joint.
 

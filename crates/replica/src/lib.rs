@@ -8,6 +8,7 @@
 //! - `channel`: sealed frames, fresh and for us, and the sessions they come by;
 //! - `formation`: how a cluster is founded, once, and other clusters under its name;
 //! - `presence`: which nodes are there, from births, wills and answers, and as the cluster has agreed;
+//! - `pair`: the tiebreaker that lets one of two voters go on without the other;
 //! - `state`: the replicated keys, leases and history, and what makes retries harmless; its snapshots;
 //! - `client`: a caller's requests and watches until they are answered. [`Client`] is a process that is no node;
 //! - `outside`: what others than the cluster see: JSON requests, the mirror, Home Assistant, a fleet of
@@ -28,6 +29,7 @@ pub mod fuzzing;
 mod hash;
 mod name;
 mod outside;
+mod pair;
 mod presence;
 mod replica;
 mod service;
@@ -73,6 +75,7 @@ pub use outside::legacy::{
 pub use outside::mirror::{Mirror, MirrorRecord, Retain};
 pub use outside::rate_limit::{Admission, Allowance, Bucket, Senders};
 pub use outside::service_topics::{Knowledge, ServiceMessage, ServiceTopics};
+pub use pair::{PairEvent, PairStatus, Tiebreaker};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
@@ -108,7 +111,7 @@ pub use state::{
 };
 pub use tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
 pub use topic::{OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics};
-pub use trouble::Trouble;
+pub use trouble::{Trouble, Undecided};
 pub use wire::{
     Answer, Change, Excess, Export, Formation, GatherHint, Holds, MAX_KEY, MAX_TRANSACTION,
     MAX_VALUE, Member, MemberOperation, Members, NodeStatus, Operation, Origin, Reading, Reply,

@@ -233,6 +233,16 @@ impl Topics {
         topic
     }
 
+    /// The retained flag of `node`, by which the broker decides in a pair.
+    pub fn flag(&self, node: &Name) -> String {
+        self.below(["/pair/", node.as_str(), "", ""])
+    }
+
+    /// The node whose flag stands on this topic.
+    pub(crate) fn flag_of(&self, topic: &str) -> Option<Name> {
+        name_in(topic.strip_prefix(&*self.root)?.strip_prefix("/pair/")?)
+    }
+
     /// The retained hint at the leader.
     pub fn leader(&self) -> String {
         format!("{}/leader", self.root)

@@ -1,6 +1,7 @@
 //! Problems for an operator, in words that name the remedy.
 
 use crate::name::Name;
+use crate::pair::Tiebreaker;
 use crate::utc::utc;
 
 fn with_voters(list: &str) -> String {
@@ -241,6 +242,64 @@ pub enum Trouble {
         /// When the majority went, in seconds since the Unix epoch, as far as is known.
         since: Option<u64>,
     },
+    /// A node of a pair misses the other one, and has no permission to go on alone.
+    #[error(
+        "no tiebreaker can decide: {peer} is missing, and {why}; writes are unavailable{}. Start or reconnect {peer}. If it is off and stays off, `mqraft take-over {node}` lets {node} go on alone: docs/pair.md",
+        since.map(|at| format!(" since {}", utc(at))).unwrap_or_default()
+    )]
+    Undecided {
+        /// This node.
+        node: Name,
+        /// The missing node.
+        peer: String,
+        /// Why there is no permission.
+        why: Undecided,
+        /// When the peer went, in seconds since the Unix epoch, as far as is known.
+        since: Option<u64>,
+    },
+    /// The peer has lost its vote to the tiebreaker, and is not back.
+    #[error(
+        "{peer} is missing, and nothing replaces this node if it fails: start or reconnect {peer}. If it is gone for good: mqraft member remove {peer}"
+    )]
+    Alone {
+        /// The missing node.
+        peer: String,
+    },
+    /// Both nodes of a pair have gone on alone.
+    #[error(
+        "this pair is split: both nodes have committed entries that the other lacks. Services and writes are stopped on both, and both keep their data. Choose the node that goes on with `mqraft take-over NODE`. The cause is a broker that is clustered or bridged, a fence command that did not switch the machine off, or an old copy of a data directory: docs/pair.md"
+    )]
+    Split,
+    /// Both nodes of a pair have gone on alone, and one of them takes precedence.
+    #[error(
+        "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services. Stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
+        loser = if other == goes_on { "this node" } else { other.as_str() }
+    )]
+    Diverged {
+        /// The other node.
+        other: Name,
+        /// The node that goes on.
+        goes_on: Name,
+    },
+    /// The other node of a pair has another tiebreaker, or none.
+    #[error(
+        "the pair has no tiebreaker: {other} was not started with {}, as this node was. Give both the same",
+        ours.flag()
+    )]
+    OtherTiebreaker {
+        /// The other node.
+        other: Name,
+        /// This node's tiebreaker.
+        ours: Tiebreaker,
+    },
+    /// The peer's flag cannot be read.
+    #[error(
+        "the broker does not work as tiebreaker: it does not return the other node's retained flag. Let both nodes write and read {topics}, and allow retained messages; `mqraft doctor --tiebreaker broker` tests that"
+    )]
+    NoFlags {
+        /// The filter of both flags.
+        topics: String,
+    },
     /// The disk is older than what it once promised.
     #[error(
         "the cluster knows this node id, but the data directory does not know the cluster: it was restored from an old copy. Empty the directory and start again: the node then joins anew, without a vote"
@@ -262,6 +321,25 @@ pub enum Trouble {
     /// The disk still takes what the log needs, and may soon not.
     #[error("{0}")]
     Disk(String),
+}
+
+/// Why a node of a pair has no permission to go on alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Undecided {
+    /// The node has no vote, or was just getting or losing it.
+    #[error("it may have gone on alone, with writes that this node lacks")]
+    Behind,
+    /// The node is in no epoch, or the peer's flag is not clear.
+    #[error(
+        "the broker gives no permission: this node has restarted or reconnected since it heard that node, or that node has asked too"
+    )]
+    Reconnected,
+    /// The node is in no epoch.
+    #[error("this node may not fence it: it has not heard that node since its own start")]
+    Restarted,
+    /// The last fence command has failed.
+    #[error("the fence command fails, as the log tells")]
+    FenceFails,
 }
 
 /// Advice on the voters to start for a majority, and on their data directories.

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use replica::{Input, Publish};
 
 use crate::event::{Delivery, Event, MS, Micros, SECOND};
+use crate::pair::{PairEvent, is_flag};
 use crate::trace;
 use crate::world::World;
 
@@ -590,6 +591,45 @@ impl World {
         self.queue.push(at, Event::Upward { session, publish });
     }
 
+    /// A host subscribes to a flag. The subscription may overtake publishes, and a cut link loses it.
+    pub(crate) fn subscribe(&mut self, host: usize, topic: String) {
+        let link = &self.hosts[host].links[0];
+        if let Some(session) = link.session.filter(|_| !link.cut_up) {
+            let at = self.now + self.one_way();
+            let subscribe = PairEvent::Subscribe { session, topic };
+            self.queue.push(at, Event::Pair(subscribe));
+        }
+    }
+
+    pub(crate) fn take_subscription(&mut self, session: u64, topic: String) {
+        let Some(broker) = self.brokers.broker_of(session) else {
+            return;
+        };
+        if let Some(at) = self.answers_at(broker) {
+            let subscribe = PairEvent::Subscribe { session, topic };
+            return self.queue.push(at, Event::Pair(subscribe));
+        }
+        let state = self.brokers.sessions.get_mut(&session).expect("just seen");
+        if !state.subscribes(&topic) {
+            state.filters.push(topic.clone());
+            self.brokers.all[broker].routes.clear();
+        }
+        let Some(payload) = self.brokers.all[broker].retained.get(&topic).cloned() else {
+            return;
+        };
+        if self.rng.chance(self.weather.loss / 2.0) {
+            return self.happened("loss");
+        }
+        let answer = Delivery::Message {
+            topic: topic.into(),
+            payload,
+            retained: true,
+            at_most_once: true,
+            mark: None,
+        };
+        self.send_down(session, answer);
+    }
+
     /// A publish reaches the broker.
     pub(crate) fn take_publish(&mut self, session: u64, publish: Publish) {
         let Some(state) = self.brokers.sessions.get(&session) else {
@@ -603,10 +643,14 @@ impl World {
         if size > self.brokers.all[broker].packets.0 {
             return self.hang_up(session, size);
         }
-        if !publish.retain && self.rng.chance(self.weather.loss / 2.0) {
+        let is_flag = is_flag(&publish.topic);
+        if (!publish.retain || is_flag) && self.rng.chance(self.weather.loss / 2.0) {
             return self.happened("loss");
         }
         self.route_from(broker, Some(session), &publish);
+        if is_flag {
+            return; // The tiebreaker trusts the broker, and so those who may write flags, not to play one back.
+        }
         if self.brokers.recorded.len() == MAX_RECORDED {
             self.brokers.recorded.pop_front();
         }
@@ -663,7 +707,7 @@ impl World {
     }
 
     fn deliver(&mut self, session: u64, topic: &Rc<str>, publish: &Publish) {
-        let at_most_once = !publish.retain;
+        let at_most_once = !publish.retain || is_flag(topic);
         if at_most_once && self.rng.chance(self.weather.loss / 2.0) {
             return self.happened("loss");
         }
@@ -702,11 +746,16 @@ impl World {
         let slow = slow + self.brokers.all[state.broker].slow;
         let mut at = self.now + delay + slow + extra;
         match &delivery {
-            // Only within a topic is there an order to rely on.
-            Delivery::Message { topic, .. } if self.weather.reorder > 0.0 => {
+            // Only within a topic is there an order to rely on, and among the answers to reads of flags.
+            Delivery::Message {
+                topic, retained, ..
+            } if self.weather.reorder > 0.0 => {
                 let after = state.topic_after.entry(topic.clone()).or_default();
                 at = at.max(*after).max(state.down_after);
                 *after = at;
+                if *retained && is_flag(topic) {
+                    state.down_after = at;
+                }
             }
             Delivery::Message { .. } | Delivery::Connected { .. } => {
                 at = at.max(state.down_after);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use replica::Publish;
 
 use crate::outsiders::Outside;
+use crate::pair::PairEvent;
 use crate::sites::SiteEvent;
 
 /// True time in microseconds since the world began.
@@ -84,6 +85,8 @@ pub(crate) enum Event {
     Outside(Outside),
     /// Something happens to the bridge between sites, or to their users.
     Site(SiteEvent),
+    /// Something happens to the tiebreaker of a pair.
+    Pair(PairEvent),
 }
 
 /// What a broker sends to a host.

@@ -79,6 +79,8 @@ impl World {
                 Effect::Event(_)
                 | Effect::Persist(_)
                 | Effect::SaveFormation(_)
+                | Effect::Read(_)
+                | Effect::Fence(_)
                 | Effect::Done { .. }
                 | Effect::Watched { .. }
                 | Effect::TaskDone { .. } => false,

@@ -14,6 +14,7 @@
 //! - `faults.rs`, `plot.rs`, `intruder.rs`: what goes wrong;
 //! - `operator.rs`: members, settings and leaders come and go meanwhile;
 //! - `sites/`: clusters that are founded apart and meet, and what must hold of their retirement;
+//! - `pair.rs`: two voters with a tiebreaker;
 //! - `services/`: a world of its own, for where a service runs;
 //! - `state/`: transactions, leases, locks and watches, and what must hold of them;
 //! - `outsiders.rs`, `json_api.rs`: MQTT clients with JSON requests, and the leader's endpoints for them;
@@ -40,6 +41,7 @@ mod linearizability;
 mod node;
 mod operator;
 mod outsiders;
+mod pair;
 mod plan;
 mod plot;
 mod quiet;
@@ -70,7 +72,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
-           [--seconds S] [--auto | --sites | --plant | --bench]
+           [--seconds S] [--auto | --sites | --plant | --pair | --bench]
        sim --plan FILE [--trace]
        sim --services --seeds A..B [--trace]
 
@@ -87,6 +89,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --auto        one to seven nodes that were told no voters; faults begin when they are a cluster
   --sites       such nodes on brokers that are bridged late; faults begin at once, and last 120 s at most
   --plant       such nodes around one broker, each with a program: power cuts, new disks, old images, witnesses
+  --pair        two voters with the broker or a fence as tiebreaker; faults last 120 s at most
   --services    one service on a model of the agreed keys: broken programs, unfit machines, orders, late news
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
 
@@ -226,6 +229,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--bench" => arguments.scale.scenario = Scenario::Bench,
             "--auto" => arguments.scale.scenario = Scenario::Auto,
             "--plant" => arguments.scale.scenario = Scenario::Plant,
+            "--pair" => arguments.scale.scenario = Scenario::Pair,
             "--sites" => arguments.scale.scenario = Scenario::Sites,
             _ => return None,
         }

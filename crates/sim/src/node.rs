@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft::{NodeKey, Role, Time};
 use replica::{
     Client, ClientEffect, ClientInput, ClientPlan, Config, Effect, Event as Told, Input, Name,
-    Plan, Publish, Replica, SessionPlan, StopReason, Trouble,
+    PairEvent, Plan, Publish, Replica, SessionPlan, StopReason, Trouble,
 };
 
 use store::{OpenError, WriteError};
@@ -223,6 +223,7 @@ impl World {
                 relinquish_timeout: Duration::from_micros(self.plan.profile.relinquish_timeout),
                 bounds: self.plan.profile.bounds(),
                 witness,
+                tiebreaker: self.plan.profile.tiebreaker(),
                 plan: match self.plan.profile.auto {
                     true if self.plan.profile.has_joiners && host > 0 => Plan::Join,
                     true => Plan::Auto,
@@ -551,6 +552,8 @@ impl World {
                 self.strike_at_retirement(host, &persist.entries);
                 self.write(host, Write::Log(Box::new(persist)));
             }
+            Effect::Read(topic) => self.subscribe(host, topic),
+            Effect::Fence(peer) => self.fence(host, &peer),
             Effect::SaveFormation(record) => self.write(host, Write::Formation(record)),
             Effect::Done { token, result } => {
                 self.trace(host, || format!("request {} done: {result:?}", token.0));
@@ -573,6 +576,12 @@ impl World {
                 self.trace(host, || format!("fits the lease: {lease:?}"));
                 self.happened("lease fitted to the link");
             }
+            Told::Pair(event) => {
+                self.trace(host, || format!("{event:?}"));
+                if matches!(event, PairEvent::GoesAlone { .. }) {
+                    self.happened("a node of a pair goes on alone");
+                }
+            }
             Told::TooShort(short) => self.trace(host, || format!("{short:?}")),
             Told::Relinquish => self.lets_go_of(host),
             Told::Stop(reason) => self.stopped(host, reason),
@@ -589,7 +598,11 @@ impl World {
                     | Trouble::NewDisk { .. }
                     | Trouble::SharedName { .. } => {}
                     // Voters are down or cut off.
-                    Trouble::NoQuorum { .. } => {}
+                    Trouble::NoQuorum { .. }
+                    | Trouble::Undecided { .. }
+                    | Trouble::Alone { .. } => {}
+                    // Flags are dropped, or come late.
+                    Trouble::NoFlags { .. } => {}
                     Trouble::Filling { .. } if self.plan.profile.is_crowded() => {}
                     Trouble::HungDisk if self.tally.contains_key(Fault::Jump.name()) => {}
                     // The founder is down.
@@ -598,7 +611,12 @@ impl World {
                 }
             }
             Told::TroubleEnded(
-                Trouble::NoQuorum { .. } | Trouble::Filling { .. } | Trouble::HungDisk,
+                Trouble::NoQuorum { .. }
+                | Trouble::Undecided { .. }
+                | Trouble::Alone { .. }
+                | Trouble::NoFlags { .. }
+                | Trouble::Filling { .. }
+                | Trouble::HungDisk,
             ) => {}
             Told::TroubleEnded(trouble) => panic!("{trouble} had begun"),
             Told::Rejected { .. } if self.sites.plant.is_image_restored => {}
@@ -867,6 +885,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::Forbidden(..)
         | Input::Persisted(_)
         | Input::FormationSaved
+        | Input::Fenced(_)
         | Input::Disk(_)
         | Input::SetMetric(_)
         | Input::Relinquished

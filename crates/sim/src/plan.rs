@@ -59,6 +59,8 @@ pub(crate) struct Profile {
     pub(crate) has_witness: bool,
     /// All nodes but the first only join.
     pub(crate) has_joiners: bool,
+    /// 0: none; 1: the broker; 2: a fence.
+    pub(crate) tiebreaker: u64,
     pub(crate) observers: u64,
     pub(crate) clients: u64,
     pub(crate) brokers: u64,
@@ -132,6 +134,8 @@ pub(crate) enum Scenario {
     Sites,
     /// Such nodes around one broker, each with a program.
     Plant,
+    /// Two voters with a tiebreaker.
+    Pair,
     /// What the simulator's own speed is measured on.
     Bench,
 }
@@ -150,17 +154,23 @@ impl Plan {
             Scenario::Auto => (profile.without_list(seed), weather),
             Scenario::Sites => (profile.at_sites(&mut rng), weather),
             Scenario::Plant => (profile.of_plant(&mut rng), Weather::calm()),
+            Scenario::Pair => (profile.of_pair(&mut rng), weather),
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
         let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
         let mut strikes = match scale.scenario {
-            Scenario::Listed | Scenario::Auto => Strike::draw(&mut rng, profile.troubled),
+            Scenario::Listed | Scenario::Auto | Scenario::Pair => {
+                Strike::draw(&mut rng, profile.troubled)
+            }
             Scenario::Sites => Strike::at_sites(&mut rng, profile.troubled),
             Scenario::Plant => Strike::in_plant(&mut rng, profile.troubled),
             Scenario::Bench => Vec::new(),
         };
         if scale.scenario == Scenario::Auto {
             strikes.retain(|strike| strike.at >= FOUNDING && strike.fault.suits_auto());
+        }
+        if scale.scenario == Scenario::Pair {
+            strikes.retain(|strike| strike.suits_pair(&profile));
         }
         Plan {
             seed,
@@ -182,7 +192,8 @@ fn with_pace(
     let mut rng = Rng::new(seed ^ 0x428a_2f98_d728_ae22);
     profile.follows_link = scenario != Scenario::Bench && rng.below(3) > 0;
     profile.follows_link |= scenario == Scenario::Plant;
-    let may_be_slow = matches!(scenario, Scenario::Listed | Scenario::Plant);
+    let may_be_slow = matches!(scenario, Scenario::Listed | Scenario::Plant)
+        || (scenario == Scenario::Pair && !profile.auto);
     if profile.follows_link && may_be_slow && rng.below(3) == 0 {
         let round_trip = *rng.pick(&[0, 100, 300, 600, 1_500]).expect("five") * MS;
         weather.delay_min += round_trip / 2 * 7 / 10;
@@ -328,7 +339,10 @@ impl Profile {
 
     /// How many of the nodes come to vote if they were told no voters: an odd number, up to five.
     pub(crate) fn votes_without_list(&self) -> usize {
-        (self.voters.saturating_sub(1) | 1).min(5) as usize
+        match self.tiebreaker {
+            0 => (self.voters.saturating_sub(1) | 1).min(5) as usize,
+            _ => 2,
+        }
     }
 
     fn draw(rng: &mut Rng, scale: Scale) -> Profile {
@@ -535,6 +549,7 @@ impl Profile {
             has_programs: false,
             has_witness: false,
             has_joiners: false,
+            tiebreaker: 0,
             observers: 0,
             clients: 1,
             brokers: 1,
@@ -648,7 +663,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 52] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 53] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -665,6 +680,7 @@ impl Plan {
             ("has_programs", Flag(&mut p.has_programs)),
             ("has_witness", Flag(&mut p.has_witness)),
             ("has_joiners", Flag(&mut p.has_joiners)),
+            ("tiebreaker", Number(&mut p.tiebreaker)),
             ("observers", Number(&mut p.observers)),
             ("clients", Number(&mut p.clients)),
             ("brokers", Number(&mut p.brokers)),
@@ -740,8 +756,9 @@ impl Plan {
                 field.set(value).expect("a plain number");
                 matches!(
                     *name,
-                    "seed" | "troubled" | "auto" | "bridged_at" | "has_programs"
-                ) || field.to_string() == before
+                    "seed" | "troubled" | "auto" | "bridged_at" | "has_programs" | "tiebreaker"
+                ) || (*name == "voters" && self.profile.tiebreaker > 0)
+                    || field.to_string() == before
             };
             if !keeps {
                 plans.push(plan);

@@ -110,6 +110,9 @@ impl World {
         self.check_state();
         self.run_until(healed + PRESENCE_BOUND);
         self.check_presence(&[]);
+        if self.plan.profile.tiebreaker().is_some() {
+            return self.try_pair();
+        }
         self.try_leave();
         self.try_broker_loss();
         self.try_failover();

@@ -268,6 +268,7 @@ impl World {
             Event::State => self.state_turn(),
             Event::Outside(what) => self.outside(what),
             Event::Site(what) => self.at_sites(what),
+            Event::Pair(what) => self.in_pair(what),
         }
     }
 

@@ -77,6 +77,39 @@ impl Lan {
         ip(&format!("-n {switch} link set port{machine} nomaster")).expect("the cut");
     }
 
+    /// Nothing passes between this machine and others that are isolated too. All of them still reach the rest.
+    ///
+    /// # Panics
+    ///
+    /// If that cannot be done.
+    pub fn isolate(&self, machine: usize) {
+        let switch = &self.machines[0].name;
+        ip(&format!("-n {switch} link set port{machine} master switch")).expect("the port");
+        ip(&format!(
+            "-n {switch} link set port{machine} type bridge_slave isolated on"
+        ))
+        .expect("the isolation");
+    }
+
+    /// Undoes [`Lan::cut`] and [`Lan::isolate`].
+    ///
+    /// # Panics
+    ///
+    /// If that cannot be done.
+    pub fn mend(&self, machine: usize) {
+        let switch = &self.machines[0].name;
+        ip(&format!("-n {switch} link set port{machine} master switch")).expect("the port");
+        ip(&format!(
+            "-n {switch} link set port{machine} type bridge_slave isolated off"
+        ))
+        .expect("the port");
+    }
+
+    /// The name of a machine's namespace, for `ip netns`.
+    pub fn namespace(&self, machine: usize) -> &str {
+        &self.machines[machine].name
+    }
+
     /// The machine's processes end, and no other machine is told.
     pub fn power_off(&self, machine: usize) {
         self.cut(machine);

@@ -133,7 +133,8 @@ async fn replace(client: &Client, node: String, by: Option<String>) -> Result<Me
     let new = new
         .filter(|member| member.name == name || is_called(&name, member))
         .map(full_name)
-        .next();
+        // In a pair the old member has lost its vote to the tiebreaker.
+        .find(|new| *new != old);
     let Some(new) = new else {
         let mut named = added
             .members

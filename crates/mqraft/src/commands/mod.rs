@@ -13,12 +13,14 @@ pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod program_kind;
+mod question;
 pub(crate) mod run;
 mod run_service;
 pub(crate) mod service;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;
+pub(crate) mod take_over;
 pub(crate) mod transfer;
 #[cfg(feature = "http")]
 pub(crate) mod ui;

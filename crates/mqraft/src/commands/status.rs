@@ -13,6 +13,7 @@ use crate::output::{self, Format};
 use crate::service_table;
 use crate::settings::ConnectionArgs;
 use crate::statuses::{agreed, ask_all, leader_of, services};
+use crate::survival::Survival;
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
 #[derive(Args)]
@@ -37,7 +38,13 @@ impl Status {
             false => None,
         };
         let not_formed = client.not_formed();
+        let pair_of =
+            |status: &NodeStatus| Some((status.node.clone(), client.pair_status(&status.node)?));
+        let pairs = statuses.iter().filter_map(pair_of).collect();
+        let (voters, offline) = health::voters(&statuses);
+        let survival = Survival::of(&voters, &offline, &pairs);
         let mut answers = Answers {
+            survival: &survival,
             statuses: &statuses,
             leader: leader.as_deref(),
             not_formed: &not_formed,
@@ -66,6 +73,11 @@ impl Status {
                     "verdict": verdict.condition.as_str(),
                     "reason": verdict.reason,
                     "leader": leader,
+                    "survives": (verdict.condition != Condition::Down).then(|| json!({
+                        "loss_of": survival.may_fail,
+                        "at_once": survival.at_once,
+                        "tiebreaker": survival.by.map(|by| by.to_string()),
+                    })),
                     "services": listed,
                     "drained": services.as_ref().map(Services::drained),
                     "nodes": statuses.iter().map(status_json).collect::<Vec<_>>(),

@@ -287,6 +287,9 @@ impl Guarded {
         let mut orphans = family::children()?;
         orphans.retain(|child| !self.strangers.contains(&child.pid));
         orphans.retain(|child| !family::helpers().contains(&child.pid));
+        // The program may end because the peer is missing, while this node's fence command runs.
+        let fence = raft_over_mqtt::fence_process_group().and_then(|id| Pid::from_raw(id as i32));
+        orphans.retain(|child| fence.is_none() || child.group != fence);
         family::kill_with_descendants(&orphans);
         for orphan in &orphans {
             family::reap(orphan.pid);

@@ -70,6 +70,10 @@ macro_rules! derive_layer {
 raft_over_mqtt::settings_table!(derive_layer);
 
 impl Layer {
+    pub(crate) fn is_broker_tiebreaker(&self) -> bool {
+        self.tiebreaker.as_deref() == Some("broker")
+    }
+
     /// Merges two layers; this one wins. Settings that exclude each other all come from one layer.
     pub(crate) fn over(self, mut below: Layer) -> Layer {
         if self.password.is_some() || self.password_file.is_some() {
@@ -81,6 +85,9 @@ impl Layer {
         }
         if self.names_voters() {
             (below.voters, below.expect, below.auto) = (None, None, None);
+        }
+        if self.tiebreaker.is_some() || self.fence.is_some() {
+            (below.tiebreaker, below.fence) = (None, None);
         }
         // `--auto` in a unit does not undo the `join` of a file.
         if self.is_told_voters() {

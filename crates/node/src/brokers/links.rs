@@ -201,6 +201,16 @@ impl Links {
         one.own.publish(topic, payload, qos, retain)
     }
 
+    /// Subscribes to a topic in each session, also if it is subscribed already: the brokers send what they retain.
+    pub(crate) fn subscribe(&self, topic: &str) {
+        for one in &self.links {
+            // Its caller asks again if no answer comes.
+            let _ = one
+                .publisher
+                .subscribe([(topic.to_owned(), Qos::AtMostOnce)]);
+        }
+    }
+
     /// Ends all sessions; see [`Publisher::disconnect`].
     pub(crate) async fn disconnect(&self) {
         let mut ends: Vec<_> = self

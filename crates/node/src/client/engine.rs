@@ -34,6 +34,8 @@ pub(super) struct Contact {
     pub(super) has_heard_a_node: bool,
     /// The voters that nodes wait for, by node, while the cluster is not formed.
     pub(super) not_formed: BTreeMap<String, Vec<String>>,
+    /// The last status of each node's tiebreaker.
+    pub(super) pairs: BTreeMap<String, replica::PairStatus>,
 }
 
 pub(super) struct Engine {
@@ -211,6 +213,16 @@ impl Engine {
                 let (node, missing) = (node.to_string(), missing.clone());
                 self.contact
                     .send_modify(|contact| drop(contact.not_formed.insert(node, missing)));
+                true
+            }
+            ClientEvent::Pair { node, pair } => {
+                self.contact.send_if_modified(|contact| {
+                    let before = match pair {
+                        Some(pair) => contact.pairs.insert(node.to_string(), pair.clone()),
+                        None => contact.pairs.remove(node.as_str()),
+                    };
+                    before != *pair
+                });
                 true
             }
             ClientEvent::Refused { topic, reason } => {

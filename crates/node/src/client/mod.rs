@@ -7,6 +7,7 @@ mod engine;
 mod nodes;
 pub(crate) mod remote;
 mod survey;
+mod take_over;
 mod task;
 
 use std::collections::BTreeMap;

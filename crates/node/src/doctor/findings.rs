@@ -53,6 +53,8 @@ pub enum Finding {
     /// Nothing was tried: the broker may allow a user one session, and a node may be logged in as the same
     /// user, whose session would have ended.
     NotLoggedIn,
+    /// The broker as the tiebreaker of a pair.
+    Tiebreaker(AsTiebreaker),
     /// A second session of this user ends its first.
     OneSession,
     /// The largest packet that the broker takes is smaller than a node's largest. Nodes keep below.
@@ -237,6 +239,41 @@ const NAGLE: Duration = Duration::from_millis(20);
 /// A large frame that takes this long is held up.
 const HELD_UP_FOR: Duration = Duration::from_millis(200);
 
+/// A finding about a broker as the tiebreaker of a pair.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum AsTiebreaker {
+    /// Whether each new subscription got the flag that was written last.
+    Flags {
+        /// The topic of this node's flag.
+        topic: String,
+        /// It did.
+        work: bool,
+    },
+    /// The broker is known to be a cluster.
+    Clustered(String),
+    /// The broker is a single process, of this product and version.
+    OneProcess(String),
+    /// The broker does not say what it is.
+    Unknown,
+    /// The broker has so many bridges to others.
+    Bridged(usize),
+    /// The broker runs on this machine, and fails with it.
+    Local,
+}
+
+impl AsTiebreaker {
+    fn severity(&self) -> Severity {
+        match self {
+            AsTiebreaker::Flags { work: true, .. } | AsTiebreaker::OneProcess(_) => Severity::Fine,
+            AsTiebreaker::Flags { .. } | AsTiebreaker::Clustered(_) => Severity::Fault,
+            AsTiebreaker::Unknown | AsTiebreaker::Bridged(_) | AsTiebreaker::Local => {
+                Severity::Warning
+            }
+        }
+    }
+}
+
 impl Finding {
     /// The weight of the finding.
     pub fn severity(&self) -> Severity {
@@ -251,6 +288,7 @@ impl Finding {
             Finding::NotConnected(_) | Finding::WillRefused(_) | Finding::NoStatusForAuto => Fault,
             Finding::EndsSessions(_) => Fault,
             Finding::Heard(_) => Fine,
+            Finding::Tiebreaker(finding) => finding.severity(),
             Finding::Topic {
                 outcome, purpose, ..
             } => match outcome {

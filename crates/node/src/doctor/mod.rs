@@ -28,6 +28,7 @@ mod retained;
 mod rights;
 mod test_messages;
 mod test_session;
+mod tiebreaker;
 mod timeouts;
 mod wills;
 
@@ -47,7 +48,7 @@ use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
 
-pub use findings::{Finding, Outcome, Purpose, Report, RoundTrip};
+pub use findings::{AsTiebreaker, Finding, Outcome, Purpose, Report, RoundTrip};
 pub use measures::{Pace, Severity};
 pub use rights::{Access, Right, Rights};
 pub use timeouts::Timeouts;
@@ -115,6 +116,7 @@ pub struct Doctor {
     auto: bool,
     requests: bool,
     mirror: bool,
+    tiebreaker: bool,
     thorough: bool,
     node_runs: Option<bool>,
     one_session: bool,
@@ -146,6 +148,7 @@ impl Doctor {
             auto: false,
             requests: false,
             mirror: false,
+            tiebreaker: false,
             thorough: false,
             node_runs: None,
             one_session: false,
@@ -183,6 +186,12 @@ impl Doctor {
     /// Whether the node mirrors keys. Default: no.
     pub fn mirror(mut self, on: bool) -> Doctor {
         self.mirror = on;
+        self
+    }
+
+    /// Whether the broker is to be the tiebreaker of a pair. Default: no.
+    pub fn tiebreaker(mut self, on: bool) -> Doctor {
+        self.tiebreaker = on;
         self
     }
 
@@ -413,6 +422,9 @@ impl Examination {
         }
         self.check_wills(&mut main).await?;
         main.close().await;
+        if self.doctor.tiebreaker {
+            self.check_tiebreaker().await?;
+        }
         let mut own = self.open_own().await?;
         self.pace(&mut own).await?;
         if self.doctor.thorough {

@@ -109,7 +109,7 @@ impl Examination {
     }
 
     /// The retained message on `topic`, as a session gets it that subscribes to `filter` now.
-    async fn retained(&mut self, topic: &str, filter: &str) -> Step<Option<Bytes>> {
+    pub(super) async fn retained(&mut self, topic: &str, filter: &str) -> Step<Option<Bytes>> {
         let kept = match self.kept(&[filter.to_owned()]).await? {
             Ok(kept) => kept,
             Err(reason) => {
@@ -124,7 +124,7 @@ impl Examination {
     }
 
     /// The retained messages for a session that subscribes to `filters` now; the inner error is the broker's.
-    async fn kept(
+    pub(super) async fn kept(
         &mut self,
         filters: &[String],
     ) -> Step<std::result::Result<Vec<Incoming>, DisconnectReason>> {

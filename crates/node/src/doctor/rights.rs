@@ -35,6 +35,7 @@ pub struct Rights {
     topics: Topics,
     requests: bool,
     mirror: bool,
+    tiebreaker: bool,
     home_assistant: Option<String>,
     legacy: Option<String>,
 }
@@ -49,6 +50,7 @@ impl Rights {
             topics: Topics::new(prefix, &checked("cluster", cluster)?)?,
             requests: false,
             mirror: false,
+            tiebreaker: false,
             home_assistant: None,
             legacy: None,
         })
@@ -62,6 +64,11 @@ impl Rights {
     /// Whether nodes mirror keys. Default: no.
     pub fn mirror(self, mirror: bool) -> Rights {
         Rights { mirror, ..self }
+    }
+
+    /// Whether the broker is the tiebreaker of a pair. Default: no.
+    pub fn tiebreaker(self, tiebreaker: bool) -> Rights {
+        Rights { tiebreaker, ..self }
     }
 
     /// The discovery prefix, if nodes show the cluster in Home Assistant. Default: they do not.
@@ -113,6 +120,10 @@ impl Rights {
         rights.push(write(format!("{root}/nodes/{me}/status")));
         rights.push(both(self.topics.leader()));
         rights.push(write(format!("{}/#", self.topics.services())));
+        if self.tiebreaker {
+            rights.push(read(format!("{root}/pair/+")));
+            rights.push(write(format!("{root}/pair/{me}")));
+        }
         if self.requests {
             rights.push(read(request_filter(root)));
             rights.push(write(format!("{root}/req/+/#")));

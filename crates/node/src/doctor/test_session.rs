@@ -71,6 +71,13 @@ impl TestSession {
         self.publisher.publish(topic, payload, qos, retain)
     }
 
+    /// Subscribes, also to a topic that is subscribed already. What is refused shows in that nothing comes.
+    pub(super) fn subscribe(&self, topic: &str) {
+        let _ = self
+            .publisher
+            .subscribe([(topic.to_owned(), Qos::AtMostOnce)]);
+    }
+
     /// The largest packet that the broker takes, as far as it has said.
     pub(super) fn max_packet(&self) -> usize {
         self.publisher.max_packet()

@@ -37,6 +37,8 @@ pub struct NodeBuilder {
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) failover: Option<Duration>,
+    pub(crate) tiebreaker: Option<String>,
+    pub(crate) fence: Option<String>,
     pub(crate) election_timeout: Duration,
     /// No election timeout was given, so the default is only the minimum.
     pub(crate) follows_link: bool,
@@ -87,6 +89,8 @@ impl RaftNode {
             metric: None,
             tags: Vec::new(),
             failover: None,
+            tiebreaker: None,
+            fence: None,
             election_timeout: raft::Options::default().election_timeout,
             heartbeat_interval: None,
             follows_link: true,
@@ -206,6 +210,24 @@ impl NodeBuilder {
     /// lease, heartbeats and the MQTT keep-alive follow from it unless they are set: docs/timing.md.
     pub fn failover(mut self, time: Duration) -> NodeBuilder {
         self.failover = Some(time);
+        self
+    }
+
+    /// With `"broker"`, the broker decides which of two nodes goes on when the other is missing; `"none"` is the default.
+    /// To be given to both: docs/pair.md.
+    ///
+    /// **It trusts one broker process.** With a clustered or bridged broker both nodes may go on.
+    pub fn tiebreaker(mut self, tiebreaker: impl Into<String>) -> NodeBuilder {
+        self.tiebreaker = Some(tiebreaker.into());
+        self
+    }
+
+    /// A shell command that switches the other machine of a pair off, so that this node may go on alone. To be given to
+    /// both: docs/pair.md. `MQRAFT_PEER` names the other node, and the command has 60 s.
+    ///
+    /// **It must end with 0 only if that machine was off at some moment after the command began.**
+    pub fn fence(mut self, command: impl Into<String>) -> NodeBuilder {
+        self.fence = Some(command.into());
         self
     }
 

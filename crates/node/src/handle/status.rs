@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use raft::Role;
+use replica::PairStatus;
 
 /// The state of a node. Every change is seen through [`crate::RaftNode::watch_status`].
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,6 +40,8 @@ pub struct Status {
     pub voters: Vec<String>,
     /// The voters it still waits for before the cluster can be formed.
     pub missing_voters: Vec<String>,
+    /// The status of the node's tiebreaker, if it was started with one.
+    pub pair: Option<PairStatus>,
     /// A problem for an operator, in words; `None` while there is none.
     pub trouble: Option<String>,
     /// The legacy fleet, where the node was started to keep one: [`crate::NodeBuilder::legacy`].

@@ -49,6 +49,7 @@ pub(crate) struct ClusterLog {
     pub(super) connection: String,
     /// New nodes get a vote by themselves, since the cluster was founded without a list of voters.
     pub(crate) gives_votes: bool,
+    pub(crate) has_tiebreaker: bool,
     has_quorum: bool,
     /// The log has said that writes are unavailable, and not yet that they work again.
     is_outage_told: bool,
@@ -388,6 +389,7 @@ impl ClusterLog {
                     ),
                 };
                 let outlook = match is_quorum(*online) {
+                    false if self.has_tiebreaker && *voters == 2 => "; the tiebreaker decides",
                     true if is_gone && !is_quorum(*online - 1) => {
                         "; writes stop if one more goes offline"
                     }
@@ -436,6 +438,7 @@ impl ClusterLog {
                 };
                 self.say("transfer", now, Level::WARN, &message, fields);
             }
+            Event::Pair(event) => self.pair(event, now),
             Event::Autopilot(why) => {
                 let message = format!("autopilot: {why}");
                 self.say("autopilot", now, Level::INFO, &message, Fields::default());
@@ -475,7 +478,7 @@ impl ClusterLog {
     fn problem(&mut self, trouble: &Trouble, now: Time) {
         self.has_conflict |= is_conflict(trouble);
         let level = match trouble {
-            Trouble::NoQuorum { .. } => {
+            Trouble::NoQuorum { .. } | Trouble::Undecided { .. } => {
                 self.has_quorum = false;
                 self.is_outage_told = true;
                 Level::ERROR
@@ -493,7 +496,7 @@ impl ClusterLog {
         let text = trouble.to_string();
         self.has_conflict &= !is_conflict(trouble);
         let message = match trouble {
-            Trouble::NoQuorum { .. } => {
+            Trouble::NoQuorum { .. } | Trouble::Undecided { .. } => {
                 self.has_quorum = true;
                 "quorum restored; electing a leader".to_owned()
             }
@@ -509,6 +512,8 @@ fn is_conflict(trouble: &Trouble) -> bool {
         trouble,
         Trouble::OtherCluster { .. }
             | Trouble::Fork { .. }
+            | Trouble::Split
+            | Trouble::Diverged { .. }
             | Trouble::TakesIn { .. }
             | Trouble::GivesWay { .. }
             | Trouble::Superseded { .. }

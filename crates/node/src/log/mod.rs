@@ -5,6 +5,7 @@ mod cluster;
 pub(crate) mod history;
 pub(crate) mod once;
 pub(crate) mod outage;
+mod pair;
 mod repeats;
 mod tolerance;
 

@@ -34,6 +34,7 @@ use crate::log::once::LoggedOnce;
 use crate::log::outage::Contact;
 use crate::log::{self, Claim, ClusterLog, Log, Seen};
 use crate::metrics::{BrokerMetrics, CommitTimer, Metrics};
+use crate::runtime::fence::Fence;
 use crate::runtime::from_clients::FromClients;
 use crate::runtime::writer::{Writer, Written};
 use crate::state::agreed::AgreedMembers;
@@ -61,6 +62,7 @@ pub(crate) struct Driver {
     pub(crate) urls: Vec<String>,
     pub(crate) writer: Writer,
     pub(crate) written: mpsc::UnboundedReceiver<Written>,
+    pub(crate) fence: Option<Fence>,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) plan: SharedPlan,
@@ -247,6 +249,11 @@ impl Driver {
                 // The last handle was dropped, which is final: handled once.
                 self.state.abandoned = command.is_none();
                 self.take_command(command.unwrap_or(Command::Shutdown));
+                Ok(())
+            }
+            Some(outcome) = Fence::ended(self.fence.as_mut()) => {
+                self.state.inputs.push(Input::Fenced(outcome.is_ok()));
+                self.cluster_log.fenced(outcome, clock::now());
                 Ok(())
             }
             () = self.shared.let_go(), if relinquishing => {
@@ -566,6 +573,13 @@ impl Driver {
                     self.writer.persist(std::mem::take(&mut writes));
                     self.writer.save_formation(record);
                 }
+                Effect::Read(topic) => self.links.subscribe(&topic),
+                Effect::Fence(peer) => {
+                    self.cluster_log.fencing(peer.as_str(), clock::now());
+                    self.fence
+                        .iter()
+                        .for_each(|fence| fence.begin(peer.to_string()));
+                }
                 Effect::Done { token, result } => {
                     if let Some(answer) = self.state.answers.remove(&token) {
                         // A caller that went away does not want to know.
@@ -670,6 +684,7 @@ impl Driver {
             event @ (Event::Joined { .. } | Event::Trouble(_) | Event::TroubleEnded(_)) => {
                 self.state.changed = true;
                 self.cluster_log.gives_votes = self.replica.grows();
+                self.cluster_log.has_tiebreaker = self.replica.tiebreaker().is_some();
                 self.integrations.on_node_changed();
                 self.cluster_log.event(&event, clock::now());
             }
@@ -813,6 +828,7 @@ impl Driver {
             applied_index: status.applied_index,
             applied_digest: status.applied_digest,
             voters: status.voters,
+            pair: self.replica.pair_status(),
             missing_voters: missing.iter().map(|name| name.to_string()).collect(),
             trouble: status.trouble,
             legacy,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use raft::NodeKey;
 use replica::{
     Config, Copies, HomeAssistant, KeyRing, Legacy, Metric, Name, Plan, Replica, Session,
-    SessionPlan, Tags, Topics,
+    SessionPlan, Tags, Tiebreaker, Topics,
 };
 use store::{RealDisk, Store, StoreOptions};
 use tokio::sync::{mpsc, watch};
@@ -31,6 +31,7 @@ use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::integrations::withdraw::HOME_ASSISTANT;
 use crate::log::{ClusterLog, Log};
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
+use crate::runtime::fence::Fence;
 use crate::runtime::timing::Timing;
 use crate::runtime::volatile_dir;
 use crate::runtime::writer::{Writer, Written};
@@ -49,6 +50,7 @@ struct Checked {
     topics: Topics,
     plan: Plan,
     timing: Timing,
+    tiebreaker: Option<Tiebreaker>,
     metric: Metric,
     tags: Tags,
     ring: KeyRing,
@@ -161,6 +163,7 @@ impl NodeBuilder {
         let checked = Checked {
             plan: self.plan(&names)?,
             timing: Timing::of(self)?,
+            tiebreaker: self.checked_tiebreaker()?,
             metric: self
                 .metric
                 .map(Metric::new)
@@ -214,6 +217,7 @@ impl NodeBuilder {
             },
             raft: checked.timing.raft,
             failover: checked.timing.followed,
+            tiebreaker: checked.tiebreaker,
             ring: checked.ring.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             plan: checked.plan.clone(),
@@ -323,6 +327,7 @@ impl NodeBuilder {
             urls: self.mqtt.urls(),
             writer: opened.writer,
             written: opened.written,
+            fence: self.fence.clone().map(Fence::new),
             commands: std::mem::replace(commands, mpsc::channel(1).1),
             shared: Arc::clone(shared),
             plan: connected.plan,
@@ -450,6 +455,43 @@ impl NodeBuilder {
             legacy.transpose()?,
             home.transpose()?,
         ))
+    }
+
+    fn checked_tiebreaker(&self) -> Result<Option<Tiebreaker>> {
+        let refused = |why: String| Err(Error::Voters(why));
+        let brokers = self.mqtt.urls().len();
+        let named = self.tiebreaker.as_deref().filter(|name| *name != "none");
+        let tiebreaker = match (named, self.fence.as_deref()) {
+            (None, None) => return Ok(None),
+            (Some(name), _) if name != "broker" => {
+                return refused(format!(
+                    "the tiebreaker is `broker` or `none`, not {name:?}; a power switch is given with --fence"
+                ));
+            }
+            (Some(_), Some(_)) => {
+                return refused(
+                    "a pair has one tiebreaker: give --tiebreaker broker or --fence, not both"
+                        .to_owned(),
+                );
+            }
+            (Some(_), None) if brokers > 1 => {
+                return refused(format!(
+                    "--tiebreaker broker trusts one broker, and {brokers} are given: each could let another node go on. Use one broker, --fence, or a witness"
+                ));
+            }
+            (Some(_), None) => Tiebreaker::Broker,
+            (None, Some(command)) if command.trim().is_empty() => {
+                return refused("the fence command is empty, and would confirm without switching anything off: give a command, or leave --fence out".to_owned());
+            }
+            (None, Some(_)) => Tiebreaker::Fence,
+        };
+        match self.frame_version < 3 {
+            true => Err(Error::FrameVersion(format!(
+                "{} needs frame version 3: finish the upgrade, and leave --frame-version out",
+                tiebreaker.flag()
+            ))),
+            false => Ok(Some(tiebreaker)),
+        }
     }
 
     fn checked_ring(&self) -> Result<KeyRing> {

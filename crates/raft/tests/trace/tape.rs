@@ -56,6 +56,8 @@ impl<'a> From<&'a Input> for Incident<'a> {
             | Input::Relinquished
             | Input::RoundTrip(_)
             | Input::SkipTerms(_)
+            | Input::GoAlone(_)
+            | Input::TakeOver(_)
             | Input::FetchSnapshot => {
                 panic!("the recorded runs have neither changes nor transfers: {input:?}")
             }

@@ -58,6 +58,8 @@ pub(crate) struct Endpoint {
     newest: u8,
     /// The lease that follows from this node's failover time.
     lease_ms: Option<u32>,
+    /// The number of this node's tiebreaker.
+    pub(crate) tiebreaker: Option<u8>,
     /// The frame version that all receivers of broadcasts read.
     broadcast_version: u8,
     broadcast_topic: String,
@@ -127,6 +129,7 @@ impl Endpoint {
             written: Vec::new(),
             gathered: BTreeMap::new(),
             lease_ms: None,
+            tiebreaker: None,
             admitted: Vec::new(),
         }
     }

@@ -113,6 +113,7 @@ struct Process {
     several: bool,
     /// The lease that follows from its failover time.
     lease_ms: Option<u32>,
+    tiebreaker: Option<u8>,
     /// What it was told last of the packets that reach us, and how many frames ago.
     told: (u32, u32),
     /// It said that it ends.
@@ -144,6 +145,8 @@ pub(crate) struct Echo {
     pub(crate) several: bool,
     /// The lease that follows from its failover time.
     pub(crate) lease_ms: Option<u32>,
+    /// The number of its tiebreaker.
+    pub(crate) tiebreaker: Option<u8>,
     /// The largest that reaches us, as we said to it.
     pub(crate) told: u32,
 }
@@ -296,6 +299,7 @@ impl Peers {
             takes,
             several,
             lease_ms,
+            tiebreaker,
             told,
         } = echo;
         let key = header.node_key;
@@ -327,6 +331,7 @@ impl Peers {
             takes: takes.map(|bytes| bytes.max(LEAST_PACKET)),
             several,
             lease_ms,
+            tiebreaker,
             told: (told, 0),
             is_leaving: false,
             window,
@@ -421,6 +426,11 @@ impl Peers {
     /// The lease that the admitted process of `key` asks for; nothing inside where it has no failover time.
     pub(crate) fn lease_ms(&self, key: NodeKey) -> Option<Option<u32>> {
         Some(self.peers.get(&key)?.admitted.as_ref()?.lease_ms)
+    }
+
+    /// The number of the tiebreaker that the admitted process of `key` has; nothing inside where it has none.
+    pub(crate) fn tiebreaker(&self, key: NodeKey) -> Option<Option<u8>> {
+        Some(self.peers.get(&key)?.admitted.as_ref()?.tiebreaker)
     }
 
     /// An admitted process says what reaches it.

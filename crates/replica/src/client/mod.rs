@@ -11,20 +11,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{ClientId, Index, Time};
+use raft::{ClientId, Index, Term, Time};
 
 use crate::channel::endpoint::{Endpoint, Incoming, Publish};
-use crate::channel::keys::{KeyRing, Nonces};
+use crate::channel::keys::{Incarnation, KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
 use crate::client::requests::{RequestError, Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
 use crate::name::Name;
+use crate::pair::PairStatus;
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::topic::{Topic, Topics};
 use crate::wire::{
     Answer, Body, Chunk, ChunkRequest, Hello, Holds, NodeStatus, Operation, Reading, Reply,
-    Request, Save, SaveRequest, Stale, StaleRead, name,
+    Request, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
 };
 
 /// How soon a client asks all nodes again; doubled while the answers name no leader.
@@ -109,6 +110,15 @@ pub enum ClientInput {
         /// From which byte on.
         offset: u64,
     },
+    /// Tell a node of a pair to go on alone.
+    TakeOver {
+        /// The node.
+        node: Name,
+        /// Its process, as its status said.
+        process: Incarnation,
+        /// Its term, as its status said.
+        term: Term,
+    },
     /// The cluster keys changed: the first seals, all are accepted.
     SetKeys(KeyRing),
     /// It ends, and says so to the nodes.
@@ -145,6 +155,13 @@ pub enum ClientEffect {
 pub enum ClientEvent {
     /// A node said how it is.
     Status(NodeStatus),
+    /// A node said how its tiebreaker is. Its status follows.
+    Pair {
+        /// The node.
+        node: Name,
+        /// The status of its tiebreaker, if it has one.
+        pair: Option<PairStatus>,
+    },
     /// A node said what its own copy says of a key; it may be behind.
     Stale {
         /// Which node.
@@ -378,6 +395,15 @@ impl Client {
                 let request = Body::ChunkRequest(ChunkRequest { id, offset });
                 self.endpoint.send(&node, &request);
             }
+            ClientInput::TakeOver {
+                node,
+                process,
+                term,
+            } => {
+                let incarnation = process.0;
+                let order = Body::TakeOver(TakeOver { incarnation, term });
+                self.endpoint.send_in_lobby(&node, &order);
+            }
             ClientInput::SetKeys(ring) => self.endpoint.set_ring(ring),
             ClientInput::Leave => self.endpoint.say_goodbye(),
             ClientInput::Tick => {}
@@ -439,7 +465,11 @@ impl Client {
         } = incoming;
         match (body, lobby) {
             (Body::Hello(hello), true) => self.on_hello(from, hello),
-            (Body::Status(status), _) => self.on_status(from, status),
+            (Body::Status(status, pair), _) => {
+                let node = from.clone();
+                self.event(ClientEvent::Pair { node, pair });
+                self.on_status(from, status);
+            }
             (Body::Stale(Stale { key, reading }), _) => {
                 self.event(ClientEvent::Stale {
                     node: from,

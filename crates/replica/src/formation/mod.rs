@@ -494,6 +494,12 @@ impl Lobby {
             | Trouble::Wiped { .. }
             | Trouble::NewDisk { .. }
             | Trouble::NoQuorum { .. }
+            | Trouble::Undecided { .. }
+            | Trouble::Alone { .. }
+            | Trouble::Split
+            | Trouble::Diverged { .. }
+            | Trouble::OtherTiebreaker { .. }
+            | Trouble::NoFlags { .. }
             | Trouble::OldDisk
             | Trouble::Filling { .. }
             | Trouble::HungDisk

@@ -21,6 +21,7 @@
 //!   so it is asked at once and given up after [`ENDED`] without an answer;
 //! - it did not answer for [`SILENT`].
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -85,6 +86,8 @@ pub(crate) struct Said {
     /// An operator has formed its cluster, or has recovered ours from it.
     pub(crate) is_deliberate: bool,
     pub(crate) rank: Rank,
+    /// For two histories of a pair: whether an operator has chosen ours, neither, or the stranger's.
+    pub(crate) in_pair: Option<Ordering>,
     pub(crate) needs_no_echo: bool,
     pub(crate) report: Report,
 }
@@ -277,6 +280,7 @@ mod tests {
             is_fork: false,
             is_deliberate: false,
             rank: Rank::First,
+            in_pair: None,
             needs_no_echo: false,
             report: Report {
                 leads: true,

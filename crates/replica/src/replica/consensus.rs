@@ -159,6 +159,7 @@ impl Replica {
             }
             // A node that shares its key with another process sends nothing in consensus.
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.is_silent() => {}
+            raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.stands_back() => {}
             raft::Effect::Broadcast(message) => {
                 self.endpoint.broadcast(&Body::Consensus(message, None));
             }

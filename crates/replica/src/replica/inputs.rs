@@ -42,6 +42,7 @@ impl Replica {
             }
             Input::Persisted(seq) => self.on_persisted(seq),
             Input::FormationSaved => self.on_formation_saved(),
+            Input::Fenced(is_off) => self.on_fenced(is_off),
             Input::Disk(trouble) => self.on_disk(trouble.map(Trouble::Disk)),
             Input::Request {
                 token,
@@ -67,6 +68,7 @@ impl Replica {
             Input::Leave => self.leave(),
             Input::SetKeys(ring) => {
                 self.endpoint.set_ring(ring);
+                self.on_pair_session(false);
                 // The birth that stands on the broker is to be read under the new key.
                 self.board.published = None;
             }
@@ -96,6 +98,7 @@ impl Replica {
     fn on_connected(&mut self, session: Session) {
         let was_cut_off = self.live.is_empty();
         self.live.open(session);
+        self.on_pair_session(was_cut_off);
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
@@ -132,6 +135,7 @@ impl Replica {
         if !self.live.close(link) {
             return;
         }
+        self.on_pair_session(false);
         if !self.live.is_empty() {
             self.doubt_link(link);
             self.measure_anew();
@@ -154,6 +158,10 @@ impl Replica {
         retained: bool,
     ) -> Result<(), Refused> {
         if self.is_leader_hint(topic, payload) {
+            return Ok(());
+        }
+        if let Some(node) = self.endpoint.topics.flag_of(topic) {
+            self.on_flag(&node, payload, retained);
             return Ok(());
         }
         let topic = self.endpoint.parse(topic).ok_or(Refused::Topic)?;
@@ -294,7 +302,7 @@ impl Replica {
             (Body::Occupied(occupied), true) => self.on_occupied(&from, occupied),
             (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
-            (Body::Status(_) | Body::Stale(_), _) => {}
+            (Body::Status(..) | Body::Stale(_), _) => {}
             _ if self.phase != Phase::Running => {}
             (Body::Twin(twin), true) if key == self.endpoint.key => {
                 self.on_twin(&from, incarnation, twin);
@@ -306,8 +314,11 @@ impl Replica {
                 if let raft::message::Body::TimeoutNow(_) = message.body {
                     self.hand_over.offered(key);
                 }
+                self.note_peer_heard(key);
                 self.on_consensus(&from, (key, incarnation), message);
             }
+            (Body::Pairing(pairing), false) => self.on_pairing(key, pairing),
+            (Body::TakeOver(order), true) => self.on_take_over(order),
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),
             (Body::Reply(reply), false) => {
                 let has_twin = self.endpoint.peers.has_twin(&reply.answer, &from, key);
@@ -327,7 +338,8 @@ impl Replica {
         let mut status = self.status();
         // Clients go to whichever leader is named, and are to find that of the cluster that goes on.
         status.leader.take_if(|_| self.senior().is_some());
-        self.answer_where_asked(from, lobby, &Body::Status(status));
+        let answer = Body::Status(status, self.pair_status());
+        self.answer_where_asked(from, lobby, &answer);
     }
 
     /// Tells what our own copy says; before anything is applied, it would deny what is there.

@@ -50,6 +50,7 @@ use leadership::transfer::Transfers;
 use members::Membership;
 use members::autopilot::AutopilotState;
 use members::growth::Growth;
+use members::pair::Pair;
 use members::quorum::Quorum;
 use members::roll_call::RollCall;
 use members::voters::VoterReports;
@@ -108,6 +109,7 @@ pub struct Replica {
     membership: Membership,
     autopilot: AutopilotState,
     growth: Growth,
+    pair: Option<Pair>,
     quorum: Quorum,
     roll_call: RollCall,
     voter_reports: VoterReports,
@@ -172,6 +174,7 @@ impl Replica {
             settings,
             raft: options,
             failover,
+            tiebreaker,
             ring,
             version,
             hand_over,
@@ -199,9 +202,11 @@ impl Replica {
         incarnation[8..].copy_from_slice(&nonces.draw().to_be_bytes());
         let client = ClientId(nonces.draw());
         let incarnation = Incarnation(incarnation);
-        let endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
+        let mut endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
             .speaking(frame_version)
             .asking_for_lease(failover.map(Failover::lease));
+        let tiebreaker = tiebreaker.filter(|_| !witness);
+        endpoint.tiebreaker = tiebreaker.map(|kind| kind as u8);
         Ok(Replica {
             endpoint,
             lobby: Lobby::new(name, key, plan, settings, witness, holds).refounding(refound),
@@ -232,6 +237,7 @@ impl Replica {
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
             growth: Growth::default(),
+            pair: tiebreaker.map(Pair::new),
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
             voter_reports: VoterReports::default(),
@@ -300,6 +306,7 @@ impl Replica {
             self.autopilot_deadline(),
             self.leaving_deadline(),
             self.growth_deadline(),
+            self.pair_deadline(),
             self.retirement_deadline(),
             self.refounding.deadline(),
             self.leases_deadline(),
@@ -349,6 +356,7 @@ impl Replica {
         self.follow_agreed();
         for event in self.presence.take_events() {
             self.note_stopped_voter(&event);
+            self.note_peer_gone(&event);
             let of_voter = self.is_voter(event.node().key);
             self.outdated.rank |= of_voter;
             self.voter_reports.is_stale |= of_voter;
@@ -358,6 +366,7 @@ impl Replica {
                 self.event(Event::Presence(event));
             }
         }
+        self.keep_pair();
         self.announce_stance();
         self.update_rank();
         self.update_limits();

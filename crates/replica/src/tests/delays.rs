@@ -61,7 +61,7 @@ impl Delays {
     }
 }
 
-fn sender(topic: &str) -> &str {
+pub(super) fn sender(topic: &str) -> &str {
     let topic = topic.strip_suffix("/status").unwrap_or(topic);
     topic.rsplit('/').next().unwrap_or_default()
 }

@@ -29,6 +29,7 @@ use crate::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
 use crate::channel::link::Session;
 use crate::channel::speaker::Speaker;
 use crate::name::Metric;
+use crate::pair::{PairStatus, Tiebreaker};
 use crate::presence::{Condition, Status};
 use crate::state::Watched;
 use crate::state::snapshot_file::SavedSnapshot;
@@ -37,9 +38,9 @@ use crate::tags::Tags;
 use crate::wire::command::{self, own_command};
 use crate::wire::{
     Answer, Body, Change, Chunk, ChunkRequest, Committed, Export, Formation, Handshake, Hello,
-    Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin, Part,
-    Reading, Reply, Report, Request, RollAnswer, RollCall, Save, SaveRequest, SavedMeta, Stale,
-    StaleRead, Transfer, Twin, Value, Write, Written, from_slice, to_vec,
+    Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin, Pairing,
+    Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save, SaveRequest, SavedMeta,
+    Settled, Stale, StaleRead, TakeOver, Transfer, Twin, Value, Write, Written, from_slice, to_vec,
 };
 
 const ROOT: &str = "raft/plant-a";
@@ -228,6 +229,7 @@ fn handshake(challenge: Option<u64>, echo: Option<u64>) -> Body {
         leaving: false,
         several: false,
         lease_ms: None,
+        tiebreaker: None,
     })
 }
 
@@ -240,6 +242,7 @@ fn handshake_without_parts() -> Body {
         leaving: false,
         several: false,
         lease_ms: None,
+        tiebreaker: None,
     })
 }
 
@@ -252,6 +255,7 @@ fn handshake_with_parts() -> Body {
         leaving: false,
         several: false,
         lease_ms: None,
+        tiebreaker: None,
     })
 }
 
@@ -264,6 +268,7 @@ fn handshake_of_this_build() -> Body {
         leaving: false,
         several: true,
         lease_ms: None,
+        tiebreaker: None,
     })
 }
 
@@ -592,9 +597,9 @@ fn bodies() -> Vec<(&'static str, Body)> {
             }),
         ),
         ("status-request", Body::StatusRequest),
-        ("status", Body::Status(node_status())),
-        ("status-trouble", Body::Status(node_in_trouble())),
-        ("status-keys", Body::Status(rotating())),
+        ("status", Body::Status(node_status(), None)),
+        ("status-trouble", Body::Status(node_in_trouble(), None)),
+        ("status-keys", Body::Status(rotating(), None)),
         ("stale-read", Body::StaleRead(StaleRead { key: "k".into() })),
         (
             "stale",
@@ -725,7 +730,7 @@ fn variant(body: &Body) -> String {
         Body::Probe => "probe",
         Body::Occupied(_) => "occupied",
         Body::StatusRequest => "status-request",
-        Body::Status(_) => "status",
+        Body::Status(..) => "status",
         Body::StaleRead(_) => "stale-read",
         Body::Stale(_) => "stale",
         Body::SaveRequest(_) => "save-request",
@@ -747,6 +752,8 @@ fn variant(body: &Body) -> String {
         Body::RollAnswer(_) => "present",
         Body::Part(_) => "part",
         Body::Several(_) => "several",
+        Body::Pairing(_) => "pairing",
+        Body::TakeOver(_) => "take-over",
     };
     outer.to_owned()
 }
@@ -764,6 +771,7 @@ fn is_lobby(body: &Body) -> bool {
             | Body::ChunkRequest(_)
             | Body::Chunk(_)
             | Body::Several(_)
+            | Body::Pairing(_)
     )
 }
 
@@ -893,6 +901,47 @@ fn frames() {
     assert_eq!(seen.len(), VARIANTS, "one frame of each: {seen:?}");
 }
 
+/// What an older build must not take for something else is of version 3; what it may skip is of any.
+#[test]
+fn frames_of_a_pair() {
+    let pairing = Body::Pairing(Pairing {
+        invited: 7,
+        accepted: Some(8),
+        settled: Settled {
+            configured: Index(3),
+            committed: Index(9),
+        },
+    });
+    let take_over = Body::TakeOver(TakeOver {
+        incarnation: INCARNATION.0,
+        term: Term(4),
+    });
+    let status = PairStatus {
+        tiebreaker: Tiebreaker::Fence,
+        peer: Some("gw-2".into()),
+        is_ready: true,
+        awaits_operator: false,
+        is_split: false,
+    };
+    let handshake = Handshake {
+        tiebreaker: Some(Tiebreaker::Fence as u8),
+        ..Handshake::default()
+    };
+    for (label, version, body) in [
+        ("pairing", VERSION, pairing),
+        ("take-over", VERSION, take_over),
+        (
+            "status-of-a-pair",
+            OLDEST,
+            Body::Status(node_status(), Some(status)),
+        ),
+        ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
+    ] {
+        assert_eq!(body.version(), version, "{label}");
+        assert_pinned(VERSION, version, label, &body);
+    }
+}
+
 /// Version 3 has one more entry. A report may be skipped, so a hello with one is of any version.
 #[test]
 fn frames_about_other_clusters() {
@@ -933,6 +982,7 @@ fn frames_about_other_clusters() {
             longest_claim_ms: 15_000,
             active_members: 2,
             has_compared: true,
+            token_floor: None,
             forked_from: Some([9; 16].into()),
         }));
     }
@@ -1171,7 +1221,7 @@ fn closed_arrays(body: &Body) -> usize {
             // The names of voters, and the keys of witnesses.
             1 + usize::from(hello.holds == Holds::Nothing) + usize::from(hello.witness)
         }
-        Body::Status(status) => 1 + usize::from(status.keys.is_some()),
+        Body::Status(status, _) => 1 + usize::from(status.keys.is_some()),
         Body::Probe | Body::StatusRequest | Body::Save(Save::Busy) | Body::Several(_) => 1,
         Body::Request(request) => {
             usize::from(matches!(
@@ -1228,7 +1278,7 @@ fn added_fields_are_skipped() {
         let bytes = to_vec(&body);
         let mut refused = 0;
         for place in arrays(&bytes) {
-            let versions = [0, 1, 2, 3, 4, 5, 6].map(|absent| extended(&bytes, place, absent));
+            let versions = [0, 1, 2, 3, 4, 5, 6, 7].map(|absent| extended(&bytes, place, absent));
             let read = versions
                 .iter()
                 .flatten()

@@ -288,6 +288,7 @@ fn other_lies() {
             leaving: true,
             several: true,
             lease_ms: Some(u32::MAX),
+            tiebreaker: Some(u8::MAX),
         }),
         Body::Several(Vec::new()),
         Body::Several(vec![Value(huge.clone())]),

@@ -23,6 +23,7 @@ mod new_disks;
 mod observers;
 mod old_images;
 mod packets;
+mod pair;
 mod plant;
 mod power_down;
 mod precedence;

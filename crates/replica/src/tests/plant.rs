@@ -89,15 +89,19 @@ impl Program {
 }
 
 impl Plant {
-    /// These machines, started together, with the program running on one.
-    pub(super) fn of(names: &[&str]) -> Plant {
-        let mut plant = Plant {
+    pub(super) fn empty() -> Plant {
+        Plant {
             world: World::empty(),
             programs: BTreeMap::new(),
             starts: Vec::new(),
             may_overlap: false,
             keys: 0,
-        };
+        }
+    }
+
+    /// These machines, started together, with the program running on one.
+    pub(super) fn of(names: &[&str]) -> Plant {
+        let mut plant = Plant::empty();
         names.iter().for_each(|who| plant.boot_empty(who));
         plant.run(10 * SECOND);
         assert_eq!(plant.running().len(), 1);
@@ -146,6 +150,10 @@ impl Plant {
 
     pub(super) fn stop_programs(&mut self) {
         self.programs.clear();
+    }
+
+    pub(super) fn stop_program(&mut self, who: &str) {
+        self.programs.remove(who);
     }
 
     pub(super) fn boot(&mut self, who: &str) {

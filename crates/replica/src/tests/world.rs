@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Persist, Time};
 
-use super::delays::Delays;
+use super::delays::{Delays, sender};
 use crate::channel::endpoint::Endpoint;
 use crate::channel::frame::{Destination, Header, Sealer, VERSION};
 use crate::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
@@ -50,6 +50,10 @@ pub(super) struct World {
     pub(super) loses_lobby: bool,
     /// Of messages to one node each so-manieth is lost; 0: none.
     pub(super) loses_every: u32,
+    /// The first node of each pair hears nothing of the second.
+    pub(super) deaf_to: Vec<(&'static str, &'static str)>,
+    /// What the broker retained when it split.
+    retained_at_split: BTreeMap<String, Bytes>,
     /// How many there were.
     unicasts: u32,
     queue: VecDeque<(Time, Publish)>,
@@ -73,6 +77,8 @@ pub(super) struct Node {
     pub(super) watched: BTreeMap<Token, Watched>,
     pub(super) ended: BTreeMap<Token, TaskEnd>,
     pub(super) epoch: u64,
+    /// The nodes that it has begun a fence command against.
+    pub(super) fences: Vec<Name>,
     /// Code that relies on the node's lease goes on running.
     pub(super) holds_on: bool,
     /// Its process has ended.
@@ -130,6 +136,8 @@ impl World {
             loses_broadcasts: false,
             loses_lobby: false,
             loses_every: 0,
+            deaf_to: Vec::new(),
+            retained_at_split: BTreeMap::new(),
             unicasts: 0,
             queue: VecDeque::new(),
             delays: Delays::default(),
@@ -186,6 +194,7 @@ impl World {
             watched: BTreeMap::new(),
             ended: BTreeMap::new(),
             epoch: 0,
+            fences: Vec::new(),
             holds_on: false,
             down: false,
         };
@@ -322,6 +331,9 @@ impl World {
             return;
         }
         for who in self.receivers(&publish.topic) {
+            if self.is_deaf(&who, &publish.topic) {
+                continue;
+            }
             if self.delays.round_trips.is_empty() {
                 self.inject(who.as_str(), &publish.topic, &publish.payload);
                 continue;
@@ -338,10 +350,20 @@ impl World {
         answers.into_iter().for_each(|answer| self.publish(answer));
     }
 
+    fn is_deaf(&self, who: &Name, topic: &str) -> bool {
+        self.deaf_to.contains(&(who.as_str(), sender(topic)))
+    }
+
+    /// A node goes on reading what the broker retains now of those that it is deaf to.
+    pub(super) fn split_retained(&mut self) {
+        self.retained_at_split = self.retained.clone();
+    }
+
     fn receivers(&self, topic: &str) -> Vec<Name> {
         let level: Vec<&str> = topic.split('/').collect();
         let meant = |who: &&Name| match level.as_slice() {
             [.., "rpc" | "roll", "all", _] | [.., "nodes", _, "status"] => true,
+            [.., "pair", _] => self.nodes[*who].config.tiebreaker.is_some(),
             [.., "rpc" | "roll", to, _] => *to == who.as_str(),
             [.., "leader"] => self.nodes[*who].config.plan == Plan::Auto,
             _ => false,
@@ -389,7 +411,7 @@ impl World {
     /// Steps one node and carries out what it asks for. Tells what it published.
     pub(super) fn step(&mut self, who: &Name, inputs: Vec<Input>) -> Vec<Publish> {
         let mut published = Vec::new();
-        let mut inputs = inputs;
+        let (mut inputs, mut reads) = (inputs, Vec::new());
         while !inputs.is_empty() {
             let node = self.nodes.get_mut(who).unwrap();
             if node.down {
@@ -423,6 +445,8 @@ impl World {
                         node.formation = Some(record);
                         inputs.push(Input::FormationSaved);
                     }
+                    Effect::Read(topic) => reads.push(topic),
+                    Effect::Fence(peer) => node.fences.push(peer),
                     Effect::Done { token, result } => {
                         node.done.insert(token, result);
                     }
@@ -445,7 +469,29 @@ impl World {
         for publish in &published {
             self.publish(publish.clone());
         }
+        for topic in reads {
+            self.read(who, topic);
+        }
         published
+    }
+
+    /// Answers a subscription with what the broker retains.
+    fn read(&mut self, who: &Name, topic: String) {
+        let retained = match self.is_deaf(who, &topic) {
+            true => &self.retained_at_split,
+            false => &self.retained,
+        };
+        let Some(payload) = retained.get(&topic).cloned() else {
+            return;
+        };
+        let at = self.now + HOP + self.delays.way(&topic, who);
+        let input = Input::Received {
+            over: Link::FIRST,
+            topic: topic.clone(),
+            payload,
+            retained: true,
+        };
+        self.delays.send(&topic, who, input, at);
     }
 
     pub(super) fn node(&self, who: &str) -> &Node {

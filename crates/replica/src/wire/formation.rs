@@ -95,6 +95,9 @@ pub(crate) struct Report {
     /// In an answer: the sender leads, and its log holds the committed entry of the question.
     #[cbor(n(15), with = "raft::codec::unless_default", has_nil)]
     pub(crate) has_compared: bool,
+    /// To another history, from a node of a pair: the floor of its fencing tokens, which a take-over raises.
+    #[n(16)]
+    pub(crate) token_floor: Option<u64>,
 }
 
 /// A committed entry, told from another at the same position.

@@ -7,6 +7,7 @@ pub(crate) mod command;
 mod formation;
 mod limits;
 mod members;
+mod pair;
 mod request;
 mod snapshot;
 mod status;
@@ -18,6 +19,7 @@ use minicbor::{Decode, Encode};
 use raft::NodeKey;
 
 use crate::name::Name;
+use crate::pair::PairStatus;
 
 pub use cbor::Value;
 pub(crate) use cbor::{append_to, from_slice, several, to_vec};
@@ -26,6 +28,7 @@ pub use formation::{Formation, Holds, Origin};
 pub use limits::{Excess, MAX_TRANSACTION};
 pub(crate) use limits::{key_fits, value_fits};
 pub use members::{Change, Member, MemberOperation, Members, Transfer};
+pub(crate) use pair::{Epoch, Pairing, Settled, TakeOver};
 pub use request::{
     Answer, GatherHint, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written,
 };
@@ -66,9 +69,9 @@ pub(crate) enum Body {
     /// "Tell me how you are."
     #[n(7)]
     StatusRequest,
-    /// The answer.
+    /// The answer, with the status of the node's tiebreaker if it has one.
     #[n(8)]
-    Status(#[n(0)] NodeStatus),
+    Status(#[n(0)] NodeStatus, #[n(1)] Option<PairStatus>),
     /// "What does your own copy say of this key?"
     #[n(9)]
     StaleRead(#[n(0)] StaleRead),
@@ -108,6 +111,12 @@ pub(crate) enum Body {
     /// Several bodies to one process, each as it would stand alone.
     #[n(41)]
     Several(#[n(0)] Vec<Value>),
+    /// An invitation to a new epoch of a pair, or its acceptance.
+    #[n(50)]
+    Pairing(#[n(0)] Pairing),
+    /// "Go on without your peer", from an operator; spoken in the lobby.
+    #[n(51)]
+    TakeOver(#[n(0)] TakeOver),
 }
 
 /// Challenges the receiver and answers its challenge, either or both.
@@ -135,6 +144,9 @@ pub(crate) struct Handshake {
     /// The lease that follows from the sender's failover time, if it has one.
     #[n(6)]
     pub(crate) lease_ms: Option<u32>,
+    /// The number of the sender's tiebreaker, if it has one.
+    #[n(7)]
+    pub(crate) tiebreaker: Option<u8>,
 }
 
 /// A part of a body; see `parts.rs`.

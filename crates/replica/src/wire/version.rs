@@ -24,7 +24,7 @@ impl Body {
             | Body::Probe
             | Body::Occupied(_)
             | Body::StatusRequest
-            | Body::Status(_)
+            | Body::Status(..)
             | Body::StaleRead(_)
             | Body::Stale(_) => 1,
             Body::SaveRequest(_)
@@ -38,6 +38,7 @@ impl Body {
             | Body::RollAnswer(_)
             | Body::Part(_)
             | Body::Several(_) => 2,
+            Body::Pairing(_) | Body::TakeOver(_) => 3,
         }
     }
 }

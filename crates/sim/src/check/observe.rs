@@ -387,6 +387,12 @@ impl Host {
             };
             let local = self.clock.read(now);
             let last = std::mem::replace(&mut before, (entry.index, Configuration::clone(next)));
+            // Whether it was allowed to shows in what is committed and claimed afterwards.
+            let has_tiebreaker = self.replica().and_then(Replica::tiebreaker).is_some();
+            let is_alone = !next.is_joint() && next.voters.keys().eq([&self.disk.key]);
+            if has_tiebreaker && is_alone && last.1.all_voters().count() == 2 {
+                continue;
+            }
             proposals.push(Proposal {
                 term,
                 commit,

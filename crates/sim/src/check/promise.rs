@@ -93,6 +93,11 @@ impl World {
             Body::RequestPreVote(_) => {
                 self.judges[h.cluster].learn(at, Fact::AsksFirst { key, term })
             }
+            // One of a pair that goes on alone has asked the tiebreaker first.
+            Body::RequestVote(_) if self.has_gone_alone(host) => {
+                let term = Term(term.0 - 1);
+                self.judges[h.cluster].learn(at, Fact::AsksFirst { key, term })
+            }
             Body::Acknowledge(_) if self.judges[h.cluster].conduct.waits(key, term) => {
                 self.judges[h.cluster].learn(at, Fact::Follows { key, term });
             }

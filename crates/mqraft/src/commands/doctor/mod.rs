@@ -8,6 +8,7 @@ mod args;
 mod mosquitto;
 mod node;
 mod service;
+mod tiebreaker;
 mod verdict;
 mod words;
 
@@ -50,6 +51,11 @@ impl DoctorArgs {
 
 async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<(), Failure> {
     let id = layer.id.clone().map_or_else(places::node_name, Ok)?;
+    if layer.is_broker_tiebreaker() && layer.brokers().len() > 1 {
+        return Err(Failure::usage(
+            "--tiebreaker broker trusts one broker, and several are given: use one broker, --fence, or a witness",
+        ));
+    }
     // The examination stands for the node, and takes care not to end its session.
     layer.is_own_client_id = true;
     let Connection {
@@ -111,6 +117,7 @@ fn describe(doctor: Doctor, layer: &Layer, args: &DoctorArgs) -> Doctor {
         .auto(layer.is_auto())
         .requests(layer.requests == Some(true))
         .mirror(layer.mirror.is_some())
+        .tiebreaker(layer.is_broker_tiebreaker())
         .thorough(args.thorough)
 }
 

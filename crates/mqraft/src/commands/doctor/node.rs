@@ -15,6 +15,7 @@ pub(super) fn rights(layer: &Layer) -> Result<Rights, Failure> {
     Ok(Rights::new(layer.prefix(), layer.cluster())?
         .requests(layer.requests == Some(true))
         .mirror(layer.mirror.is_some())
+        .tiebreaker(layer.is_broker_tiebreaker())
         .home_assistant(layer.homeassistant_prefix.clone())
         .legacy(layer.legacy_prefix.clone()))
 }

@@ -120,6 +120,7 @@ impl Words {
                 "a cluster works with this; other clients subscribe to exact topics, such as {}/leader",
                 self.root
             )),
+            Finding::Tiebreaker(finding) => super::tiebreaker::verdict(finding),
             Finding::Will(after) => will(*after),
             Finding::WillRefused(reason) => said(
                 "will",

@@ -1,11 +1,12 @@
 //! `mqraft init`: a node's configuration with comments, and the cluster key beside it.
 //!
-//! The file has the settings that flags gave; only the broker and a service are asked for, and only at a
+//! The file has the settings that flags gave; only the broker, a service and a tiebreaker are asked for, and only at a
 //! terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
 //! is there is overwritten.
 
 mod cluster_key;
 mod config_file;
+mod pair;
 pub(crate) mod paths;
 mod section;
 mod service;
@@ -18,6 +19,7 @@ use clap::Args;
 use raft_over_mqtt::{Mqtt, input};
 use serde_json::json;
 
+use crate::commands::question::ask;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::node_services::Definition;
@@ -31,7 +33,7 @@ use section::SectionArgs;
 use service::{Copied, how_to_start};
 
 /// Writes a node's configuration with comments, and a cluster key, and prints the same command for
-/// the next machine. At a terminal it asks for the broker and a service if --broker is missing.
+/// the next machine. At a terminal it asks for the broker, a service and a tiebreaker if --broker is missing.
 #[derive(Args)]
 pub(crate) struct Init {
     /// Directory for mqraft.toml and cluster.key [default: /etc/mqraft for root, else
@@ -79,6 +81,7 @@ fn write_all(
     let mut layer = complete(flags.tidied())?;
     if asks {
         section.complete(ask)?;
+        pair::complete(&mut layer)?;
     }
     // The configuration names files, and other users may read it.
     if [&layer.ca, &layer.cert, &layer.key]
@@ -185,14 +188,6 @@ fn complete(mut layer: Layer) -> Result<Layer, Failure> {
     Ok(layer)
 }
 
-fn ask(question: &str) -> Result<String, Failure> {
-    eprint!("{question}: ");
-    let mut answer = String::new();
-    let read = io::stdin().read_line(&mut answer);
-    read.map_err(|error| Failure::usage(format!("no answer: {error}")))?;
-    Ok(answer.trim().to_owned())
-}
-
 /// The files of this machine that the next one needs too.
 fn to_copy(layer: &Layer, key: &Key) -> String {
     let files = key.path().into_iter().chain(layer.ca.as_deref());
@@ -269,6 +264,9 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
         Some(layer.voters().join(",")).filter(|voters| !voters.is_empty()),
     );
     flag("expect", layer.expect.map(|expect| expect.to_string()));
+    flag("failover", layer.failover.map(|span| span.to_string()));
+    flag("tiebreaker", layer.tiebreaker.clone());
+    flag("fence", pair::fence_for_next(layer));
     match key {
         Key::Insecure => words.push("--insecure".to_owned()),
         Key::Broker => words.push("--trust-broker".to_owned()),

@@ -24,6 +24,9 @@ use crate::error::{Error, Result};
 use crate::recipes::session::Session;
 use crate::state::kv::Kv;
 
+/// The longest name of a lock, a semaphore or an election, in bytes.
+pub const MAX_LOCK_NAME: usize = replica::MAX_LOCK_NAME;
+
 /// The prefix of the keys that name the machines that hold locks. A holder may write its name to `_/holder/LEASE`, under
 /// that lease: the entries of a lock have no room for it.
 pub const LOCK_HOLDERS: &str = "_/holder/";

@@ -315,6 +315,7 @@ impl Endpoint {
                 takes: handshake.takes,
                 several: handshake.several,
                 lease_ms: handshake.lease_ms,
+                tiebreaker: handshake.tiebreaker,
                 told: self.takes as u32,
             };
             kept = self.admit(header, &incoming.from, echo, now);

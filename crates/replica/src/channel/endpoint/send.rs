@@ -241,6 +241,7 @@ impl Endpoint {
             leaving: false,
             several: is_new,
             lease_ms: self.lease_ms.filter(|_| is_new),
+            tiebreaker: self.tiebreaker,
         })
     }
 

@@ -337,6 +337,7 @@ impl Replica {
         let (voters, name) = (self.voters(), &self.endpoint.name);
         let votes = voters.contains_key(&self.endpoint.key);
         let is_there = !votes && voters.values().any(|voter| voter == name.as_str());
+        let is_there = is_there || self.replaces_peer();
         is_there.then(|| Trouble::Wiped { name: name.clone() })
     }
 

@@ -42,6 +42,13 @@ pub(crate) struct Forks {
     leaders: BTreeMap<NodeKey, (Incarnation, Check)>,
 }
 
+impl Forks {
+    /// Every leading process is asked again.
+    pub(crate) fn forget_leaders(&mut self) {
+        self.leaders.clear();
+    }
+}
+
 enum Check {
     Passed,
     Open {

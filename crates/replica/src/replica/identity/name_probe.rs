@@ -155,6 +155,7 @@ impl Replica {
             self.pace.broker = took;
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
+            self.on_broker_answered();
         }
     }
 

@@ -150,17 +150,56 @@ impl Replica {
         let ours = self.lobby.formation()?;
         let supersedes = ours.is_recovered_from(theirs);
         let is_older_build = hello.report.is_none();
+        let in_pair = self.compare_in_pair(hello, &report).filter(|_| is_fork);
+        let rank = match in_pair {
+            Some(Ordering::Greater) if report.is_led => Rank::First,
+            Some(_) if report.is_led => Rank::Second,
+            _ => self.rank_against(process.0, hello, &report, is_fork),
+        };
         Some(Said {
             cluster: theirs.digest(),
             newcomer: newcomer(theirs, is_fork),
             incarnation: process.1,
             is_fork,
             is_deliberate: !is_fork && (supersedes || !theirs.is_auto()),
-            rank: self.rank_against(process.0, hello, &report, is_fork),
+            rank,
+            in_pair,
             // An older build stops renewing leases by its own rule, or has no leader to renew any.
             needs_no_echo: is_older_build && (supersedes || !seems_led),
             report,
         })
+    }
+
+    /// Of two histories of a pair, an operator has chosen the one with the higher floor of tokens. `Equal`: neither goes
+    /// on. `None` also if one of them has nothing to lose, and can end by itself.
+    fn compare_in_pair(&self, hello: &Hello, report: &Report) -> Option<Ordering> {
+        let order = self.pair_token_floor()?.cmp(&report.token_floor?);
+        let is_bare = self.is_free_of_keys() || hello.standing?.is_bare;
+        let one_may_end = is_bare && self.lobby.formation()?.is_auto();
+        (order.is_ne() || !one_may_end).then_some(order)
+    }
+
+    fn pair_token_floor(&self) -> Option<u64> {
+        let pair = self.pair.as_ref().filter(|_| self.is_in_pair())?;
+        Some(pair.skipped_tokens.max(self.token_floor()))
+    }
+
+    /// Whether both nodes of a pair have gone on alone, and wait for an operator.
+    pub(crate) fn is_split(&self) -> bool {
+        self.split_from().is_some()
+    }
+
+    pub(crate) fn split_from(&self) -> Option<&Name> {
+        let mut strangers = self.conflicts.strangers.all();
+        let split = strangers.find(|(_, _, said)| said.in_pair == Some(Ordering::Equal));
+        split.map(|(name, ..)| name)
+    }
+
+    /// Puts all later tokens so far above those that are known, and returns their floor.
+    pub(crate) fn skip_tokens(&mut self, margin: u64) -> u64 {
+        let known = self.highest_token().max(self.precedence.token_floor);
+        self.precedence.token_floor = (known + margin).min(MAX_TOKEN_FLOOR);
+        self.precedence.token_floor
     }
 
     fn rank_against(&self, key: NodeKey, hello: &Hello, report: &Report, is_fork: bool) -> Rank {
@@ -258,6 +297,7 @@ impl Replica {
             report.highest_term = self.raft.as_ref().map_or(Term(0), |raft| raft.last().term);
             report.longest_claim_ms = self.longest_claim().as_millis() as u64;
             report.active_members = told.active_members;
+            report.token_floor = self.pair_token_floor().filter(|_| said.is_fork);
             report.forked_from = said.is_fork.then_some(said.incarnation.0.into());
         }
         report
@@ -265,6 +305,8 @@ impl Replica {
 
     /// The facts that a stranger has to learn at once when they change.
     fn to_tell(&self, key: NodeKey, said: &Said) -> Announced {
+        // Not even while it restarts does a node of a pair give way against an operator's choice, or before it.
+        let may_echo = said.in_pair.is_none_or(Ordering::is_lt);
         Announced {
             leads: self.leads(),
             active_members: if said.is_fork {
@@ -273,7 +315,10 @@ impl Replica {
                 0
             },
             bid: self.bid(),
-            echo: said.report.bid.filter(|_| self.have_claims_ended()),
+            echo: said
+                .report
+                .bid
+                .filter(|_| may_echo && self.have_claims_ended()),
             knows_founder: self.knows_founder(said.newcomer.clone(), key),
         }
     }
@@ -310,7 +355,7 @@ impl Replica {
 
     /// Whether this leader renews and grants no leases, so that its claims run out.
     pub(crate) fn yields(&self) -> bool {
-        self.leads() && self.senior().is_some()
+        self.leads() && (self.senior().is_some() || self.is_split())
     }
 
     /// Whether every other cluster that is there has let its claims run out for this leader.
@@ -365,6 +410,7 @@ impl Replica {
     /// The answer to a request that has to wait because of another cluster.
     pub(crate) fn not_while_contested(&self) -> Answer {
         Answer::NotYet(match self.senior() {
+            _ if self.is_split() => Trouble::Split.to_string(),
             Some((other, _)) => format!("the cluster of {other} goes on in the place of this one"),
             None => {
                 "locks and elections wait until those of another cluster of this name have run out"
@@ -475,7 +521,9 @@ impl Replica {
 
     /// The trouble of a cluster that yields and does not end by itself.
     pub(super) fn yielding(&self) -> Option<Trouble> {
-        let (other, _) = self.senior().filter(|_| self.is_led())?;
+        let (other, _) = self
+            .senior()
+            .filter(|(_, said)| self.is_led() && said.in_pair.is_none())?;
         let other = other.clone();
         (!self.is_ending_or_superseded()).then_some(Trouble::Yields { other })
     }

@@ -19,6 +19,7 @@
 //! cluster does not need it: it has no vote, or its cluster ended while it was offline, which shows by the
 //! new node keys of the others.
 
+use std::cmp::Ordering;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -119,6 +120,7 @@ struct Whole {
     /// The longest of the leases that hold a claim.
     longest_claim: Duration,
     highest_token: u64,
+    token_floor: u64,
 }
 
 impl Whole {
@@ -127,6 +129,7 @@ impl Whole {
         Whole {
             longest_claim: store.longest_claim(),
             highest_token: store.highest_token(),
+            token_floor: store.token_floor(),
             is_free_of_keys: store.is_free_of_user_keys(),
             longest_lease: Duration::from_millis(longest.unwrap_or(0)),
         }
@@ -172,6 +175,14 @@ impl Replica {
         match self.is_led() {
             true => self.store.highest_token(),
             false => self.whole().highest_token,
+        }
+    }
+
+    /// The floor of tokens, also while a node that was restarted has not applied its log.
+    pub(super) fn token_floor(&self) -> u64 {
+        match self.roll_call.applied_term == self.term() {
+            true => self.store.token_floor(),
+            false => self.whole().token_floor,
         }
     }
 
@@ -273,8 +284,15 @@ impl Replica {
     /// The trouble to report about another cluster of our name.
     pub(super) fn other_cluster(&self, other: Name) -> Trouble {
         let mut strangers = self.conflicts.strangers.all();
-        if strangers.any(|(name, _, said)| *name == other && said.is_fork) {
-            return Trouble::Fork { other };
+        if let Some((.., said)) = strangers.find(|(name, _, said)| **name == other && said.is_fork)
+        {
+            let goes_on = match said.in_pair {
+                None => return Trouble::Fork { other },
+                Some(Ordering::Equal) => return Trouble::Split,
+                Some(Ordering::Greater) => self.endpoint.name.clone(),
+                Some(Ordering::Less) => other.clone(),
+            };
+            return Trouble::Diverged { other, goes_on };
         }
         match (self.retirement.outcome, self.retirement.lineage) {
             (Outcome::Ours, _) => Trouble::GivesWay { other },

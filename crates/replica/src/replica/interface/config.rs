@@ -9,6 +9,7 @@ use crate::channel::keys::{ClusterKey, KeyRing};
 use crate::failover::Failover;
 use crate::formation::Plan;
 use crate::name::{Metric, Name};
+use crate::pair::Tiebreaker;
 use crate::state::bounds::Bounds;
 use crate::tags::Tags;
 use crate::topic::PrefixError;
@@ -38,6 +39,8 @@ pub struct Config {
     pub raft: raft::Options,
     /// The failover time that `raft` follows from. The leader chooses the lease by those of all voters.
     pub failover: Option<Failover>,
+    /// What lets one of two voters go on without the other. [`Tiebreaker::Broker`] needs one broker, and no more.
+    pub tiebreaker: Option<Tiebreaker>,
     /// The cluster keys.
     pub ring: KeyRing,
     /// The program's version, shown in its status.
@@ -79,6 +82,7 @@ impl Config {
                 ..raft::Options::default()
             },
             failover: None,
+            tiebreaker: None,
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),

@@ -6,6 +6,7 @@ use raft::Measured;
 
 use crate::channel::refused::Refused;
 use crate::name::Name;
+use crate::pair::PairEvent;
 use crate::presence::PresenceEvent;
 use crate::trouble::Trouble;
 
@@ -103,6 +104,8 @@ pub enum Event {
     },
     /// A limit that a user has set is too short for the link or the disk.
     TooShort(TooShort),
+    /// The tiebreaker of a pair has become ready, or has decided.
+    Pair(PairEvent),
     /// The autopilot takes a step, for this reason.
     Autopilot(String),
     /// The node's cluster was empty and has ended in favour of another, to which this node belongs. The node

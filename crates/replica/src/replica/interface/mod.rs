@@ -14,7 +14,7 @@ use crate::channel::endpoint::Publish;
 use crate::channel::keys::KeyRing;
 use crate::channel::link::{Link, Session};
 use crate::client::requests::{RequestError, Token};
-use crate::name::Metric;
+use crate::name::{Metric, Name};
 use crate::replica::{Event, LeaderTask, TaskEnd};
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::wire::{Answer, Operation};
@@ -45,6 +45,8 @@ pub enum Input {
     Persisted(PersistSeq),
     /// The record of [`Effect::SaveFormation`] is durable.
     FormationSaved,
+    /// The command of [`Effect::Fence`] has ended; `true` if it has confirmed that the peer is off.
+    Fenced(bool),
     /// A caller in this process wants something.
     Request {
         /// The caller's token, given back with the result.
@@ -119,6 +121,10 @@ pub enum Effect {
     Persist(Persist),
     /// Make the formation record durable, then say [`Input::FormationSaved`].
     SaveFormation(Bytes),
+    /// Subscribe to this topic, also if it is subscribed already, so that the broker sends what it retains.
+    Read(String),
+    /// Run the fence command against this node, then say [`Input::Fenced`].
+    Fence(Name),
     /// A caller's request has come to an end.
     Done {
         /// The caller's token.

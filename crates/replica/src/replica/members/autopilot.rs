@@ -56,7 +56,7 @@ impl Replica {
     /// Looks around if it is time, and takes one step if one is due.
     pub(crate) fn consult_autopilot(&mut self) {
         let plan = self.autopilot.plan;
-        if plan.is_none() && !self.grows() {
+        if !self.has_autopilot() {
             return;
         }
         if self.role() != Some(Role::Leader) || self.phase != Phase::Running {
@@ -71,8 +71,8 @@ impl Replica {
         self.look_around();
         let next = match plan {
             _ if self.grows() => self.next_votes(),
-            Some(plan) => self.next_move(plan),
-            None => None,
+            Some(plan) => self.next_pair_vote().or_else(|| self.next_move(plan)),
+            None => self.next_pair_vote(),
         };
         let Some((members, why)) = next else {
             return;
@@ -154,9 +154,12 @@ impl Replica {
         Some((vec![add], why))
     }
 
+    fn has_autopilot(&self) -> bool {
+        self.autopilot.plan.is_some() || self.grows() || self.pair.is_some()
+    }
+
     pub(crate) fn autopilot_deadline(&self) -> Option<Time> {
-        let is_on = self.autopilot.plan.is_some() || self.grows();
-        let on = is_on && self.phase == Phase::Running;
+        let on = self.has_autopilot() && self.phase == Phase::Running;
         (on && self.leads()).then_some(self.autopilot.look_at)
     }
 }

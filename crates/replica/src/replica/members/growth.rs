@@ -8,7 +8,9 @@
 //! voters  1   1   3   3   5   5       never two or four: they survive no more than one or three
 //! ```
 //!
-//! An even number of voters without a learner that could get a vote gives one up: four survive no more than
+//! Two nodes with a tiebreaker both vote (`pair.rs`).
+//!
+//! Otherwise an even number of voters without a learner that could get a vote gives one up: four survive no more than
 //! three, and two stop if either does. So a cluster that a leader left with two voters, because its successor
 //! stopped with it, mends itself once both are back.
 //!
@@ -194,23 +196,36 @@ impl Replica {
 
     // The leader.
 
+    /// A leader that is about to stop passes its vote on, and begins nothing that it may not see to its end.
+    pub(super) fn may_change_voters(&self) -> bool {
+        let is_settled = |raft: &Raft| {
+            raft.commit_index() >= raft.configuration_index() && !raft.configuration().is_joint()
+        };
+        self.raft.as_ref().is_some_and(is_settled)
+            && self.transfers.is_idle()
+            && self.leaving.is_none()
+    }
+
+    /// Whether a learner could take a vote, and has been there for long enough.
+    pub(super) fn is_spare(&self, key: NodeKey) -> bool {
+        let could_vote = |raft| self.could_take_vote(raft, key);
+        self.autopilot.has_been(key, true, STEADY, self.now)
+            && self.raft.as_ref().is_some_and(could_vote)
+    }
+
     /// The next change of the voters, and why.
     pub(super) fn next_votes(&self) -> Option<(Vec<MemberChange>, String)> {
         let raft = self.raft.as_ref()?;
         let configuration = raft.configuration();
-        let settled = raft.commit_index() >= raft.configuration_index();
-        // A leader that is about to stop passes its vote on, and begins nothing that it may not see to its end.
-        let is_leaving = self.leaving.is_some();
-        if configuration.is_joint() || !settled || !self.transfers.is_idle() || is_leaving {
+        if !self.may_change_voters() {
             return None;
         }
         let target = self.most_voters();
         let dwell = self.autopilot.plan().unwrap_or(Autopilot::of(target)).dwell;
         let is = |key: NodeKey, well, time| self.autopilot.has_been(key, well, time, self.now);
         let follower = |key: NodeKey| raft.follower(key);
-        let is_spare = |key: &NodeKey| is(*key, true, STEADY) && self.could_take_vote(raft, *key);
-        let spares: Vec<NodeKey> = configuration.learners.keys().copied().collect();
-        let spares: Vec<NodeKey> = spares.into_iter().filter(is_spare).collect();
+        let learners = configuration.learners.keys().copied();
+        let spares: Vec<NodeKey> = learners.filter(|key| self.is_spare(*key)).collect();
         let is_replaced = |key: NodeKey| {
             let name = configuration.name(key);
             let is_gone = !follower(key).is_some_and(|f: Follower| f.is_heard);
@@ -236,7 +251,11 @@ impl Replica {
             stay,
             leave,
         };
-        let next = votes.next(target);
+        let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
+        let next = match here[..] {
+            [me, other] if self.may_pair_with(configuration, other) => BTreeSet::from([me, other]),
+            _ => votes.next(target),
+        };
         let mut changes = Vec::new();
         let mut why = Vec::new();
         for key in next
@@ -326,7 +345,11 @@ impl Replica {
     pub(crate) fn passes_vote_on(&mut self) -> bool {
         let is_voter = self.is_voter(self.endpoint.key);
         let is_heard = !self.live.is_empty() && self.is_led();
-        if !self.grows() || !is_voter || !is_heard || self.older_build().is_some() {
+        if !(self.grows() || self.is_in_pair())
+            || !is_voter
+            || !is_heard
+            || self.older_build().is_some()
+        {
             return false;
         }
         let answered = self.own_request_has_ended();
@@ -384,13 +407,14 @@ impl Replica {
     }
 
     /// The voter that gave this node the lead and is about to stop. In a cluster that grows there are two voters
-    /// only while one of them passes its vote on.
+    /// only while one of them passes its vote on, unless they have a tiebreaker.
     pub(super) fn predecessor_that_stops(&self) -> Option<NodeKey> {
         let raft = self.raft.as_ref()?;
         let voters = &raft.configuration().voters;
         let giver = self.hand_over.giver()?;
         let are_two = self.grows() && self.leads() && voters.len() == 2;
-        (are_two && voters.contains_key(&giver)).then_some(giver)
+        let stops = are_two && voters.contains_key(&giver) && !self.shares_tiebreaker(giver);
+        stops.then_some(giver)
     }
 
     /// Takes note of a node that is to lose its vote by its own request: it stops.
@@ -435,7 +459,8 @@ impl Replica {
         }
         let could_lead = |key: &NodeKey| {
             let stays = !configuration.is_witness(*key) && !self.is_stopping(*key);
-            stays && self.could_take_vote(raft, *key)
+            let may_vote = self.grows() || self.shares_tiebreaker(*key);
+            stays && may_vote && self.could_take_vote(raft, *key)
         };
         let learners = configuration.learners.keys().copied();
         let spares = self.ranked(configuration, learners.filter(could_lead).collect(), &[]);

@@ -5,8 +5,10 @@ pub(super) mod autopilot;
 pub(super) mod growth;
 mod limits;
 mod metric_updates;
+pub(super) mod pair;
 pub(super) mod quorum;
 pub(super) mod roll_call;
+mod take_over;
 mod versions;
 pub(super) mod voters;
 

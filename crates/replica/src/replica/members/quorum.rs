@@ -48,7 +48,7 @@ impl Replica {
 
     /// When to tell: a node without a vote looks for no leader, and nothing else may happen to it.
     pub(crate) fn quorum_deadline(&self) -> Option<Time> {
-        let since = self.quorum.missing_since?;
+        let since = self.quorum.missing_since.filter(|_| !self.is_fencing())?;
         self.quorum
             .told
             .is_none()
@@ -66,7 +66,7 @@ impl Replica {
     /// The trouble, once it has lasted.
     pub(crate) fn no_quorum(&self) -> Option<Trouble> {
         let since = self.quorum.missing_since?;
-        if self.now.since(since) < self.told_after() {
+        if self.now.since(since) < self.told_after() || self.is_fencing() {
             return None;
         }
         let voters = self.voters();
@@ -74,11 +74,12 @@ impl Replica {
             .iter()
             .filter(|(key, name)| !self.reaches(**key, name));
         let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
-        Some(Trouble::NoQuorum {
+        let since = self.seconds(since);
+        self.undecided(&missing, since).or(Some(Trouble::NoQuorum {
             voters: voters.len(),
             missing,
-            since: self.seconds(since),
-        })
+            since,
+        }))
     }
 
     /// Voters that have just connected take two link times to prove that they are there.

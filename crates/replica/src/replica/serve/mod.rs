@@ -101,6 +101,9 @@ impl Replica {
             let leader = self.leader().filter(|leader| leader != me);
             return Some(Answer::NotLeader(leader.map(|name| name.to_string())));
         }
+        if self.is_split() {
+            return Some(self.not_while_contested());
+        }
         // Clients cannot tell two histories of one cluster apart.
         if let Some((leader, _)) = self.senior().filter(|(_, said)| said.is_fork) {
             return Some(Answer::NotLeader(Some(leader.to_string())));

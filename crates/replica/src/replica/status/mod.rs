@@ -187,7 +187,8 @@ impl Replica {
         let filling = self.filling().map(|trouble| trouble.to_string());
         let disk = self.disk.troubles().map(|trouble| trouble.to_string());
         let troubles = quorum.into_iter().chain(forming).chain(met).chain(filling);
-        let troubles = troubles.chain(disk);
+        let pair = self.tiebreaker_trouble().map(|trouble| trouble.to_string());
+        let troubles = troubles.chain(disk).chain(pair);
         let troubles = troubles.chain(self.lost_brokers());
         let troubles: Vec<String> = troubles.collect();
         (!troubles.is_empty()).then(|| troubles.join("; also, "))

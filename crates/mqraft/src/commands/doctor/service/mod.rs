@@ -32,8 +32,12 @@ fn service(name: ServiceName) -> &'static Service {
 
 /// Checks the settings against the service's limits: exit code 1 if something has to change.
 pub(super) fn run(layer: Layer, name: ServiceName, format: Format) -> Result<(), Failure> {
+    let is_tiebreaker = layer.is_broker_tiebreaker();
     let (service, needs) = (service(name), Needs::of(layer)?);
-    let verdicts = check(service, &needs);
+    let mut verdicts = check(service, &needs);
+    if is_tiebreaker {
+        verdicts.push(super::tiebreaker::clustered(service.name).rated(Severity::Fault));
+    }
     output::answer(
         format,
         || text(service, &needs, &verdicts),

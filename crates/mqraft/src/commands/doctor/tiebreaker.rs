@@ -1,0 +1,36 @@
+//! The findings about a broker as the tiebreaker of a pair, in words.
+
+use raft_over_mqtt::doctor::AsTiebreaker;
+
+use super::verdict::{Verdict, said};
+
+const OTHER_WAY: &str = "use a witness or --fence in place of --tiebreaker broker";
+
+pub(super) fn verdict(finding: &AsTiebreaker) -> Verdict {
+    let said = |finding: String| said("tiebreaker", finding);
+    match finding {
+        AsTiebreaker::Flags { topic, work: true } => {
+            said(format!("each subscription gets the flag on {topic}"))
+        }
+        AsTiebreaker::Flags { topic, .. } => said(format!(
+            "a subscription does not get the flag on {topic}: the pair would not fail over"
+        ))
+        .or("allow retained messages, and let each node write its own flag and read both (`mqraft doctor --print-acl mosquitto --tiebreaker broker`)"),
+        AsTiebreaker::Clustered(what) => clustered(what),
+        AsTiebreaker::OneProcess(what) => said(format!("{what} is one process")),
+        AsTiebreaker::Bridged(count) => said(format!(
+            "the broker has {count} bridge(s): a flag that comes back over one may let both nodes go on"
+        ))
+        .or("let no bridge bring in this cluster's topics, and connect both nodes to this broker itself"),
+        AsTiebreaker::Local => said("the broker runs on this machine, and fails with it".to_owned())
+            .or(format!("if this is one of the two machines, {OTHER_WAY}")),
+        _ => said("the broker does not say whether it is one process".to_owned()).or(format!(
+            "if it is a cluster (HiveMQ, EMQX, VerneMQ, RabbitMQ and NATS can be), or its name leads to several brokers, {OTHER_WAY}"
+        )),
+    }
+}
+
+pub(super) fn clustered(what: &str) -> Verdict {
+    let finding = format!("{what} is a cluster: when it splits, both nodes of a pair may go on");
+    said("tiebreaker", finding).or(OTHER_WAY)
+}

@@ -1,0 +1,44 @@
+//! The question of `mqraft init` for two machines: what decides when they no longer hear each other?
+
+use crate::commands::question::ask;
+use crate::exit::Failure;
+use crate::settings::Layer;
+
+const QUESTION: &str = "\
+With only two machines, what decides which goes on when the other fails?
+  broker  the broker, if it is one process on a third machine, such as Mosquitto on a router
+  fence   a command that switches the other machine off, if the brokers run on the two machines
+  none    there will be a third machine or a witness, which is the safest
+Tiebreaker (Enter for none)";
+
+/// Asks unless the flags answer it, or name more than two voters.
+pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
+    let voters = layer
+        .expect
+        .map_or(layer.voters().len(), |count| count as usize);
+    if layer.tiebreaker.is_some() || layer.fence.is_some() || ![0, 2].contains(&voters) {
+        return Ok(());
+    }
+    loop {
+        match ask(QUESTION)?.to_lowercase().as_str() {
+            "" | "none" => {}
+            "broker" if layer.brokers().len() > 1 => {
+                eprintln!("The broker decides only if there is one, and several are given.");
+                continue;
+            }
+            "broker" => layer.tiebreaker = Some("broker".to_owned()),
+            "fence" => layer.fence = Some(ask("Command that switches the other machine off")?),
+            _ => continue,
+        }
+        return Ok(());
+    }
+}
+
+/// The fence command for the next machine: the same one if it looks up its peer, otherwise one that has to be replaced.
+pub(super) fn fence_for_next(layer: &Layer) -> Option<String> {
+    let command = layer.fence.as_ref()?;
+    Some(match command.contains("MQRAFT_PEER") {
+        true => command.clone(),
+        false => "COMMAND-THAT-SWITCHES-THE-FIRST-MACHINE-OFF".to_owned(),
+    })
+}

@@ -1,0 +1,94 @@
+//! `mqraft take-over`.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+use raft_over_mqtt::{NodeStatus, PairStatus};
+use serde_json::json;
+
+use super::question::ask;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output;
+use crate::settings::ConnectionArgs;
+use crate::statuses::ask_all;
+
+/// Lets one node of a pair go on alone where no tiebreaker can decide. Says what may be lost, and
+/// asks.
+#[derive(Args)]
+pub(crate) struct TakeOver {
+    /// The node that is to go on.
+    node: String,
+    /// Does not ask.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl TakeOver {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let node = &self.node;
+        let client = context.client(self.connection).await?;
+        let statuses = ask_all(&client).await?;
+        let Some(seen) = statuses.iter().find(|status| status.node == *node) else {
+            let online: Vec<&str> = statuses.iter().map(|status| &*status.node).collect();
+            let why = format!("{node} does not answer; online: {}", online.join(", "));
+            return Err(Failure::new(Exit::NoAnswer, why));
+        };
+        let pair = waiting(seen, client.pair_status(node))?;
+        eprintln!("{}", warning(node, &pair));
+        if !self.yes && !is_confirmed(node)? {
+            return Err(Failure::new(Exit::Negative, "nothing was changed"));
+        }
+        client.take_over(seen).await?;
+        output::answer(
+            context.format,
+            || format!("{node} goes on alone"),
+            || json!({ "leader": node }),
+        )
+    }
+}
+
+/// The status of the node's tiebreaker, if it waits for an operator.
+fn waiting(seen: &NodeStatus, pair: Option<PairStatus>) -> Result<PairStatus, Failure> {
+    let node = &seen.node;
+    let why = match (pair, &seen.leader) {
+        (Some(pair), _) if pair.awaits_operator => return Ok(pair),
+        (None, _) => format!(
+            "{node} was started without --tiebreaker or --fence: for a lost majority see `mqraft recover`"
+        ),
+        (_, Some(leader)) => format!(
+            "{leader} is leader, so there is nothing to take over: `mqraft service move` moves a service"
+        ),
+        (_, None) => format!(
+            "{node} does not wait for an operator: it is electing a leader, fencing its peer, or one of three voters or more. See `mqraft status`"
+        ),
+    };
+    Err(Failure::new(Exit::Negative, why))
+}
+
+fn warning(node: &str, pair: &PairStatus) -> String {
+    let peer = pair.peer.as_deref().unwrap_or("the other node");
+    match pair.is_split {
+        true => format!(
+            "{node} will go on with its own state. The writes that {peer} has acknowledged since the split will be missing \
+             there; they stay in the data directory of {peer}, which will run no services."
+        ),
+        false => format!(
+            "{node} will go on without {peer}. Make sure that {peer} is off: if it still runs and {node} cannot hear it, \
+             services will run twice.\nIf {peer} had gone on alone, the writes that it acknowledged meanwhile will be \
+             missing on {node}. They stay in the data directory of {peer}."
+        ),
+    }
+}
+
+fn is_confirmed(node: &str) -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::usage(
+            "nothing was changed: there is no terminal to ask at. Confirm with --yes",
+        ));
+    }
+    let answer = ask(&format!("Let {node} go on alone? Type yes"))?;
+    Ok(answer.eq_ignore_ascii_case("yes"))
+}

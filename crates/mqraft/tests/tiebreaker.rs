@@ -1,0 +1,215 @@
+//! A pair as its operator meets it: settings, `status`, `take-over`, `doctor` and `init`.
+
+#![cfg(target_os = "linux")]
+
+use std::fs;
+
+use serde_json::{Value, json};
+use testkit::terminal::in_terminal;
+use testkit::{Bench, Mosquitto, Process, Text, bench_or_skip, eventually};
+
+fn node(bench: &Bench, id: &str, flags: &str) -> Process {
+    bench.launch(&format!(
+        "node --id {id} --data-dir {id} --voters a,b {flags}"
+    ))
+}
+
+fn status(bench: &Bench) -> Value {
+    serde_json::from_str(&bench.ask("status -o json").stdout).unwrap_or_default()
+}
+
+fn await_ready(bench: &Bench) {
+    let is_ready = || status(bench)["survives"]["loss_of"] == json!(["a", "b"]);
+    eventually!(is_ready, "{}", status(bench));
+}
+
+#[test]
+fn settings_that_cannot_work_are_refused() {
+    let bench = Bench::without_broker();
+    let node = "node --id a --auto --data-dir a --insecure --broker mqtt://127.0.0.1:1";
+    let cases = [
+        (
+            "--tiebreaker broker --broker mqtt://127.0.0.1:2",
+            "trusts one broker, and 2 are given",
+        ),
+        ("--tiebreaker brocker", "is `broker` or `none`"),
+        ("--tiebreaker broker --fence true", "--fence"),
+        ("--fence=", "fence"),
+        ("--fence true --frame-version 2", "needs frame version 3"),
+    ];
+    for (flags, words) in cases {
+        bench
+            .run(&format!("{node} {flags}"))
+            .expect_failure(2, words);
+    }
+}
+
+#[test]
+fn an_operator_is_told_what_to_do_and_asked_before_it_is_done() {
+    let bench = bench_or_skip!();
+    let start = |id| node(&bench, id, "--tiebreaker broker");
+    let (mut a, mut b) = (start("a"), start("b"));
+    await_ready(&bench);
+    let page = || bench.ask_ok("status").stdout;
+    let verdict = "survives: the loss of a or b, with the broker as tiebreaker\nok: ";
+    eventually!(|| page().contains(verdict), "{}", page());
+    assert!(!page().contains("writes stop"), "{}", page());
+    bench
+        .ask("take-over b --yes")
+        .assert_stderr_has("there is nothing to take over");
+    bench.ask_ok("put door open");
+
+    // Both lose their power, and only b boots.
+    for node in [&a, &b] {
+        node.signal(rustix::process::Signal::STOP);
+    }
+    a.kill();
+    b.kill();
+    let b = start("b");
+    b.expect_log("`mqraft take-over b` lets b go on alone");
+    bench
+        .ask("status")
+        .assert_stdout_has("`mqraft take-over b`");
+    bench
+        .ask("take-over b")
+        .expect_failure(2, "Confirm with --yes");
+    for (answer, is_done) in [("\n", false), ("yes\n", true)] {
+        let (mut asking, terminal) =
+            in_terminal(&bench, &format!("take-over b {}", bench.insecure()));
+        asking.expect_log("Type yes");
+        asking.assert_logged("services will run twice");
+        rustix::io::write(&terminal, answer.as_bytes()).expect("it reads");
+        assert_eq!(asking.exit_code() == Some(0), is_done, "{}", asking.log());
+    }
+    assert_eq!(bench.ask_ok("get door").stdout, "open\n");
+    eventually!(|| bench
+        .ask("status")
+        .stdout
+        .contains("survives: no loss of b\ndegraded: "));
+
+    // The other machine returns with a new disk.
+    bench.replace_disk("a");
+    let a = start("a");
+    a.expect_log("mqraft member replace a");
+    bench.ask_ok("member replace a");
+    await_ready(&bench);
+}
+
+#[test]
+fn writes_that_a_take_over_leaves_behind_can_be_saved() {
+    let bench = bench_or_skip!();
+    let start = |id| node(&bench, id, "--tiebreaker broker");
+    let (mut a, mut b) = (start("a"), start("b"));
+    await_ready(&bench);
+    b.kill();
+    a.expect_log("going on without b");
+    bench.ask_ok("put only-on-a 1");
+    a.kill();
+    let b = start("b");
+    b.expect_log("`mqraft take-over b`");
+    bench.ask_ok("take-over b --yes");
+    bench.ask_ok("put only-on-b 1");
+
+    let a = start("a");
+    a.expect_log("b goes on: this node keeps its data");
+    b.expect_log("b goes on: a keeps its data");
+    assert_eq!(bench.ask_ok("list only- --keys-only").stdout, "only-on-b\n");
+    let is_saved = || {
+        let _ = fs::remove_file(bench.path("a.snapshot"));
+        bench.ask("snapshot save a.snapshot --from a --stale");
+        let saved = fs::read(bench.path("a.snapshot")).unwrap_or_default();
+        String::from_utf8_lossy(&saved).contains("only-on-a")
+    };
+    eventually!(is_saved);
+}
+
+#[test]
+fn the_log_has_the_reason_of_a_fence_command_that_fails() {
+    let bench = bench_or_skip!();
+    bench.write(
+        "fence.sh",
+        "test -e plug || { echo no plug for $MQRAFT_PEER; exit 7; }",
+    );
+    let start = |id| {
+        let line = format!(
+            "node --id {id} --data-dir {id} --voters a,b {}",
+            bench.insecure()
+        );
+        let mut command = bench.command(&line);
+        command.args(["--fence", "sh fence.sh"]);
+        Process::start(command, &bench)
+    };
+    let (mut a, b) = (start("a"), start("b"));
+    await_ready(&bench);
+    a.kill();
+    b.expect_log("exit code 7: no plug for a");
+    b.assert_not_logged("going on without");
+    bench.write("plug", "");
+    b.expect_log("going on without a: the fence command has confirmed");
+    bench.ask_ok("put door open");
+}
+
+#[test]
+fn the_doctor_tests_the_flags_and_leaves_those_of_running_nodes() {
+    let bench = bench_or_skip!();
+    let doctor = "doctor --id a --tiebreaker broker";
+    let report = bench.ask_ok(doctor);
+    report.assert_stdout_has("is one process");
+    report.assert_stdout_has("each subscription gets the flag on raft/default/pair/a");
+    report.assert_stdout_has("the broker runs on this machine");
+    let nodes = ["a", "b"].map(|id| node(&bench, id, "--tiebreaker broker"));
+    await_ready(&bench);
+    bench
+        .ask_ok(doctor)
+        .assert_stdout_has("each subscription gets the flag");
+    assert_eq!(nodes[1].log().matches("the tiebreaker is ready").count(), 1);
+
+    let hosted = bench.run("doctor --service hivemq-cloud --tiebreaker broker");
+    hosted.expect_exit(1).assert_stdout_has("is a cluster");
+}
+
+#[test]
+fn a_broker_that_keeps_no_flags_is_named_by_the_doctor_and_the_nodes() {
+    let acl = "topic readwrite #\ntopic deny raft/default/pair/#\n";
+    let bench = bench_or_skip!(Mosquitto::builder().acl(acl));
+    let report = bench
+        .ask("doctor --id a --tiebreaker broker")
+        .expect_exit(1);
+    report.assert_stdout_has("the pair would not fail over");
+    let nodes = ["a", "b"].map(|id| node(&bench, id, "--tiebreaker broker"));
+    nodes[0].expect_log("the broker does not work as tiebreaker");
+    bench
+        .ask("status")
+        .assert_stdout_has("survives: no loss of a or b");
+}
+
+#[test]
+fn init_asks_a_pair_and_tells_the_next_machine() {
+    let cases = [
+        (
+            &["brocker", "broker"][..],
+            "tiebreaker = \"broker\"",
+            "--tiebreaker broker",
+        ),
+        (
+            &["fence", "plug $MQRAFT_PEER"],
+            "fence = \"plug $MQRAFT_PEER\"",
+            "--fence 'plug $MQRAFT_PEER'",
+        ),
+        (
+            &["fence", "plug 2"],
+            "fence = \"plug 2\"",
+            "--fence COMMAND-THAT",
+        ),
+    ];
+    for (answers, setting, flag) in cases {
+        let bench = Bench::without_broker();
+        let (mut asking, terminal) = in_terminal(&bench, "init --id a --data-dir data --dir etc");
+        let typed = format!("mqtts://broker.example\n\n{}\n", answers.join("\n"));
+        rustix::io::write(&terminal, typed.as_bytes()).expect("it reads");
+        asking.expect_exit(0);
+        let written = fs::read_to_string(bench.path("etc/mqraft.toml")).expect("a file");
+        written.assert_contains(&format!("\n{setting}\n"));
+        asking.stdout().assert_contains(flag);
+    }
+}

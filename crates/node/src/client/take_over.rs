@@ -1,0 +1,61 @@
+//! The status of the nodes' tiebreakers, and an operator's word that one node of a pair is to go on alone.
+
+use replica::{ClientInput, NodeStatus, PairStatus};
+use tokio::time::Instant;
+
+use super::Client;
+use super::task::Order;
+use crate::brokers::setup::checked;
+use crate::error::{Error, Result};
+use crate::timeout::deadline_in;
+
+/// The pause before a node that has not taken over yet is told again.
+const ASK_AGAIN: std::time::Duration = std::time::Duration::from_millis(100);
+
+impl Client {
+    /// The status of a node's tiebreaker, as of its last answer to [`Client::statuses`] or [`Client::status_of`].
+    /// `None` if it has no tiebreaker.
+    pub fn pair_status(&self, node: &str) -> Option<PairStatus> {
+        self.contact.borrow().pairs.get(node).cloned()
+    }
+
+    /// Lets the node that gave this status go on without its peer, where no tiebreaker can decide
+    /// ([`PairStatus::awaits_operator`]). Returns once it leads.
+    ///
+    /// **Writes that only the peer holds are lost to the cluster, and if the peer still runs, so may every service.**
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the node does not wait for an operator, or has been restarted since it gave the status;
+    /// [`Error::Unknown`] if it did not answer in time.
+    pub async fn take_over(&self, seen: &NodeStatus) -> Result<()> {
+        let node = checked("node id", &seen.node)?;
+        let order = ClientInput::TakeOver {
+            node,
+            process: seen.process(),
+            term: raft::Term(seen.term),
+        };
+        let deadline = deadline_in(self.time_left());
+        while Instant::now() < deadline {
+            self.order(Order::Say(vec![order.clone()]))?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            let Some(status) = self.status_of(&seen.node, left).await? else {
+                break;
+            };
+            let has_skipped = status.term >= seen.term + replica::TERM_RAISE;
+            let awaits = self.pair_status(&seen.node);
+            let awaits = awaits.is_some_and(|pair| pair.awaits_operator);
+            let is_same = (status.process(), status.term) == (seen.process(), seen.term);
+            if has_skipped && status.role == "leader" && !awaits {
+                return Ok(());
+            }
+            if !(has_skipped || (is_same && awaits)) {
+                return Err(Error::Refused(format!(
+                    "{} does not wait for an operator, or no longer as it did: nothing was changed. Look at `mqraft status` again",
+                    seen.node
+                )));
+            }
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+        Err(Error::Unknown(self.timeout.limit()))
+    }
+}

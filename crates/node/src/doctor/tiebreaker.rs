@@ -1,0 +1,162 @@
+//! Whether the broker can be the tiebreaker of a pair: it has to keep flags, and to be one process on another machine.
+//!
+//! No client can prove that a broker is one process. So the doctor names those that are known not to be.
+
+use bytes::Bytes;
+use mqtt::Qos;
+
+use super::{AsTiebreaker, Examination, Finding, News, Step, TestSession};
+
+/// Hosted services that run as clusters, by a part of their host names.
+const CLUSTERED: [(&str, &str); 11] = [
+    ("-ats.iot.", "AWS IoT Core"),
+    (".ts.eventgrid.azure.net", "Azure Event Grid"),
+    (".azure-devices.net", "Azure IoT Hub"),
+    (".hivemq.cloud", "HiveMQ Cloud"),
+    ("broker.hivemq.com", "HiveMQ"),
+    (".emqxsl.com", "EMQX Serverless"),
+    (".emqxsl.cn", "EMQX Serverless"),
+    (".emqxcloud.com", "EMQX Cloud"),
+    (".emqx.cloud", "EMQX Cloud"),
+    ("broker.emqx.io", "EMQX"),
+    ("mqtt.flespi.io", "flespi"),
+];
+
+/// Where Mosquitto retains its version and the state of each bridge, and EMQX the names of its nodes.
+const VERSION: &str = "$SYS/broker/version";
+const BRIDGES: &str = "$SYS/broker/connection/+/state";
+const EMQX_NODES: &str = "$SYS/brokers";
+
+/// How often a value is written and read: behind one name, the next session may reach another broker.
+const ROUNDS: u8 = 3;
+
+fn clustered_service(url: &str) -> Option<&'static str> {
+    let url = url.to_ascii_lowercase();
+    let known = CLUSTERED.iter().find(|(host, _)| url.contains(host));
+    known.map(|(_, service)| *service)
+}
+
+impl Examination {
+    pub(super) async fn check_tiebreaker(&mut self) -> Step<()> {
+        let mut findings = Vec::new();
+        match clustered_service(&self.doctor.mqtt.url()) {
+            Some(service) => findings.push(AsTiebreaker::Clustered(service.to_owned())),
+            None => findings.extend(self.identify().await?),
+        }
+        findings.extend(
+            self.options
+                .broker
+                .is_loopback()
+                .then_some(AsTiebreaker::Local),
+        );
+        let topic = self.messages.topics.flag(&self.me);
+        let work = self.flags_work(&topic).await?;
+        findings.push(AsTiebreaker::Flags { topic, work });
+        self.findings
+            .extend(findings.into_iter().map(Finding::Tiebreaker));
+        Ok(())
+    }
+
+    async fn identify(&mut self) -> Step<Vec<AsTiebreaker>> {
+        let filters = [VERSION, BRIDGES, EMQX_NODES].map(str::to_owned);
+        let kept = self.kept(&filters).await?.unwrap_or_default();
+        let said = |topic: &str| {
+            let message = kept.iter().find(|message| message.topic == topic)?;
+            Some(replica::short_line(
+                &String::from_utf8_lossy(&message.payload),
+                80,
+            ))
+        };
+        let mut findings = vec![match (said(VERSION), said(EMQX_NODES)) {
+            (_, Some(nodes)) if nodes.contains(',') => {
+                AsTiebreaker::Clustered(format!("EMQX with the nodes {nodes}"))
+            }
+            (Some(version), _) if version.starts_with("mosquitto") => {
+                AsTiebreaker::OneProcess(version)
+            }
+            _ => AsTiebreaker::Unknown,
+        }];
+        let bridges = kept.iter().filter(|kept| kept.topic.ends_with("/state"));
+        let bridges = bridges.count();
+        findings.extend((bridges > 0).then_some(AsTiebreaker::Bridged(bridges)));
+        Ok(findings)
+    }
+
+    /// A node's own flag is only read. It is never written back: an old flag could give permission.
+    async fn flags_work(&mut self, topic: &str) -> Step<bool> {
+        let standing = self.retained(topic, topic).await?;
+        let mut work = true;
+        for round in 0..ROUNDS {
+            let test_value = Bytes::from(format!("mqraft doctor {round}"));
+            let written = standing.is_none().then_some(test_value);
+            work = work && self.reads_flag(topic, written).await?;
+        }
+        if standing.is_none()
+            && let Ok(test) = self.try_open(&[]).await?
+        {
+            let _ = test.say(topic, Bytes::new(), Qos::AtLeastOnce, true);
+            test.close().await;
+        }
+        Ok(work)
+    }
+
+    /// Whether a second subscription in one session gets the flag again, and another session gets it too.
+    async fn reads_flag(&mut self, topic: &str, written: Option<Bytes>) -> Step<bool> {
+        let Ok(mut test) = self.try_open(&[topic.to_owned()]).await? else {
+            return Ok(false);
+        };
+        if let Some(payload) = &written {
+            let _ = test.say(topic, payload.clone(), Qos::AtLeastOnce, true);
+        }
+        let mut is_read = self.flag_comes(&mut test, written.as_ref(), false).await?;
+        test.subscribe(topic);
+        is_read = is_read && self.flag_comes(&mut test, written.as_ref(), true).await?;
+        test.close().await;
+        let read = self.retained(topic, topic).await?;
+        Ok(is_read && read.is_some() && (written.is_none() || read == written))
+    }
+
+    async fn flag_comes(
+        &self,
+        test: &mut TestSession,
+        payload: Option<&Bytes>,
+        retained: bool,
+    ) -> Step<bool> {
+        let until = self.until(self.patience, "the tiebreaker's flags")?;
+        loop {
+            match test.hear(until).await {
+                News::Message(message) => {
+                    let is_it = payload.is_none_or(|payload| message.payload == payload);
+                    if is_it && (message.retained || !retained) {
+                        return Ok(true);
+                    }
+                }
+                News::Refused { .. } | News::Ended(_) | News::Silence => return Ok(false),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosted_clusters_are_known_by_their_names() {
+        let cases = [
+            (
+                "mqtts://a1b2-ats.iot.eu-west-1.amazonaws.com:8883",
+                Some("AWS IoT Core"),
+            ),
+            (
+                "wss://0123.s1.eu.HiveMQ.cloud:8884/mqtt",
+                Some("HiveMQ Cloud"),
+            ),
+            ("mqtt://ec2-192-0-2-1.compute-1.amazonaws.com", None),
+            ("mqtt://router.example", None),
+        ];
+        for (url, service) in cases {
+            assert_eq!(clustered_service(url), service, "{url}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Log lines about a pair and its tiebreaker.
+
+use raft::Time;
+use replica::{PairEvent, Tiebreaker};
+use tracing::Level;
+
+use super::{ClusterLog, Fields};
+
+impl ClusterLog {
+    pub(crate) fn fencing(&mut self, peer: &str, now: Time) {
+        let message = format!("{peer} is missing: running the fence command");
+        let fields = Fields {
+            peer: Some(peer),
+            ..Fields::default()
+        };
+        self.say("fence", now, Level::WARN, &message, fields);
+    }
+
+    pub(crate) fn fenced(&mut self, outcome: Result<(), String>, now: Time) {
+        if let Err(why) = outcome {
+            let message = format!(
+                "the fence command has failed, and is repeated while the other node is missing: {why}"
+            );
+            self.say(
+                "fence failed",
+                now,
+                Level::ERROR,
+                &message,
+                Fields::default(),
+            );
+        }
+    }
+
+    pub(super) fn pair(&mut self, event: &PairEvent, now: Time) {
+        let (kind, level, peer, message) = match event {
+            PairEvent::Ready { peer } => {
+                let message = format!("the tiebreaker is ready: this node goes on if {peer} fails");
+                ("tiebreaker ready", Level::INFO, peer, message)
+            }
+            PairEvent::GoesAlone { peer, by } => {
+                let why = match by {
+                    Some(Tiebreaker::Broker) => "it is missing, and the broker has allowed it",
+                    Some(_) => "the fence command has confirmed that it is off",
+                    None => "an operator has allowed it",
+                };
+                let message = format!(
+                    "going on without {peer}: {why}. Until {peer} is back and up to date, nothing replaces this node"
+                );
+                ("tiebreaker decides", Level::WARN, peer, message)
+            }
+        };
+        let fields = Fields {
+            peer: Some(peer),
+            ..Fields::default()
+        };
+        self.say(kind, now, level, &message, fields);
+    }
+}

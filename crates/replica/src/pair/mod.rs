@@ -1,0 +1,86 @@
+//! Two voters and a tiebreaker, which lets at most one of them go on without the other (`spec/Pair.tla`).
+//!
+//! - `tiebreak.rs`: agreeing on an epoch, and getting permission in it;
+//! - `flag.rs`: the retained flag by which the broker decides.
+//!
+//! `replica/members/pair.rs` connects these to consensus.
+
+pub(crate) mod flag;
+#[cfg(test)]
+mod tests;
+pub(crate) mod tiebreak;
+
+use std::fmt;
+
+use minicbor::{Decode, Encode};
+
+/// What decides which of two voters goes on when they no longer hear each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+#[non_exhaustive]
+pub enum Tiebreaker {
+    /// Retained flags on the one broker that both use.
+    #[n(0)]
+    Broker,
+    /// A command that switches the other machine off.
+    #[n(1)]
+    Fence,
+}
+
+impl Tiebreaker {
+    /// The flag of `mqraft` that chooses it.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Tiebreaker::Broker => "--tiebreaker broker",
+            Tiebreaker::Fence => "--fence",
+        }
+    }
+}
+
+/// `broker` or `fence`.
+impl fmt::Display for Tiebreaker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Tiebreaker::Broker => "broker",
+            Tiebreaker::Fence => "fence",
+        })
+    }
+}
+
+/// The status of a node's tiebreaker.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
+pub struct PairStatus {
+    /// The tiebreaker that the node was started with.
+    #[n(0)]
+    pub tiebreaker: Tiebreaker,
+    /// The other node of the pair; `None` while the cluster is no pair.
+    #[n(1)]
+    pub peer: Option<String>,
+    /// Both vote, and this node would go on if the other one failed now.
+    #[n(2)]
+    pub is_ready: bool,
+    /// No tiebreaker can decide, and an operator may let this node take over.
+    #[n(3)]
+    pub awaits_operator: bool,
+    /// Both nodes have gone on alone, and have stopped since they met.
+    #[n(4)]
+    pub is_split: bool,
+}
+
+/// A step of a pair, for the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PairEvent {
+    /// This node would go on if its peer failed now.
+    Ready {
+        /// The peer.
+        peer: String,
+    },
+    /// This node goes on as the only voter.
+    GoesAlone {
+        /// The peer, which has no vote until it is back and up to date.
+        peer: String,
+        /// What allowed it; `None`: an operator.
+        by: Option<Tiebreaker>,
+    },
+}

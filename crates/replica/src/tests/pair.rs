@@ -1,0 +1,355 @@
+//! Two machines with a tiebreaker, each with a program.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::Raft;
+
+use super::plant::{Plant, SECOND};
+use super::world::name;
+use crate::replica::Config;
+use crate::wire::{Operation, TakeOver, Write};
+use crate::{Event, Input, PairEvent, PairStatus, Plan, Publish, Tiebreaker};
+
+/// Longer than the time to live of the program's claim.
+const FAILOVER: Duration = Duration::from_secs(18);
+
+fn boot_with(plant: &mut Plant, who: &str, configure: impl FnOnce(&mut Config)) {
+    let disk = plant.empty_disk(who, configure);
+    plant.boot_from(disk);
+}
+
+/// The machines `a` and `b`, with a key in the state and the program running.
+fn pair(kind: Tiebreaker, is_listed: bool) -> Plant {
+    let mut plant = Plant::empty();
+    for who in ["a", "b"] {
+        boot_with(&mut plant, who, |config| {
+            config.tiebreaker = Some(kind);
+            if is_listed {
+                config.plan = Plan::Voters(vec![name("a"), name("b")]);
+            }
+        });
+    }
+    plant.run(10 * SECOND);
+    plant.put("a", "door");
+    assert_ready(&plant);
+    plant
+}
+
+fn status(plant: &Plant, who: &str) -> PairStatus {
+    plant
+        .world
+        .node(who)
+        .replica
+        .pair_status()
+        .expect("a tiebreaker")
+}
+
+fn voters(plant: &Plant, who: &str) -> Vec<String> {
+    let mut voters = plant.world.node(who).replica.status().voters;
+    voters.sort();
+    voters
+}
+
+#[track_caller]
+fn assert_ready(plant: &Plant) {
+    for who in ["a", "b"] {
+        assert!(status(plant, who).is_ready, "{who}: {}", plant.trouble(who));
+        assert_eq!(plant.trouble(who), "", "{who}");
+    }
+}
+
+fn other(who: &str) -> &'static str {
+    if who == "a" { "b" } else { "a" }
+}
+
+fn leader(plant: &Plant) -> &'static str {
+    other(other(plant.world.leader().expect("a leader").as_str()))
+}
+
+fn lose_power(plant: &mut Plant, who: &str) {
+    plant.world.vanish(who);
+    plant.stop_program(who);
+}
+
+fn take_over(plant: &mut Plant, who: &str) {
+    let replica = &mut plant.world.nodes.get_mut(&name(who)).unwrap().replica;
+    let (incarnation, term) = (replica.incarnation().0, replica.term());
+    replica.on_take_over(TakeOver { incarnation, term });
+    plant.world.step(&name(who), vec![Input::Tick]);
+}
+
+fn fences(plant: &Plant, who: &str) -> usize {
+    plant.world.node(who).fences.len()
+}
+
+#[test]
+fn either_machine_may_fail_again_and_again() {
+    for is_listed in [false, true] {
+        let mut plant = pair(Tiebreaker::Broker, is_listed);
+        for (failing, is_killed) in [("a", false), ("b", true), ("b", false), ("a", true)] {
+            plant.put(failing, "gate");
+            match is_killed {
+                true => plant.kill(failing),
+                false => lose_power(&mut plant, failing),
+            }
+            plant.run(FAILOVER);
+            assert_eq!(plant.sole_runner(), other(failing));
+            assert!(plant.holds(other(failing), "gate"));
+            plant.put(other(failing), "meanwhile");
+            plant.boot(failing);
+            plant.run(5 * SECOND);
+            assert_ready(&plant);
+        }
+    }
+}
+
+#[test]
+fn a_leader_whose_peer_fails_keeps_its_claim_without_a_gap() {
+    let mut plant = pair(Tiebreaker::Broker, true);
+    let leader = leader(&plant);
+    let before = plant.world.node(leader).replica.term();
+    lose_power(&mut plant, other(leader));
+    for _ in 0..600 {
+        plant.world.run(Duration::from_millis(5));
+        assert!(plant.world.node(leader).replica.status().is_leader);
+    }
+    assert_eq!(voters(&plant, leader), [leader]);
+    assert_eq!(plant.world.node(leader).replica.term(), before);
+}
+
+#[test]
+fn a_pair_on_a_slow_link_with_slow_cards_stays_together_and_fails_over() {
+    let mut plant = pair(Tiebreaker::Broker, true);
+    for who in ["a", "b"] {
+        let delays = &mut plant.world.delays;
+        delays
+            .round_trips
+            .insert(who.to_owned(), Duration::from_millis(600));
+        delays.syncs.insert(who.to_owned(), SECOND);
+    }
+    plant.stop_programs();
+    plant.run(90 * SECOND);
+    assert_ready(&plant);
+    let decisions = |plant: &Plant| {
+        let events = plant.world.nodes.values().flat_map(|node| &node.events);
+        events
+            .filter(|event| matches!(event, Event::Pair(PairEvent::GoesAlone { .. })))
+            .count()
+    };
+    let before = decisions(&plant);
+    plant.run(300 * SECOND);
+    assert_eq!(decisions(&plant), before);
+    let failing = leader(&plant);
+    lose_power(&mut plant, failing);
+    plant.world.assert_alive(other(failing));
+}
+
+#[test]
+fn a_node_that_is_stopped_passes_its_vote_on_and_is_not_fenced() {
+    for is_listed in [false, true] {
+        let mut plant = pair(Tiebreaker::Fence, is_listed);
+        for stopping in ["a", "b", "b", "a"] {
+            plant.stop_program(stopping);
+            plant.world.step(&name(stopping), vec![Input::Leave]);
+            plant.run(FAILOVER);
+            assert_eq!(voters(&plant, other(stopping)), [other(stopping)]);
+            assert_eq!(fences(&plant, other(stopping)), 0);
+            plant.boot(stopping);
+            plant.run(5 * SECOND);
+            assert_ready(&plant);
+        }
+    }
+}
+
+#[test]
+fn the_survivor_goes_on_once_the_fence_has_confirmed() {
+    let mut plant = pair(Tiebreaker::Fence, true);
+    lose_power(&mut plant, "a");
+    plant.run(FAILOVER);
+    assert_eq!((fences(&plant, "b"), plant.running()), (1, vec![]));
+    plant.world.step(&name("b"), vec![Input::Fenced(false)]);
+    plant.world.kill("a");
+    plant.run(3 * SECOND);
+    assert!(
+        plant.trouble("b").contains("the fence command fails"),
+        "{}",
+        plant.trouble("b")
+    );
+    assert_eq!((fences(&plant, "b"), plant.running()), (2, vec![]));
+    plant.world.step(&name("b"), vec![Input::Fenced(true)]);
+    plant.run(FAILOVER);
+    assert_eq!(plant.sole_runner(), "b");
+}
+
+#[test]
+fn in_a_cut_one_machine_fences_a_second_before_the_other() {
+    let mut plant = pair(Tiebreaker::Fence, true);
+    plant.world.deaf_to = vec![("a", "b"), ("b", "a")];
+    while fences(&plant, "a") == 0 {
+        plant.run(Duration::from_millis(50));
+    }
+    plant.run(Duration::from_millis(500));
+    assert_eq!(fences(&plant, "b"), 0);
+}
+
+#[test]
+fn a_machine_that_has_booted_waits_for_its_peer_or_an_operator() {
+    for kind in [Tiebreaker::Broker, Tiebreaker::Fence] {
+        let mut plant = pair(kind, false);
+        take_over(&mut plant, "b");
+        assert_eq!(voters(&plant, "b"), ["a", "b"], "nothing is missing");
+        lose_power(&mut plant, "a");
+        lose_power(&mut plant, "b");
+        plant.boot("b");
+        plant.run(60 * SECOND);
+        assert_eq!((fences(&plant, "b"), plant.running()), (0, vec![]));
+        assert!(
+            plant.trouble("b").contains("`mqraft take-over b`"),
+            "{}",
+            plant.trouble("b")
+        );
+        assert!(status(&plant, "b").awaits_operator);
+        take_over(&mut plant, "b");
+        plant.run(FAILOVER);
+        assert_eq!(plant.sole_runner(), "b");
+        assert!(plant.holds("b", "door"));
+        plant.boot("a");
+        plant.run(8 * SECOND);
+        assert_ready(&plant);
+    }
+}
+
+#[test]
+fn the_node_that_an_operator_chose_goes_on_when_one_with_more_writes_returns() {
+    let mut plant = pair(Tiebreaker::Broker, false);
+    lose_power(&mut plant, "a");
+    plant.run(FAILOVER);
+    plant.put("b", "only on b");
+    plant.kill("b");
+    plant.boot("a");
+    plant.run(10 * SECOND);
+    assert!(status(&plant, "a").awaits_operator);
+    take_over(&mut plant, "a");
+    plant.run(FAILOVER);
+    assert_eq!(plant.sole_runner(), "a");
+    plant.boot("b");
+    plant.run(60 * SECOND);
+    assert_eq!(plant.sole_runner(), "a");
+    assert!(plant.holds("b", "only on b"));
+    assert!(
+        plant.trouble("b").contains("and a goes on"),
+        "{}",
+        plant.trouble("b")
+    );
+    plant.kill("a");
+    plant.boot("a");
+    plant.run(60 * SECOND);
+    assert_eq!(plant.sole_runner(), "a", "also after a restart");
+}
+
+#[test]
+fn two_that_a_split_broker_let_go_on_stop_when_they_meet() {
+    for chosen in ["a", "b"] {
+        let mut plant = pair(Tiebreaker::Broker, false);
+        // Each has led before, so each has once compared its log with the other's.
+        let to = Some(other(leader(&plant)).to_owned());
+        let transfer = Operation::Transfer(crate::Transfer { to, from: None });
+        plant
+            .world
+            .ask("a", transfer, 5 * SECOND)
+            .expect("a transfer");
+        plant.run(3 * SECOND);
+        plant.world.deaf_to = vec![("a", "b"), ("b", "a")];
+        plant.world.split_retained();
+        plant.may_overlap = true;
+        plant.run(FAILOVER);
+        assert_eq!(plant.running(), ["a", "b"]);
+        plant.put("a", "only on a");
+        plant.put("b", "only on b");
+        plant.world.deaf_to.clear();
+        plant.run(FAILOVER);
+        plant.may_overlap = false;
+        plant.kill("a");
+        plant.boot("a");
+        plant.run(60 * SECOND);
+        for who in ["a", "b"] {
+            assert!(
+                plant.trouble(who).contains("this pair is split"),
+                "{}",
+                plant.trouble(who)
+            );
+            let put = Operation::Write(Write::put("more", "v"));
+            assert!(plant.world.ask(who, put, SECOND).is_err());
+        }
+        assert_eq!(plant.running(), [""; 0]);
+        take_over(&mut plant, chosen);
+        plant.run(40 * SECOND);
+        assert_eq!(plant.sole_runner(), chosen);
+        assert!(plant.holds("a", "only on a") && plant.holds("b", "only on b"));
+    }
+}
+
+#[test]
+fn a_witness_takes_the_place_of_the_tiebreaker_until_it_is_removed() {
+    let mut plant = pair(Tiebreaker::Broker, false);
+    boot_with(&mut plant, "w", |config| config.witness = true);
+    plant.run(10 * SECOND);
+    assert_eq!(voters(&plant, "a"), ["a", "b", "w"]);
+    assert_eq!(
+        (status(&plant, "a").peer, status(&plant, "a").is_ready),
+        (None, false)
+    );
+    plant.kill("w");
+    let members = vec![crate::MemberOperation::Remove("w".to_owned())];
+    let remove = Operation::Change(crate::Change {
+        members,
+        settings: None,
+    });
+    plant.world.ask("a", remove, 5 * SECOND).expect("a change");
+    plant.run(5 * SECOND);
+    assert_ready(&plant);
+}
+
+#[test]
+fn a_node_whose_disk_hangs_lets_its_peer_go_on() {
+    for hanging in ["a", "b"] {
+        let mut plant = pair(Tiebreaker::Broker, true);
+        plant.stop_programs();
+        plant.world.hang_disk(hanging);
+        plant.world.assert_alive(other(hanging));
+        plant.world.mend_disk(hanging);
+        plant.run(10 * SECOND);
+        assert_ready(&plant);
+    }
+}
+
+#[test]
+fn flags_that_are_deleted_are_written_again() {
+    let mut plant = pair(Tiebreaker::Broker, true);
+    let topic = "raft/plant/pair/a".to_owned();
+    plant.world.publish(Publish::retained(topic, Bytes::new()));
+    plant.run(SECOND);
+    lose_power(&mut plant, "a");
+    plant.run(FAILOVER);
+    assert_eq!(plant.sole_runner(), "b");
+}
+
+#[test]
+fn a_peer_with_another_tiebreaker_or_none_is_named_and_gets_no_vote() {
+    for theirs in [None, Some(Tiebreaker::Fence)] {
+        let mut plant = Plant::empty();
+        boot_with(&mut plant, "a", |config| {
+            config.tiebreaker = Some(Tiebreaker::Broker)
+        });
+        boot_with(&mut plant, "b", |config| config.tiebreaker = theirs);
+        plant.run(20 * SECOND);
+        let trouble = plant.trouble("a");
+        assert!(
+            trouble.contains("b was not started with --tiebreaker broker"),
+            "{trouble}"
+        );
+        let raft = plant.world.node("a").replica.raft();
+        assert_eq!(raft.and_then(Raft::partner), None);
+    }
+}
