@@ -72,7 +72,7 @@ function optionsOf(RED, node, config) {
   const options = {
     ...ofFlow(RED, config),
     ...filled({ broker: list(config.broker), username, password, ca, certificate, key }),
-    ...filled({ cluster: config.cluster, id: config.member }),
+    ...filled({ cluster: config.cluster, id: config.member, tiebreaker: config.tiebreaker, fence: config.fence }),
     dataDir: dataDir(userDir, config, (line) => node.warn(line)),
     ...(voters.length > 0 ? { voters } : { auto: true }),
     ...(clusterKey ? { clusterKey } : { insecure: true }),

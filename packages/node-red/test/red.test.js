@@ -8,7 +8,7 @@ const fs = require('node:fs');
 const os = require('node:os');
 const path = require('node:path');
 const { after, test } = require('node:test');
-const { RaftError, RaftNode } = require('node-raft-over-mqtt');
+const { RaftClient, RaftError, RaftNode } = require('node-raft-over-mqtt');
 const { certificates, endAll, freePort, mosquitto, run, temporary, tlsMosquitto, until } = require('./support.js');
 
 after(endAll);
@@ -68,35 +68,27 @@ test('an instance has a name where its service has no HOSTNAME', () => {
 
 test('of two instances one acts, and the other when it is killed', async () => {
   const broker = await mosquitto();
-  // Two do not survive the loss of one: a third member is elsewhere.
-  const third = await RaftNode.start({
-    broker: broker.url,
-    cluster: 'node-red',
-    id: 'other',
-    auto: true,
-    insecure: true,
-    dataDir: temporary(),
-    metric: 9,
-  });
-  const instances = [await instance('red-1', broker.url), await instance('red-2', broker.url)];
-  await until('all three vote', () => third.status().voters.length === 3, 60_000);
-  await third.transfer('red-1');
-  await until('it acts', async () => (await third.get('acts', 'utf8')) === 'red-1');
+  const withTiebreaker = (_, cluster) => Object.assign(cluster, { tiebreaker: 'broker', voters: 'red-1, red-2' });
+  const instances = [];
+  for (const name of ['red-1', 'red-2']) instances.push(await instance(name, broker.url, withTiebreaker));
+  const isReady = ({ texts }) => texts.some((line) => line.includes('the tiebreaker is ready'));
+  await until('either may go on alone', () => instances.every(isReady), 60_000);
+  const client = await RaftClient.connect({ broker: broker.url, cluster: 'node-red', insecure: true });
+  await until('red-1 leads', () => client.transfer('red-1').catch(() => false));
+  await until('it acts', async () => (await client.get('acts', 'utf8')) === 'red-1');
   const [first, second] = instances;
-  const isTold = async (name, what) => (await third.get(`told/${name}`, 'utf8')) === what;
+  const isTold = async (name, what) => (await client.get(`told/${name}`, 'utf8')) === what;
   await until('it is told that it leads', () => isTold('red-1', 'true'));
   await until('the other is told that it does not', () => isTold('red-2', 'false'));
-  await third.delete('told/red-1');
+  await client.delete('told/red-1');
   await first.deploy();
   await until('it is told so again in a new flow', () => isTold('red-1', 'true'));
 
   if (process.env.MQRAFT_LOOK) await new Promise((resolve) => setTimeout(resolve, Number(process.env.MQRAFT_LOOK)));
   first.child.kill('SIGKILL');
-  await until('another leads', () => [second.name, 'other'].includes(third.status().leader));
-  if (third.status().leader === 'other') await until('it may lead', () => third.transfer('red-2').catch(() => false));
-  await until('the other acts', async () => (await third.get('acts', 'utf8')) === 'red-2');
+  await until('the other acts', async () => (await client.get('acts', 'utf8')) === 'red-2');
   assert.ok(second.child.exitCode === null);
-  await third.stop();
+  await client.close();
 });
 
 test("an instance uses the flow's broker and TLS settings, and keeps its data below the user directory", async () => {

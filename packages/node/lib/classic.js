@@ -119,6 +119,8 @@ class ClassicNode extends RaftNode {
       cluster: CLUSTER,
       // As in 1.2.1, the nodes that are left get a leader, whatever became of the others and of their disks.
       refound: true,
+      // Of two nodes, either goes on at once, and with the keys.
+      tiebreaker: 'broker',
       legacy: commonName,
       dataDir: this.#chooseDataDir(),
       // The broker lets in clients with a certificate, and every client that it lets in may take part, as ever. Without

@@ -77,6 +77,10 @@ export interface NodeOptions extends ClusterOptions {
   tags?: Record<string, string>;
   /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
   failover?: number;
+  /** Lets one of two nodes go on without the other. It trusts one broker process on a third machine. */
+  tiebreaker?: 'broker' | 'none';
+  /** The same with a shell command, which switches the other machine off and ends with 0 once that is confirmed. */
+  fence?: string;
   /** How long a voter waits for a silent leader; the same on all. */
   electionTimeout?: number;
   /** Of an idle leader; two fifths of the election timeout by default. */

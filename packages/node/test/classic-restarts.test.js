@@ -67,6 +67,26 @@ describe('programs for 1.2.1', { concurrency: true }, () => {
     await until('it leads again', () => leads(second));
   });
 
+  test('of two, either leads when the other is killed, and has its keys', async () => {
+    const { dir, start } = await site();
+    // A cluster with keys is never founded anew.
+    const counts = `raftNode.on('leader', () => raftNode.add('leaders', 1).then((count) => console.log(JSON.stringify({ count }))));`;
+    fs.appendFileSync(path.join(dir, 'app.js'), counts);
+    const counted = ({ lines }) => lines.findLast((line) => line.count)?.count;
+    const isReady = ({ texts }) =>
+      texts.findLastIndex((line) => line.includes('the tiebreaker is ready')) >
+      texts.findLastIndex((line) => line.includes('going on without'));
+    let [id, leader] = ['a', start('a')];
+    await until('it leads', () => counted(leader));
+    for (const next of ['b', 'a']) {
+      const follower = start(next);
+      await until('either may go on alone', () => [leader, follower].every(isReady), 40_000);
+      await end(leader, 'SIGKILL');
+      await until(`${next} leads after ${id}`, () => leads(follower) && counted(follower) > counted(leader));
+      [id, leader] = [next, follower];
+    }
+  });
+
   test('the last of three leads, and one leads when the others are back', async () => {
     const { start } = await site();
     const [a, b, c] = ['a', 'b', 'c'].map((id) => start(id));

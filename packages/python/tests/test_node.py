@@ -283,3 +283,17 @@ def test_nodes_are_made_under_a_debugger():
         RaftClient("mqtt://127.0.0.1")
     finally:
         sys.settrace(before)
+
+
+def test_one_of_two_goes_on_with_a_tiebreaker(cluster, tmp_path):
+    async def main():
+        pair = {"voters": ["a", "b"], "tiebreaker": "broker", **cluster}
+        said = []
+        a, b = (RaftNode(**pair, id=name, data_dir=tmp_path / name, log=said.append) for name in "ab")
+        async with b:
+            async with a:
+                await a.put("door", "open")
+                await asyncio.to_thread(until, "both are ready", lambda: "".join(said).count("is ready") == 2)
+            assert (await b.cas("door", "open", "shut")).applied
+
+    asyncio.run(main())

@@ -179,6 +179,8 @@ class RaftNode(State):
         metric: float | None = None,
         tags: Mapping[str, str] | None = None,
         failover: float | None = None,
+        tiebreaker: str | None = None,
+        fence: str | None = None,
         election_timeout: float | None = None,
         heartbeat_interval: float | None = None,
         hand_over: bool | HandOver | None = None,
@@ -213,6 +215,9 @@ class RaftNode(State):
         in its place the node joins the cluster that is there, or founds it; with `join` it founds none. All nodes have
         the same `cluster_key`: :func:`generate_key` makes one. A program that hangs for `stall_timeout` seconds, 8 by
         default, gives up the lead; 0 turns that off.
+
+        One of two nodes goes on without the other with `tiebreaker="broker"`, or with a `fence` command that switches
+        the other machine off: docs/pair.md says what each trusts.
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, `on_error` when it has stopped by itself, and `log` with each line that it logs. Without `on_error`
