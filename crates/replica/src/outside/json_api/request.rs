@@ -315,7 +315,6 @@ struct PutForm {
     key_base64: Option<String>,
     value: Option<String>,
     value_base64: Option<String>,
-    #[serde(default, deserialize_with = "not_null")]
     if_modified: Option<u64>,
 }
 
@@ -333,7 +332,6 @@ impl PutForm {
 struct DeleteForm {
     key: Option<String>,
     key_base64: Option<String>,
-    #[serde(default, deserialize_with = "not_null")]
     if_modified: Option<u64>,
 }
 

@@ -460,8 +460,6 @@ fn an_answer_goes_below_the_topic_of_who_asked_and_nowhere_else() {
 #[test]
 fn a_write_does_not_take_null_for_a_default() {
     for request in [
-        r#"{"op":"put","key":"door/1","value":"x","if_modified":null}"#,
-        r#"{"op":"delete","key":"door/1","if_modified":null}"#,
         r#"{"op":"lock","name":"door","owner":"a","seconds":1,"permits":null}"#,
         r#"{"op":"campaign","name":"door","owner":"a","seconds":1,"value":null}"#,
         r#"{"op":"txn","then":[{"add":"door/1","delta":null}]}"#,
