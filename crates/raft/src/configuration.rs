@@ -132,7 +132,7 @@ const LEASE_STEP_MS: u32 = 1_024;
 const FITTED_LEASES_MS: std::ops::RangeInclusive<u32> = 2 * LEASE_STEP_MS..=64 * LEASE_STEP_MS;
 
 /// How many round trips between voters such a lease lasts.
-const LEASE_ROUND_TRIPS: u32 = 4;
+pub(crate) const LEASE_ROUND_TRIPS: u32 = 4;
 
 /// A lease that follows from a failover time leaves this remainder, in milliseconds, as none does that is fitted to the
 /// link or that an operator would choose.

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::configuration::Settings;
+use crate::configuration::{LEASE_ROUND_TRIPS, Settings};
 use crate::effect::Effect;
 use crate::id::{NodeKey, PersistSeq, Term, Time};
 use crate::raft::{Raft, State};
@@ -210,7 +210,8 @@ impl Raft {
         } = &mut self.pace;
         broker.sample(took);
         *awaits_probe = false;
-        let matters = TIMEOUT_ROUND_TRIPS * 2 * broker.longest() > self.options.election_timeout;
+        // The lease is the first limit that a slower link changes.
+        let matters = LEASE_ROUND_TRIPS * 2 * broker.longest() > self.options.election_timeout;
         let differ = self.options.follows_link && broker.longest() > 2 * broker.steady();
         let is_unsure = matters && (differ || broker.steady().is_zero());
         if is_unsure && *repeated_probes < MAX_REPEATED_PROBES {
