@@ -254,8 +254,8 @@ impl World {
         (h.dies_after, h.stopped, h.trouble) = (None, None, None);
         (h.leaves, h.leaves_the_lead) = (false, false);
         h.links.iter_mut().for_each(|link| link.epoch = 0);
-        h.seen = Seen::of(&h.disk.durable);
         let life = h.life;
+        self.observe_start(host);
         self.trace(host, || format!("starts, life {life}"));
         for link in 0..self.hosts[host].links.len() {
             self.connect(host, life, link);

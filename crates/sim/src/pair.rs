@@ -15,9 +15,9 @@ use crate::plan::{FOUNDING, Profile, Strike};
 use crate::rng::Rng;
 use crate::world::World;
 
-/// Within this after one node of a pair has failed, the other is the only leader: an election timeout, the wait of a
-/// fence, and the longest lease.
-const FAILOVER_BOUND: Micros = 5 * SECOND;
+/// Within this after one node of a pair has failed, the other goes on: an election timeout, and the wait of a fence. A slow
+/// link and the lease add to it.
+const FAILOVER_BOUND: Micros = 4 * SECOND;
 
 /// Within this after both nodes run again, each would go on without the other. Invitations may be 30 s apart.
 const READY_BOUND: Micros = 45 * SECOND;
@@ -164,7 +164,7 @@ impl World {
         match how {
             2 => self.die(failing, Death::Host),
             3 => self.die(failing, Death::Process),
-            4 => self.pause(failing, 3 * FAILOVER_BOUND),
+            4 => self.pause(failing, READY_BOUND),
             5 => {
                 self.hosts[failing].leaves = true;
                 self.arrive(failing, Input::Leave);
@@ -176,10 +176,15 @@ impl World {
                 self.expect_overdue(failing);
             }
         }
+        let mut bound = FAILOVER_BOUND;
         while !self.has_gone_alone(other) || self.claimants() != [other] {
+            if let Some(raft) = self.hosts[other].replica().and_then(Replica::raft) {
+                let more = raft.configuration().settings.lease_wait() + 3 * raft.commit_time();
+                bound = bound.max(FAILOVER_BOUND + more.as_micros() as Micros);
+            }
             assert!(
-                self.now <= failed_at + FAILOVER_BOUND,
-                "{}: {FAILOVER_BOUND} us after {} failed the other node has not gone on",
+                self.now <= failed_at + bound,
+                "{}: {bound} us after {} failed the other node has not gone on",
                 Checker::Convergence,
                 self.hosts[failing].name
             );
@@ -207,7 +212,8 @@ impl World {
                 let status = world.hosts[*host].replica().and_then(Replica::pair_status);
                 status.is_some_and(|status| status.is_ready)
             };
-            world.voters().iter().all(is_ready) && world.all_follow_one().is_ok()
+            let works = world.all_follow_one().is_ok() && world.claimants().len() == 1;
+            works && world.voters().iter().all(is_ready)
         };
         // What was under way when it first seemed so has ended a second later.
         let mut was_ready = false;

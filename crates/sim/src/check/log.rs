@@ -204,6 +204,10 @@ impl Logs {
         }
     }
 
+    pub(super) fn forget(&mut self, entry: LogPosition) {
+        self.taken[entry.index.0 as usize - 1].retain(|taken| taken.term != entry.term);
+    }
+
     fn took_one(&mut self, at: At, entry: &Entry, past: Option<Term>) {
         let index = entry.index.0 as usize;
         if self.taken.len() < index {

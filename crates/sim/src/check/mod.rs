@@ -201,6 +201,8 @@ pub(crate) enum Fact {
         before: Option<Term>,
         cut: Option<LogPosition>,
     },
+    /// A candidate's own entry has reached no disk and no other node.
+    Vanished(LogPosition),
     /// A node of this term says that these are committed.
     Committed { term: Term, entries: Vec<Entry> },
     /// A node of this term says that all up to here is committed, and keeps a snapshot of it.
@@ -283,6 +285,8 @@ pub(crate) struct Progress {
 /// What was last seen of one process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
+    /// The entry with which a candidate goes on alone, until it leads.
+    unsent: Option<LogPosition>,
     progress: Progress,
     leads: bool,
     stored: HardState,
@@ -392,6 +396,7 @@ impl Judge {
                 before,
                 cut,
             } => self.logs.took(at, &entries, before, cut),
+            Fact::Vanished(entry) => self.logs.forget(entry),
             Fact::Committed { term, entries } => self.logs.commits_entries(at, &entries, term),
             Fact::Compacted { term, last } => self.logs.commits_compacted(at, last, term),
             Fact::OnDisks {

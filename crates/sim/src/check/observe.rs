@@ -14,7 +14,7 @@ use super::conduct::Stood;
 use super::log::{Logs, Mirror};
 use super::members::Proposal;
 use super::members::is_quorum;
-use super::{At, Fact, Judge, Progress, Rival, holds};
+use super::{At, Fact, Judge, Progress, Rival, Seen, holds};
 use crate::disk::Disk;
 use crate::event::Micros;
 use crate::node::Host;
@@ -126,6 +126,7 @@ impl World {
         let led = std::mem::replace(&mut seen.leads, leads) && was.term == progress.term;
         if leads && !led {
             judge.elections += 1;
+            seen.unsent = None;
             let record = h.disk.formation.as_deref();
             let Some(Holds::Formed(formation)) = record.and_then(holds) else {
                 panic!("a leader without a formed cluster on its disk");
@@ -268,6 +269,11 @@ impl World {
         }
         let proposals = h.proposals(&persist.entries, &self.judges[h.cluster].logs, self.now);
         let (before, cut) = h.seen.log.take(&persist.entries);
+        let (raft, last) = (h.replica().and_then(Replica::raft), h.seen.log.last());
+        if raft.is_some_and(|raft| raft.role() == raft::Role::Candidate && raft.term() == last.term)
+        {
+            h.seen.unsent = Some(last);
+        }
         let at = At::new(self.now, host, &h.name);
         let entries = persist.entries.clone();
         let fact = Fact::Took {
@@ -279,6 +285,18 @@ impl World {
         for proposal in proposals {
             self.judges[h.cluster].learn(at, Fact::Proposes(proposal));
         }
+    }
+
+    /// A node starts. If its last process died as it went on alone, that term may be used again.
+    pub(crate) fn observe_start(&mut self, host: usize) {
+        let h = &self.hosts[host];
+        let unsent = h.seen.unsent;
+        if let Some(entry) = unsent.filter(|entry| !h.disk.holds(entry.index, entry.term)) {
+            let at = At::new(self.now, host, &h.name);
+            self.judges[h.cluster].learn(at, Fact::Vanished(entry));
+        }
+        let h = &mut self.hosts[host];
+        h.seen = Seen::of(&h.disk.durable);
     }
 
     /// Takes note of when a node may call itself the only leader.
