@@ -65,7 +65,7 @@ fn a_full_disk_is_told_while_the_node_runs() {
     assert!(is("degraded: ", 1));
     std::fs::remove_file(ballast).expect("room again");
     assert!(is("ok: ", 0));
-    assert!(last.lines().count() == 3, "{last}");
+    assert!(last.lines().count() == 4, "{last}");
 }
 
 /// A failed restore leaves no cluster: neither a broken one nor, to a node that is started there, an empty one.

@@ -81,7 +81,7 @@ fn an_operator_is_told_what_to_do_and_asked_before_it_is_done() {
         rustix::io::write(&terminal, answer.as_bytes()).expect("it reads");
         assert_eq!(asking.exit_code() == Some(0), is_done, "{}", asking.log());
     }
-    assert_eq!(bench.ask_ok("get door").stdout, "open\n");
+    assert_eq!(bench.ask_ok("get door").stdout, "open");
     eventually!(|| bench
         .ask("status")
         .stdout
