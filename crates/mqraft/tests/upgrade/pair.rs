@@ -25,11 +25,15 @@ fn status(bench: &Bench) -> Value {
     serde_json::from_str(&bench.ask("status -o json").stdout).unwrap_or_default()
 }
 
-/// Waits until the program runs and more writes have been acknowledged.
+/// Waits until the program runs, and not on `lost`, and more writes have been acknowledged.
 #[track_caller]
-fn await_work(bench: &Bench, writer: &Writer) {
+fn await_work(bench: &Bench, writer: &Writer, lost: Option<&str>) {
     let (since, written) = (now(), writer.acknowledged());
-    eventually!(|| bench.running_since(since).is_some() && writer.acknowledged() > written + 20);
+    let runs = || {
+        let life = bench.lives().pop();
+        life.is_some_and(|life| life.until > since && Some(life.machine.as_str()) != lost)
+    };
+    eventually!(|| runs() && writer.acknowledged() > written + 20);
 }
 
 #[track_caller]
@@ -58,7 +62,7 @@ fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
         let with_tiebreaker = format!("{founding} --tiebreaker broker");
         for flags in [founding, &with_tiebreaker] {
             for (machine, id) in machines.iter_mut().zip(MACHINES) {
-                await_work(&bench, &writer);
+                await_work(&bench, &writer, None);
                 machine.signal(Signal::TERM);
                 machine.exit_code();
                 *machine = start(&bench, todays_program(), id, flags);
@@ -70,7 +74,7 @@ fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
             let is_ready = || status(&bench)["survives"]["loss_of"] == json!(MACHINES);
             eventually!(is_ready, "{}", status(&bench));
             machine.kill();
-            await_work(&bench, &writer);
+            await_work(&bench, &writer, Some(id));
             *machine = start(&bench, todays_program(), id, &with_tiebreaker);
         }
         assert_holds(&bench, 0..writer.stop());
