@@ -853,7 +853,7 @@ fn the_documented_exit_codes_are_the_programs() {
 
 // The system.
 
-/// Makes an identity file look as if the next format had written it: docs/disk.md.
+/// Makes an identity file look as if the next format had written it: docs/internals/disk.md.
 fn write_newer_format(identity: &Path) {
     let mut bytes = fs::read(identity).expect("an identity");
     bytes[8..12].copy_from_slice(&u32::MAX.to_le_bytes());

@@ -315,7 +315,7 @@ impl Topics {
 }
 
 /// The name in a level of a topic. Where a broker carries no dots, nodes write `%2E` for each
-/// (docs/wire.md): a bridge may bring that to a broker that does.
+/// (docs/internals/wire.md): a bridge may bring that to a broker that does.
 pub(crate) fn name_in(level: &str) -> Option<Name> {
     match level.contains('%') {
         true => Name::new(&level.replace("%2E", ".")).ok(),

@@ -641,7 +641,7 @@ impl World {
     }
 
     /// A clock jumps ahead. Not a leader's: what its lease is worth rests on its clock, and the
-    /// drift bound excludes jumps (docs/proof.md).
+    /// drift bound excludes jumps (docs/internals/proof.md).
     fn jump(&mut self, node: usize) -> bool {
         if self.role(node) == Some(Role::Leader) {
             return false;

@@ -1,4 +1,4 @@
-//! Sealed frames, opened as `docs/wire.md` says and not by the code that sealed them, so that the
+//! Sealed frames, opened as `docs/internals/wire.md` says and not by the code that sealed them, so that the
 //! judge hears what nodes say under a key too.
 
 use std::collections::BTreeMap;

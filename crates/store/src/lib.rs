@@ -22,7 +22,7 @@
 //! ```
 //!
 //! Read next: [`Store`], then `frame.rs` (the reasoning about torn writes) and `recover.rs`. The
-//! bytes are drawn in `docs/disk.md`.
+//! bytes are drawn in `docs/internals/disk.md`.
 //!
 //! ```
 //! use raft::{HardState, NodeKey, Persist, PersistSeq, Term};

@@ -34,7 +34,7 @@ const PROBED: Duration = Duration::from_secs(3);
 /// The frame version that every node reads.
 const OLDEST: u8 = 1;
 
-/// Where a frame's header has the cluster it is of, and where the process (docs/wire.md).
+/// Where a frame's header has the cluster it is of, and where the process (docs/internals/wire.md).
 const CLUSTER: std::ops::Range<usize> = 2..10;
 const NODE_KEY: std::ops::Range<usize> = 10..26;
 const INCARNATION: std::ops::Range<usize> = 26..42;

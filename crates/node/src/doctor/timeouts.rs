@@ -1,4 +1,4 @@
-//! The election timeout that a broker allows: docs/timing.md, "How to choose timeouts from `mqraft doctor`".
+//! The election timeout that a broker allows: docs/internals/timing.md, "How to choose timeouts from `mqraft doctor`".
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ mod tests {
         Timeouts::of(ms(timeout), ms(heartbeat), pace)
     }
 
-    /// The table of docs/timing.md.
+    /// The table of docs/internals/timing.md.
     #[test]
     fn the_election_timeout_follows_from_the_longest_pause() {
         let table = [

@@ -1,5 +1,5 @@
 //! Members that lie. A shared key cannot keep them out and Raft cannot outvote them: they can
-//! disturb, mislead, even stop a node (docs/wire.md). What they cannot do is make one panic.
+//! disturb, mislead, even stop a node (docs/internals/wire.md). What they cannot do is make one panic.
 
 use std::time::Duration;
 

@@ -39,7 +39,7 @@ pub(crate) struct Outcome {
     pub(crate) ended: Vec<LeaseId>,
 }
 
-/// What stands in a command (docs/wire.md).
+/// What stands in a command (docs/internals/wire.md).
 #[derive(Debug, Decode)]
 struct Logged {
     #[n(0)]
