@@ -81,4 +81,4 @@ function optionsOf(RED, node, config) {
   return options;
 }
 
-module.exports = { optionsOf, wrong };
+module.exports = { filled, list, optionsOf, wrong };

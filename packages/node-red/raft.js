@@ -1,10 +1,11 @@
 // Nodes for Node-RED: a member of a cluster as configuration, and what flows do with it.
 
 const { randomUUID } = require('node:crypto');
-const { once } = require('node:events');
+const { EventEmitter, once } = require('node:events');
 const { hostname } = require('node:os');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { RaftNode } = require('node-raft-over-mqtt');
+const { ClusterContext, checkBindings, runtime } = require('./context/flows.js');
 const { optionsOf, wrong } = require('./options.js');
 const { decode, encode } = require('./values.js');
 
@@ -76,7 +77,40 @@ async function persist(node, signal, act, mayPass = () => true) {
   }
 }
 
+/** Waits until the cluster's node runs; the cluster reports why it does not. */
+async function running(cluster, signal) {
+  while (!cluster.raft.status()) await sleep(AGAIN / 20, undefined, { signal });
+}
+
+/** The lead as flows see it where the leader has a context store: it begins once the context is loaded. */
+class LeadWithContext extends EventEmitter {
+  #claim;
+
+  isLeader() {
+    return this.#claim?.isHeld ?? false;
+  }
+
+  /** Holds the lead whenever the member has it, so that a hand-over waits for the last changes. */
+  async keep(cluster, signal) {
+    for (;;) {
+      await running(cluster, signal);
+      const claim = await cluster.raft.leadership({ signal });
+      const lost = AbortSignal.any([signal, claim.signal]);
+      const lead = async () => {
+        this.#claim = claim;
+        this.emit('leader', claim.token);
+        if (!lost.aborted) await once(lost, 'abort');
+        this.#claim = undefined;
+        this.emit('follower');
+      };
+      await cluster.stores.during(undefined, claim, lost, lead).finally(() => claim.release().catch(() => {}));
+    }
+  }
+}
+
 module.exports = (RED) => {
+  runtime.RED = RED;
+
   /** The member of the cluster that this Node-RED is. It runs as long as its configuration stands. */
   function Cluster(config) {
     RED.nodes.createNode(this, config);
@@ -122,10 +156,14 @@ module.exports = (RED) => {
       }
     };
     persist(this, stop.signal, run, (error) => PASSING.has(error.code));
+    this.stores = new ClusterContext(raft, config.cluster || 'default');
+    this.lead = this.stores.followsLeader ? new LeadWithContext().setMaxListeners(0) : raft;
+    const leading = this.stores.followsLeader && persist(this, stop.signal, () => this.lead.keep(this, stop.signal));
     this.on('close', (done) => {
       stop.abort();
-      this.raft
-        .stop()
+      Promise.resolve(leading)
+        .then(() => this.stores.close())
+        .then(() => raft.stop())
         .catch((error) => this.error(error.message))
         .finally(done);
     });
@@ -139,6 +177,7 @@ module.exports = (RED) => {
   RED.events.on('flows:started', () => {
     for (const begin of waiting) begin();
     waiting.clear();
+    checkBindings();
   });
 
   /** The cluster that a node of a flow belongs to; says so where there is none. */
@@ -173,19 +212,15 @@ module.exports = (RED) => {
     return show;
   }
 
-  /** Waits until the cluster's node runs; the cluster reports why it does not. */
-  async function running(cluster, signal) {
-    while (!cluster.raft.status()) await sleep(AGAIN / 20, undefined, { signal });
-  }
-
   /** Passes messages on only where this Node-RED leads; the second output tells when that begins and ends. */
   function Leader(config) {
     RED.nodes.createNode(this, config);
     const cluster = clusterOf(this, config);
     if (!cluster) return;
-    const { raft } = cluster;
+    const { raft, lead } = cluster;
+    cluster.stores.addGate(this);
     const show = showing(this, cluster, () => {
-      if (raft.isLeader()) return { fill: 'green', shape: 'dot', text: 'leads' };
+      if (lead.isLeader()) return { fill: 'green', shape: 'dot', text: 'leads' };
       const leader = raft.status()?.leader;
       return { fill: 'grey', shape: 'ring', text: leader === cluster.member ? 'about to lead' : `follows ${leader}` };
     });
@@ -200,18 +235,18 @@ module.exports = (RED) => {
     };
     const begin = () => {
       isThere = true;
-      tell(raft.status()?.token ?? null);
+      tell(lead.isLeader() ? raft.status().token : null);
     };
     const events = { leader: tell, follower: () => tell(null) };
-    for (const [event, listener] of Object.entries(events)) raft.on(event, listener);
+    for (const [event, listener] of Object.entries(events)) lead.on(event, listener);
     waiting.add(begin);
     this.on('input', (message, send, done) => {
-      if (raft.isLeader()) send([message, null]);
+      if (lead.isLeader()) send([message, null]);
       done();
     });
     this.on('close', () => {
       waiting.delete(begin);
-      for (const [event, listener] of Object.entries(events)) raft.off(event, listener);
+      for (const [event, listener] of Object.entries(events)) lead.off(event, listener);
     });
   }
   RED.nodes.registerType('raft-leader', Leader);
@@ -223,6 +258,7 @@ module.exports = (RED) => {
     if (!cluster) return;
     const stop = new AbortController();
     const { signal } = stop;
+    cluster.stores.addGate(this, config.election);
     let [claim, unfit, standing, failed] = [];
     const show = showing(this, cluster, () => {
       if (claim) return { fill: 'green', shape: 'dot', text: 'elected' };
@@ -251,9 +287,7 @@ module.exports = (RED) => {
       await running(cluster, signal);
       begun();
       show();
-      const work = async (held) => {
-        const lost = AbortSignal.any([signal, held.signal]);
-        if (lost.aborted) return;
+      const work = async (held, lost) => {
         tell(held);
         if (!lost.aborted) await once(lost, 'abort');
         tell(undefined);
@@ -262,7 +296,10 @@ module.exports = (RED) => {
       };
       for (;;) {
         const held = await candidate._stand({ signal });
-        await work(held).finally(() => held.release().catch(() => {}));
+        const lost = AbortSignal.any([signal, held.signal]);
+        await cluster.stores
+          .during(config.election, held, lost, () => work(held, lost))
+          .finally(() => held.release().catch(() => {}));
       }
     };
     const begin = () => {

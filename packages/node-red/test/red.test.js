@@ -13,7 +13,8 @@ const { certificates, endAll, freePort, mosquitto, run, temporary, tlsMosquitto,
 
 after(endAll);
 
-const SETTINGS = `module.exports = {
+const settings = (stores) => `module.exports = {
+  contextStorage: ${stores},
   uiHost: '127.0.0.1',
   flowFile: 'flows.json',
   diagnostics: { enabled: false, ui: false },
@@ -22,7 +23,7 @@ const SETTINGS = `module.exports = {
 };`;
 
 /** A Node-RED with the example flow, for this broker or as `change` has it. It runs outside its user directory. */
-async function instance(name, broker, change = () => {}) {
+async function instance(name, broker, change = () => {}, stores = '{}') {
   const dir = temporary();
   const modules = path.join(__dirname, 'node_modules');
   fs.symlinkSync(modules, path.join(dir, 'node_modules'));
@@ -36,17 +37,17 @@ async function instance(name, broker, change = () => {}) {
   flow.push({ id: 'told', type: 'raft-put', z: leader.z, cluster: cluster.id, key: `told/${name}`, wires: [[]] });
   leader.wires[1].push('told');
   fs.writeFileSync(path.join(dir, 'flows.json'), JSON.stringify(flow));
-  fs.writeFileSync(path.join(dir, 'settings.js'), SETTINGS);
+  fs.writeFileSync(path.join(dir, 'settings.js'), settings(stores));
   fs.writeFileSync(
     path.join(dir, 'package.json'),
     JSON.stringify({ name: 'flows', dependencies: { 'node-red-contrib-raft-over-mqtt': '*' } }),
   );
   const port = await freePort();
   const red = path.join(modules, 'node-red/red.js');
-  /** Deploys the flow with another name of a node, which starts the flow anew, and not the member of the cluster. */
-  const deploy = async () => {
+  /** Deploys the flow with another name of a node, which starts the flow anew; `full` the cluster's member too. */
+  const deploy = async (type = 'flows') => {
     leader.name = 'deployed again';
-    const headers = { 'content-type': 'application/json', 'Node-RED-Deployment-Type': 'flows' };
+    const headers = { 'content-type': 'application/json', 'Node-RED-Deployment-Type': type };
     const body = JSON.stringify(flow);
     const answer = await fetch(`http://127.0.0.1:${port}/flows`, { method: 'POST', headers, body });
     assert.equal(answer.status, 204);
@@ -54,6 +55,8 @@ async function instance(name, broker, change = () => {}) {
   return {
     name,
     dir,
+    port,
+    flow,
     deploy,
     ...run(red, ['--userDir', dir, '--port', String(port)], temporary(), { HOSTNAME: name }),
   };
@@ -106,6 +109,91 @@ test("an instance uses the flow's broker and TLS settings, and keeps its data be
   assert.ok(fs.existsSync(path.join(red.dir, 'raft', 'identity')));
   red.child.kill('SIGTERM');
   assert.deepEqual(await red.ended, { code: 0, signal: null });
+});
+
+const STORES = `{
+  default: 'led',
+  led: { module: require('node-red-contrib-raft-over-mqtt/context') },
+  elected: { module: require('node-red-contrib-raft-over-mqtt/context'), config: { election: 'pump', flushInterval: 600 } },
+  memory: { module: 'memory' },
+}`;
+
+/** An instance with these stores, whose `run` evaluates code in a function node. */
+async function withContext(name, broker) {
+  const change = (flow, cluster) => {
+    cluster.voters = 'red-1, red-2, witness';
+    const { z, wires } = flow.find((node) => node.type === 'raft-leader');
+    const add = (id, type, fields, ...outputs) =>
+      flow.push({ id, type, z, x: 0, y: 0, outputs: 1, ...fields, wires: outputs });
+    add('in', 'http in', { url: '/run', method: 'post' }, ['run']);
+    const initialize =
+      "for (const store of ['led', 'elected']) flow.set('count', flow.get('count', store) ?? 0, store);";
+    add('run', 'function', { func: 'msg.payload = { is: eval(msg.payload) }; return msg;', initialize }, ['out']);
+    add('out', 'http response', {});
+    add('pump', 'raft-election', { cluster: cluster.id, election: 'pump', grace: '0' }, [], ['elected']);
+    wires[1].push('led');
+    // Notes what the flow finds at the moment when it becomes active.
+    for (const store of ['led', 'elected']) {
+      add(store, 'function', { func: `flow.set('${store}', msg.payload && flow.get('count', '${store}'), 'memory');` });
+    }
+    add('spare', 'function', { func: '', initialize: "context.set('own', 1);" });
+  };
+  const red = await instance(name, broker, change, STORES);
+  await until('its flows run', () => red.texts.some((line) => line.includes('Started flows')), 60_000);
+  const run = async (body) => {
+    const answer = await fetch(`http://127.0.0.1:${red.port}/run`, { method: 'POST', body });
+    return answer.ok && (await answer.json()).is;
+  };
+  const found = (store, count) =>
+    until(
+      `${name} takes ${count} over from ${store}`,
+      async () => (await run(`flow.get('${store}', 'memory')`)) === count,
+    );
+  return { ...red, run, found };
+}
+
+test('the instance that takes over has the context, after a move and after a kill', async (t) => {
+  const { url: broker } = await mosquitto();
+  const options = { broker, cluster: 'node-red', insecure: true };
+  const voters = ['red-1', 'red-2', 'witness'];
+  const witness = await RaftNode.start({ ...options, id: 'witness', voters, witness: true, dataDir: temporary() });
+  const client = await RaftClient.connect(options);
+  t.after(() => Promise.all([client.close(), witness.stop()]));
+  const [first, second] = await Promise.all(['red-1', 'red-2'].map((name) => withContext(name, broker)));
+  const moveTo = async ({ name }) => {
+    await until(`${name} leads`, () => client.transfer(name).catch(() => false));
+    await until(`${name} stands`, () => client.request({ op: 'move', name: 'pump', to: name }).catch(() => false));
+  };
+  await moveTo(first);
+  await Promise.all([first.found('led', 0), first.found('elected', 0)]);
+
+  await first.run("flow.set('count', 1); flow.set('count', 2, 'elected'); global.set('a.b[1].when', new Date(7))");
+  await until('the standby follows', () => second.run("global.get('a.b[1].when') instanceof Date"));
+  await second.run("flow.set('count', -1); flow.set('count', -2, 'elected')");
+  await moveTo(second);
+  await Promise.all([second.found('led', 1), second.found('elected', 2)]);
+
+  const hasSpare = async () => (await client.list({ prefix: 'node-red/default/value/spare:' })).entries.length > 0;
+  assert.ok(await hasSpare());
+  second.flow.splice(
+    second.flow.findIndex(({ id }) => id === 'spare'),
+    1,
+  );
+  await second.run("flow.set('count', 4, 'elected')");
+  await second.deploy('full');
+  await moveTo(second);
+  await Promise.all([second.found('led', 1), second.found('elected', 4)]);
+  await until('the context of a deleted node is removed', async () => !(await hasSpare()));
+
+  await second.run("flow.set('count', 3)");
+  await until('it is stored', () => first.run("flow.get('count') === 3"));
+  second.child.kill('SIGKILL');
+  await first.found('led', 3);
+  assert.deepEqual(
+    [...first.texts, ...second.texts].filter((line) => line.includes('raft context')),
+    [],
+  );
+  first.child.kill('SIGKILL');
 });
 
 /** Calls what is to be called at the end of a node, and waits for those that say when they are done. */

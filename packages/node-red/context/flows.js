@@ -1,0 +1,92 @@
+// Where context stores and the nodes of the flows meet. Node-RED makes the stores from its settings, and gives them
+// nothing of its runtime; the nodes have that, the cluster's member, and the claims that say which instance is active.
+
+const { once } = require('node:events');
+
+/** @typedef {import('node-raft-over-mqtt').Claim} Claim */
+/**
+ * @typedef {object} Binding
+ * @property {import('./replicator.js').Replicator} replicator
+ * @property {import('./replicator.js').Log} log
+ * @property {string} [cluster] the cluster's name
+ * @property {string} [election] without it, the leader writes
+ * @property {ClusterContext} [user]
+ */
+
+/** @type {{ RED?: any, bindings: Set<Binding> }} */
+const runtime = { bindings: new Set() };
+
+/** The stores that use one member of a cluster. */
+class ClusterContext {
+  #raft;
+  #bindings;
+  /** @type {Map<object, string | undefined>} The nodes that pass messages on, each with its election. */
+  gates = new Map();
+
+  /** @param {import('node-raft-over-mqtt').RaftNode} raft @param {string} name */
+  constructor(raft, name) {
+    this.#raft = raft;
+    this.#bindings = [...runtime.bindings].filter(({ cluster = name, user }) => cluster === name && !user);
+    for (const binding of this.#bindings) {
+      binding.user = this;
+      binding.replicator.follow(raft);
+    }
+  }
+
+  /** @param {import('node:events').EventEmitter} node @param {string} [election] */
+  addGate(node, election) {
+    this.gates.set(node, election);
+    node.on('close', () => this.gates.delete(node));
+  }
+
+  get followsLeader() {
+    return this.#bindings.some(({ election }) => election === undefined);
+  }
+
+  /**
+   * Loads the context, runs `work`, and stores the last changes. Without `work` if `lost` comes first.
+   * @param {string | undefined} election
+   * @param {Claim} claim
+   * @param {AbortSignal} lost
+   * @param {() => Promise<void>} work
+   */
+  async during(election, claim, lost, work) {
+    if (lost.aborted) return;
+    const roles = this.#bindings
+      .filter((binding) => binding.election === election)
+      .map((binding) => ({ binding, ...binding.replicator.act(this.#raft, () => claim.isHeld) }));
+    try {
+      await Promise.race([Promise.all(roles.map(({ loaded }) => loaded)), once(lost, 'abort')]);
+      if (!lost.aborted) await work();
+    } finally {
+      const ends = roles.map(async ({ binding, finish }) => {
+        if ((await finish()) && binding.user === this) binding.replicator.follow(this.#raft);
+      });
+      await Promise.all(ends);
+    }
+  }
+
+  /** Waits for the last changes, since the nodes of a flow may be closed together with their cluster. */
+  async close() {
+    const bindings = this.#bindings.splice(0);
+    for (const binding of bindings) binding.user = undefined;
+    await Promise.all(bindings.map(({ replicator }) => replicator.stop()));
+  }
+}
+
+/** Logs each store that does not fit the flows. */
+function checkBindings() {
+  for (const { user, cluster, election, log } of runtime.bindings) {
+    const gates = [...(user?.gates.values() ?? [])];
+    if (!user)
+      log.warn(
+        `nothing is stored: add a leader or election node with ${cluster ? `the cluster "${cluster}"` : 'a cluster'}`,
+      );
+    else if (gates.includes(election)) continue;
+    else if (election) log.warn(`nothing is stored: add an election node for "${election}", or correct \`election\``);
+    else if (gates.length > 0)
+      log.warn(`only the leader's changes are stored: set \`election: "${gates[0]}"\` in its config`);
+  }
+}
+
+module.exports = { ClusterContext, checkBindings, runtime };
