@@ -113,6 +113,10 @@ bench-steady minutes="60":
 bench-metered seconds="900":
     cargo bench --profile dev -p mqraft --bench spine -- metered --rounds {{seconds}}
 
+# Time, memory, pauses and traffic of `--sync-dir` at 3, 20 and 30 MB, and on a narrow link (root).
+bench-files rounds="3":
+    cargo bench --profile dev -p mqraft --bench spine -- files --rounds {{rounds}}
+
 # So many observers on one Mosquitto: their arrival, a quiet minute, kills, a restart of the broker.
 bench-presence observers="10000":
     cargo bench -p mqraft --bench spine -- presence --rounds {{observers}}

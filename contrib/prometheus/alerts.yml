@@ -18,6 +18,14 @@ groups:
           summary: "Service {{ $labels.name }} has no ready standby"
           description: "If its machine fails, it stops. `mqraft service list` shows the standbys."
 
+      - alert: MqraftServiceFilesStale
+        expr: max by (job, name) (mqraft_service_files_stale) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The files of service {{ $labels.name }} are no longer copied"
+          description: "Another machine would start with an old copy. `mqraft service list` shows the cause."
+
       - alert: MqraftServicesUnknown
         expr: max by (job) (mqraft_services_known) == 0 and on (job) max by (job) (mqraft_server_has_leader) == 1
         for: 2m

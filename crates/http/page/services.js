@@ -41,7 +41,7 @@ export function drawServices(view) {
 function drawService(service, view) {
   const { name, machine, unknown } = service;
   const state = unknown ? "unknown" : service.state;
-  const level = unknown ? "unknown" : service.fault ? "down" : service.works ? "ok" : state === "stopped" ? "unknown" : "degraded";
+  const level = unknown ? "unknown" : service.fault ? "down" : service.works && !service.files_fault ? "ok" : state === "stopped" ? "unknown" : "degraded";
   const tile = make("article", { class: "card service", "data-level": level },
     make("div", { class: "title" }, make("h2", {}, name), make("p", { class: "badge" }, state)));
   if (unknown) {
@@ -60,6 +60,7 @@ function drawService(service, view) {
   if (service.since_ms !== null) tile.append(make("p", { class: "since quiet" }));
   tile.append(make("p", { class: "outcome", role: "status" }));
   if (service.why) tile.append(make("p", { class: "why" }, service.why));
+  if (service.files_fault) tile.append(make("p", { class: "why" }, `Its files are no longer copied: ${service.files_fault}`));
   if (ADVICE[state]) tile.append(make("p", { class: "advice" }, ADVICE[state]));
   tile.append(drawFacts(service));
   return tile;

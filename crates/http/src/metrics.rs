@@ -286,6 +286,19 @@ fn services(page: &mut Page, known: Option<&[ServiceStatus]>) {
         let ready = standbys.filter(|standby| standby.state == StandbyState::Ready);
         page.sample(name, &[("name", &service.name)], ready.count());
     }
+    let name = "mqraft_service_files_stale";
+    page.head(
+        name,
+        "Whether the copy of the service's directory is older than it may be.",
+        "gauge",
+    );
+    for service in services {
+        page.sample(
+            name,
+            &[("name", &service.name)],
+            u8::from(service.files_fault.is_some()),
+        );
+    }
     let name = "mqraft_service_start_time_seconds";
     page.head(
         name,

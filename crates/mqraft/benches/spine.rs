@@ -17,6 +17,7 @@
 //! | `keepalived` | a service beside keepalived, fault by fault: exit code 1 if it is slower than promised, or runs twice |
 //! | `steady` | a service with `--failover 2s` for `--rounds` minutes: exit code 1 if it is restarted or moved |
 //! | `metered` | bytes a month of idle machines with `--failover 2m`: exit code 1 above 150 MB |
+//! | `files` | time, memory, pauses and traffic of `--sync-dir`: exit code 1 above what is promised |
 //! | `presence` | `--rounds` observers arrive, idle, die, and outlast a restart of the broker |
 //! | `idle` | the cost of an idle node |
 //! | `size` | memory, restarts, snapshots, watches, leases, observers: at the usual size and at ten times it |
@@ -86,6 +87,7 @@ fn main() -> ExitCode {
                 after(&words, "--only"),
             );
         }
+        "files" => return service::files::run(dir.path(), rounds.unwrap_or(3)),
         "steady" => return service::steady::run(dir.path(), rounds.unwrap_or(60)),
         "metered" => return service::metered::run(dir.path(), rounds.unwrap_or(900)),
         "presence" => presence::print(dir.path(), rounds.unwrap_or(10_000)),

@@ -106,7 +106,7 @@ pub(crate) enum Command {
     Election(state::Election),
     Barrier(state::Barrier),
     Work(state::Work),
-    Run(run::RunArgs),
+    Run(Box<run::RunArgs>),
     Lock(run::LockArgs),
     #[cfg(target_os = "linux")]
     #[command(name = watchdog::WATCHDOG, hide = true)]

@@ -10,8 +10,7 @@ use crate::output::{self, printable};
 
 /// A row for each service, and below it why it last moved and what is wrong with its standbys.
 pub(crate) fn table(services: &[ServiceStatus], drained: &BTreeSet<String>) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now_ms = u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+    let now_ms = now_ms();
     let head = ["service", "state", "machine", "since", "standbys"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     rows.extend(services.iter().map(|service| row(service, now_ms)));
@@ -80,8 +79,14 @@ fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
         .collect()
 }
 
+/// Milliseconds since 1970.
+pub(crate) fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
 /// An age in its two largest units. A time that is ahead of this machine's clock is now.
-fn ago(then_ms: u64, now_ms: u64) -> String {
+pub(crate) fn ago(then_ms: u64, now_ms: u64) -> String {
     let seconds = now_ms.saturating_sub(then_ms) / 1_000;
     let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
     match (days, hours, minutes) {
@@ -94,11 +99,14 @@ fn ago(then_ms: u64, now_ms: u64) -> String {
 
 /// The fault of a service with its remedy, as one line.
 pub(crate) fn problem(service: &ServiceStatus) -> Option<String> {
-    let (fault, remedy) = (service.fault()?, remedy(service));
-    Some(printable(&format!(
-        "service {:?} {fault} ({remedy})",
-        service.name
-    )))
+    let name = &service.name;
+    Some(printable(&match service.fault() {
+        Some(fault) => format!("service {name:?} {fault} ({})", remedy(service)),
+        None => format!(
+            "the files of service {name:?} are no longer copied: {}",
+            service.files_fault.as_ref()?
+        ),
+    }))
 }
 
 /// What an operator can do about the state of a service.

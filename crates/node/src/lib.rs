@@ -42,6 +42,7 @@
 //! | [`Kv`] | the replicated state of either: keys, transactions, leases, watches |
 //! | [`Session`] | locks, semaphores, elections, barriers and shared work |
 //! | [`Contender`] | a wait for a lock or an election that outlasts outages |
+//! | `SyncedDir` (feature `sync-dir`) | a directory that follows the holder of a claim |
 //! | [`Leadership`] | the claim to be the only leader, with its fencing token |
 //! | [`PresenceManager`], [`AgreedMembers`] | the nodes that are there |
 //! | [`doctor`] | an examination of a broker |
@@ -71,6 +72,8 @@ mod recipes;
 mod runtime;
 mod settings;
 mod state;
+#[cfg(all(unix, feature = "sync-dir"))]
+mod sync_dir;
 #[cfg(test)]
 mod testing;
 mod timeout;
@@ -107,7 +110,7 @@ pub use mqtt::{
 };
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
 pub use recipes::contender::{Claim, Contender, Progress};
-pub use recipes::lock::{Held, LOCK_HOLDERS, LockToken, MAX_LOCK_NAME};
+pub use recipes::lock::{Fence, Held, LOCK_HOLDERS, LockToken, MAX_LOCK_NAME};
 pub use recipes::service::candidate::Candidate;
 pub use recipes::service::operator::Services;
 pub use recipes::service::order::GivenOrder;
@@ -135,6 +138,11 @@ pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
 pub use state::import::Imported;
 pub use state::kv::{Granted, Kv, Watch};
 pub use store::{OpenError, WriteError, leave_to_owner};
+#[cfg(all(unix, feature = "sync-dir"))]
+pub use sync_dir::{
+    ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
+    SyncedDir,
+};
 pub use timeout::Timeout;
 pub use tokio::sync::watch;
 

@@ -34,6 +34,7 @@ mod presence;
 mod replica;
 mod service;
 mod state;
+pub mod sync_dir;
 mod tags;
 #[cfg(test)]
 mod tests;

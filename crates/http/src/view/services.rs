@@ -44,9 +44,15 @@ impl Services {
         let faults = faults.map(|it| format!("service {} is {}", it.name, it.state));
         let alone = self.list.iter().filter(|it| has_lost_its_standbys(it));
         let alone = alone.map(|it| format!("service {} has no ready standby", it.name));
-        match (named(faults.collect()), named(alone.collect())) {
+        let uncopied = self.list.iter().filter(|it| it.files_fault.is_some());
+        let uncopied =
+            uncopied.map(|it| format!("the files of service {} are no longer copied", it.name));
+        match (
+            named(faults.collect()),
+            named(alone.chain(uncopied).collect()),
+        ) {
             (Some(faults), _) => ("down", format!("{faults}; {text}")),
-            (None, Some(alone)) => ("degraded", format!("{alone}; {text}")),
+            (None, Some(risks)) => ("degraded", format!("{risks}; {text}")),
             (None, None) => (level, text),
         }
     }

@@ -1,5 +1,6 @@
-//! A service on machines in network namespaces: its failovers, its steadiness and its traffic.
+//! A service on machines in network namespaces: its failovers, its steadiness, its traffic and its files.
 
+pub(crate) mod files;
 pub(crate) mod keepalived;
 pub(crate) mod metered;
 mod site;

@@ -52,7 +52,7 @@ impl Site {
         site
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -66,7 +66,7 @@ impl Site {
         self.broker = Some(Process::start(command, &self.dir));
     }
 
-    fn mqraft(&self, machine: usize, words: &str) -> Command {
+    pub(super) fn mqraft(&self, machine: usize, words: &str) -> Command {
         let mut command = self.lan.command(machine, program());
         command.args(words.split_whitespace());
         command.env("MQRAFT_BROKER", format!("mqtt://{}", Lan::address(0)));
@@ -74,7 +74,7 @@ impl Site {
         command
     }
 
-    fn supervise(&mut self, machine: usize, command: Command) {
+    pub(super) fn supervise(&mut self, machine: usize, command: Command) {
         self.supervisors
             .insert(machine, Process::start(command, &self.dir));
     }

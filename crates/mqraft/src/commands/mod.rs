@@ -17,6 +17,8 @@ mod question;
 pub(crate) mod run;
 mod run_service;
 pub(crate) mod service;
+#[cfg(unix)]
+mod service_files;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;

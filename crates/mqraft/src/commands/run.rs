@@ -16,7 +16,7 @@ use crate::exit::Failure;
 #[cfg(target_os = "linux")]
 use crate::run::check::{CheckArgs, Checks};
 #[cfg(target_os = "linux")]
-use crate::run::{self, Orphaned, Repeat, Settings, Wanted};
+use crate::run::{self, Orphaned, Repeat, ResourceArgs, Settings, Wanted};
 use crate::settings::{
     Connection, ConnectionArgs, Layer, NodeFlags, NodeSettings, Reader, Span, places,
 };
@@ -61,6 +61,9 @@ pub(crate) struct RunArgs {
     #[cfg(target_os = "linux")]
     #[command(flatten)]
     checks: CheckArgs,
+    #[cfg(target_os = "linux")]
+    #[command(flatten)]
+    resources: ResourceArgs,
     #[command(flatten)]
     flags: NodeFlags,
     /// Shuts down when stdin ends, so that a child process never outlives its parent.
@@ -122,6 +125,9 @@ impl RunArgs {
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
             );
         }
+        if orphaned.is_none() {
+            self.resources.find_interfaces()?;
+        }
         let settings = self.settings(&layer)?;
         if let Some(claim) = orphaned {
             claim
@@ -136,9 +142,10 @@ impl RunArgs {
         }
     }
 
-    /// Fails if the program, unit or container cannot be used on this machine.
+    /// Fails if the program, unit, container or an address cannot be used on this machine.
     pub(crate) async fn find_program(&self) -> Result<(), Failure> {
         run::must_exist(&self.command)?;
+        self.resources.clone().find_interfaces()?;
         run::kind::find(&self.kind).await
     }
 
@@ -158,7 +165,10 @@ impl RunArgs {
             .as_ref()
             .map(|time| raft_over_mqtt::Failover::new(time.0));
         candidacy.has_check = self.checks.checks_program();
-        let checks = self.checks.resolve(layer, self.kind.is_outside())?;
+        candidacy.prepares = !self.resources.is_empty();
+        self.resources.check(layer, candidacy.keeps_running)?;
+        let mut checks = self.checks.resolve(layer, self.kind.is_outside())?;
+        checks.require_links(self.resources.addresses(), layer);
         Ok(Settings {
             claim: Wanted::Election,
             name: self.name,
@@ -170,6 +180,8 @@ impl RunArgs {
                 .or(self.kind.is_outside().then(OsString::new)),
             blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(&self.kind),
             kind: self.kind,
+            resources: self.resources,
+            control_group: None,
             candidacy: Some(candidacy),
             checks,
             failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
@@ -214,6 +226,8 @@ impl LockArgs {
             command: self.command,
             on_demote: None,
             kind: KindArgs::default(),
+            resources: ResourceArgs::default(),
+            control_group: None,
             blocks_on_failed_demotion: false,
             candidacy: None,
             checks: Checks::default(),

@@ -46,7 +46,9 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         giving: Giving,
     },
-    /// Forgets a service that no machine offers any more.
+    #[cfg(unix)]
+    Files(super::service_files::FilesArgs),
+    /// Forgets a service that no machine offers any more, and the copy of its files.
     Remove {
         /// The service.
         name: String,
@@ -86,6 +88,8 @@ impl ServiceCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (order, giving) = match self {
             ServiceCommand::List { connection } => return list(context, connection).await,
+            #[cfg(unix)]
+            ServiceCommand::Files(files) => return files.run(context).await,
             ServiceCommand::Remove { name, connection } => {
                 return give(context, Order::Remove(name), connection, None).await;
             }

@@ -105,6 +105,16 @@ pub(crate) fn with_descendants(roots: &[Process]) -> io::Result<Vec<Process>> {
     Ok(found)
 }
 
+/// The descendants of a process, each parent before its children.
+///
+/// # Errors
+/// As [`children`].
+pub(crate) fn below(root: Pid) -> io::Result<Vec<Process>> {
+    let mut found = with_descendants(Process::read(root)?.as_slice())?;
+    found.retain(|process| process.pid != root);
+    Ok(found)
+}
+
 /// Whether a living process stands below this one.
 pub(crate) fn is_descendant(pid: Pid) -> bool {
     let parent = |pid: &Pid| Process::read(*pid).ok()??.parent;
@@ -204,7 +214,7 @@ fn code(status: &WaitIdStatus) -> u8 {
 }
 
 /// Every process that we can see.
-fn processes() -> io::Result<Vec<Process>> {
+pub(crate) fn processes() -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
     for entry in fs::read_dir("/proc")? {
         if let Some(pid) = entry?.file_name().to_str().and_then(parse_pid) {

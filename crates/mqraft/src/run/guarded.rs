@@ -220,7 +220,7 @@ impl Guarded {
     }
 
     /// `None` once the watchdog is reaped.
-    fn watchdog_pid(&self) -> Option<Pid> {
+    pub(crate) fn watchdog_pid(&self) -> Option<Pid> {
         Pid::from_raw(self.watchdog.id()?.try_into().ok()?)
     }
 

@@ -11,9 +11,11 @@
 //! ```
 //!
 //! `contact.rs` reaches the cluster, through a client or through the node in this process. `timing.rs` has the
-//! deadlines, `family.rs` finds the processes, `check` checks the program and the machine. This file connects them:
+//! deadlines, `family.rs` finds the processes, `check` checks the program and the machine, `resources` has the
+//! directory and the addresses that follow a service. This file connects them:
 //! it waits for whatever comes first, asks the supervisor and carries out what it says.
 
+mod address;
 mod attachment;
 pub(crate) mod check;
 mod claim;
@@ -27,6 +29,8 @@ mod parent;
 mod program;
 mod promotion;
 mod release;
+mod resource_args;
+mod resources;
 mod settings;
 mod signals;
 mod supervisor;
@@ -37,7 +41,7 @@ use std::collections::VecDeque;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raft_over_mqtt::{Candidate, Cluster};
+use raft_over_mqtt::{Candidate, Cluster, SyncedDir, watch};
 use rustix::process::{Signal, kill_current_process_group};
 
 use crate::exit::{Exit, Failure};
@@ -56,6 +60,8 @@ pub(crate) use parent::end_with;
 pub(crate) use program::must_exist;
 use promotion::Promotion;
 pub(crate) use release::Orphaned;
+pub(crate) use resource_args::ResourceArgs;
+use resources::{Activity, Resources};
 use settings::USUAL_DRIFT_PPM;
 pub(crate) use settings::{Settings, Wanted};
 use signals::{Arrival, Signals};
@@ -68,19 +74,20 @@ pub(crate) async fn as_client(
     settings: Settings,
     connection: Connection,
 ) -> Result<ExitCode, Failure> {
-    let (signals, terminal) = prepare(&settings)?;
+    let prepared = prepare(&settings)?;
     service::ready(None);
     let contact = Contact::through_client(&connection, &settings);
-    supervise(settings.clone(), contact, signals, terminal).await
+    supervise(settings.clone(), contact, prepared).await
 }
 
 /// As [`as_client`], with a node of the cluster in this process.
 pub(crate) async fn as_node(settings: Settings, node: NodeSettings) -> Result<ExitCode, Failure> {
-    let (signals, terminal) = prepare(&settings)?;
+    settings.resources.must_not_hold(&node.data_dir)?;
+    let prepared = prepare(&settings)?;
     let node = Running::start(node, false).await?;
     service::ready(Some(node.node.clone()));
     let contact = Contact::through_node(&node.node, &settings);
-    let code = supervise(settings.clone(), contact, signals, terminal).await;
+    let code = supervise(settings.clone(), contact, prepared).await;
     // The node ends last: it has released the claim by now, so others hear at once that the claim is free.
     let ended = node.end("`mqraft run` ends").await;
     let code = code?;
@@ -88,16 +95,28 @@ pub(crate) async fn as_node(settings: Settings, node: NodeSettings) -> Result<Ex
     Ok(code)
 }
 
+/// The parts of this process that are set up before the cluster is reached.
+struct Prepared {
+    signals: Signals,
+    terminal: Terminal,
+    files: Option<SyncedDir>,
+}
+
 /// Checks the settings, and prepares this process to supervise a program.
-fn prepare(settings: &Settings) -> Result<(Signals, Terminal), Failure> {
+fn prepare(settings: &Settings) -> Result<Prepared, Failure> {
     let timing = settings.timing(USUAL_DRIFT_PPM)?;
     must_exist(&settings.command)?;
+    let files = settings.open_files(timing)?;
     family::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
     let terminal = Terminal::at_start();
     let signals = Signals::listen(settings).map_err(deaf)?;
     settings.check_demotion(timing);
     settings.log_choices(timing);
-    Ok((signals, terminal))
+    Ok(Prepared {
+        signals,
+        terminal,
+        files,
+    })
 }
 
 /// Takes charge of the unit or container, if there is one, for as long as the program is supervised. Signals wait
@@ -105,11 +124,10 @@ fn prepare(settings: &Settings) -> Result<(Signals, Terminal), Failure> {
 async fn supervise(
     mut settings: Settings,
     contact: impl Future<Output = Result<Contact, Failure>>,
-    signals: Signals,
-    terminal: Terminal,
+    prepared: Prepared,
 ) -> Result<ExitCode, Failure> {
     let taken_over = kind::take_over(&mut settings).await?;
-    let code = run_in_cluster(settings, contact, signals, terminal).await;
+    let code = run_in_cluster(settings, contact, prepared).await;
     taken_over.give_back().await;
     code
 }
@@ -118,8 +136,11 @@ async fn supervise(
 async fn run_in_cluster(
     settings: Settings,
     contact: impl Future<Output = Result<Contact, Failure>>,
-    mut signals: Signals,
-    terminal: Terminal,
+    Prepared {
+        mut signals,
+        terminal,
+        files,
+    }: Prepared,
 ) -> Result<ExitCode, Failure> {
     service::status("waiting for the cluster");
     let contact = tokio::select! {
@@ -138,7 +159,27 @@ async fn run_in_cluster(
     if let Some(candidate) = &candidate {
         candidate.set_unfit(settings.checks.unfit_at_first());
     }
-    let claim = Claim::contend(Arc::clone(&contact), &settings, timing, candidate.clone());
+    let activity = watch::Sender::new(Activity::Over);
+    let resources = candidate
+        .clone()
+        .filter(|_| !settings.resources.is_empty())
+        .map(|candidate| {
+            Resources::new(
+                &settings,
+                timing,
+                &contact,
+                candidate,
+                files,
+                activity.subscribe(),
+            )
+        });
+    let claim = Claim::contend(
+        Arc::clone(&contact),
+        &settings,
+        timing,
+        candidate.clone(),
+        resources,
+    );
     tracing::info!("waiting for {}", settings.claim_in_words());
     let rules = Rules {
         timing,
@@ -161,6 +202,7 @@ async fn run_in_cluster(
         monitor,
         farewell: Farewell::default(),
         promotion: None,
+        activity,
         pending: VecDeque::new(),
         told: String::new(),
     };
@@ -185,6 +227,7 @@ struct Runner {
     monitor: Monitor,
     farewell: Farewell,
     promotion: Option<Promotion>,
+    activity: watch::Sender<Activity>,
     /// Inputs that resulted from carrying out an output.
     pending: VecDeque<Input>,
     /// The last status sent to the service manager.
@@ -202,6 +245,7 @@ impl Runner {
             };
             if let Some(promotion) = self.promotion.take_if(|promotion| promotion.is_over()) {
                 promotion.close().await;
+                self.activity.send_replace(Activity::Over);
             }
             let outputs = self.supervisor.step(input, Moment::now());
             if self.supervisor.stops_program() {
@@ -257,8 +301,10 @@ impl Runner {
         if from_terminal && is_running && self.attachment.shared_group.is_some() {
             self.delivered = Some(signal);
         }
-        // Ctrl-C ends a trial, of which no service that is down is to be left.
-        self.farewell.forget |= signal == Signal::INT && self.candidate.is_some();
+        // Ctrl-C ends a trial, of which no service that is down is to be left. Stored files are kept.
+        self.farewell.forget |= signal == Signal::INT
+            && self.candidate.is_some()
+            && !self.settings.resources.has_files();
         match signal {
             Signal::CHILD => self.reap_orphans(),
             Signal::HUP => self.on_hang_up().await,
@@ -367,19 +413,6 @@ impl Runner {
         input.unwrap_or(Input::Tick)
     }
 
-    /// The program has failed its check. The other verdicts go to the candidate alone: `healthy`, `set_unfit`.
-    #[expect(dead_code, reason = "checks call it, and set `Candidacy::has_check`")]
-    fn on_unhealthy(&self, why: &str) -> Input {
-        if let Some(candidate) = self
-            .candidate
-            .as_ref()
-            .filter(|_| !self.supervisor.stops_program())
-        {
-            candidate.unhealthy(why);
-        }
-        Input::Unhealthy
-    }
-
     fn on_verdict(&self, verdict: Verdict) -> Input {
         self.candidate
             .iter()
@@ -425,7 +458,10 @@ impl Runner {
         self.candidate.iter().for_each(Candidate::restarted);
         let notify = self.monitor.variables();
         let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
-        let failed = self.promotion.get_or_insert_with(new).start();
+        let promotion = self.promotion.get_or_insert_with(new);
+        let failed = promotion.start();
+        let watchdog = promotion.watchdog().and_then(|it| it.watchdog_pid());
+        self.activity.send_replace(Activity::Promoted(watchdog));
         self.pending.extend(failed);
     }
 

@@ -3,11 +3,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raft_over_mqtt::{Error, KeyRange, Kv, Queue, ServiceState};
+use raft_over_mqtt::{Condition, Error, KeyRange, Kv, Queue, ServiceState, Target, Transaction};
 
+use super::address;
 use super::contact::AGAIN;
 use super::settings::Settings;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::settings::Connection;
 
 /// Set by the watchdog, which then starts mqraft's command line again: the fencing token, a comma, and the exit code
@@ -42,6 +43,12 @@ impl Orphaned {
         connection: &Connection,
     ) -> Result<(), Failure> {
         let orphaned_at = SystemTime::now();
+        address::remove(settings.resources.addresses()).map_err(|error| {
+            Failure::new(
+                Exit::Stopped,
+                format!("cannot remove the address, so it has to expire with the claim: {error}"),
+            )
+        })?;
         let timeout = raft_over_mqtt::Timeout::overall(PATIENCE).or_longer();
         let client = connection.client(timeout).await?;
         let released = self.release_at(&client.kv(), settings, orphaned_at).await;
@@ -71,6 +78,14 @@ impl Orphaned {
         }
         let queue = kv.list(queue_of(name)).await?.pairs;
         if let Some(entry) = queue.iter().find(|entry| entry.created == self.token) {
+            if !settings.resources.addresses().is_empty() {
+                let is_held = Condition::equal(entry.key.clone(), Target::Created(self.token));
+                kv.transact(Transaction::when(
+                    [is_held],
+                    [address::clear_lingering(name)],
+                ))
+                .await?;
+            }
             kv.revoke(entry.lease).await?;
             tracing::info!("mqraft has ended, and so has the program: released election {name:?}");
         }

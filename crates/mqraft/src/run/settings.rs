@@ -4,10 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidacy, Claim};
+use raft_over_mqtt::{Candidacy, Claim, SyncedDir};
 
 use super::check::{Checks, Environment};
 use super::program::shell_line_fault;
+use super::resource_args::ResourceArgs;
 use super::supervisor::Repeat;
 use super::timing::{GRACE, Timing};
 use crate::commands::program_kind::KindArgs;
@@ -15,6 +16,9 @@ use crate::exit::Failure;
 
 /// The drift that a cluster assumes unless it has settled another.
 pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
+
+/// How long a node waits for a service that stores its files at its end. Its unit has 90 s for everything.
+const LAST_COPY: Duration = Duration::from_secs(45);
 
 /// The program, its claim and its deadlines.
 #[derive(Clone)]
@@ -26,6 +30,9 @@ pub(crate) struct Settings {
     pub(crate) node: String,
     pub(crate) command: Vec<OsString>,
     pub(crate) kind: KindArgs,
+    pub(crate) resources: ResourceArgs,
+    /// The name by which the processes of a unit or a container are found, to pause them.
+    pub(crate) control_group: Option<String>,
     /// Empty where the demotion only ends a unit or a container.
     pub(crate) on_demote: Option<OsString>,
     /// A failed demotion stops the service on all machines.
@@ -53,6 +60,18 @@ impl Settings {
             Wanted::Election => Claim::Election { name, value },
             Wanted::Lock { permits, .. } => Claim::Lock { name, permits },
         }
+    }
+
+    /// Opens the directory of `--sync-dir`.
+    pub(super) fn open_files(&self, timing: Timing) -> Result<Option<SyncedDir>, Failure> {
+        let open = |settings| SyncedDir::open(settings, &self.name, &self.node, timing.ttl);
+        self.resources.sync_settings().map(open).transpose().map_err(|error| {
+            let remedy = match error.kind() {
+                raft_over_mqtt::ErrorKind::File => "; it must be a directory that mqraft may write, in a unit by ReadWritePaths= or StateDirectory=",
+                _ => "",
+            };
+            Failure::usage(format!("--sync-dir: {error}{remedy}"))
+        })
     }
 
     /// The variables that a standby has too.
@@ -130,9 +149,10 @@ impl Settings {
         }
     }
 
-    /// From SIGTERM until the program and its demotion have certainly ended.
+    /// From SIGTERM until the program and its demotion have certainly ended, with time to store its files.
     pub(crate) fn stopping_time(&self) -> Result<Duration, Failure> {
-        Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time())
+        let last_copy = LAST_COPY * u32::from(self.resources.has_files());
+        Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time() + last_copy)
     }
 
     /// Warns if `--on-demote` cannot run or lacks time. The program can run all the same, so nothing is refused.

@@ -165,6 +165,9 @@ pub struct CandidateRecord {
     pub(super) leaving: Option<MoveReason>,
     /// The token of a program that was left running when its claim ended.
     pub(super) kept_token: Option<u64>,
+    /// Why the holder's files are no longer copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) files_fault: Option<String>,
 }
 
 impl Default for CandidateRecord {
@@ -179,6 +182,7 @@ impl Default for CandidateRecord {
             failures: 0,
             leaving: None,
             kept_token: None,
+            files_fault: None,
         }
     }
 }

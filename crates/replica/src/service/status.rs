@@ -31,6 +31,9 @@ pub struct ServiceStatus {
     pub target: Option<String>,
     /// The latest change of holder.
     pub last_move: Option<Move>,
+    /// Why the copy of its directory is older than it may be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_fault: Option<String>,
 }
 
 /// The health of a service.
@@ -154,6 +157,7 @@ impl ServiceView {
             token: holder.map(|holder| holder.token),
             since_ms: own_start.map(|start| start.since_ms),
             standbys: self.standbys(),
+            files_fault: holder.and_then(|holder| holder.record.files_fault.clone()),
             target: self.order.target.clone(),
             // A holder of an older version has left no record of how it came.
             last_move: self

@@ -25,6 +25,10 @@ pub const RESERVED: &[u8] = b"_/";
 /// Under which the leader keeps the list of nodes.
 pub const NODES: &[u8] = b"_/node/";
 
+/// The prefix of the copies of services' files. They are users' data, but may hold secrets: so they take the users'
+/// room, and are hidden as the cluster's own keys are.
+pub(crate) const FILES: &[u8] = b"_/files/";
+
 /// How many conditions, and how many actions in either branch, a transaction may have.
 pub const MAX_ACTIONS: usize = 128;
 

@@ -7,6 +7,7 @@ use raft_over_mqtt::{CheckRules, Mqtt};
 
 use super::spec::Spec;
 use crate::exit::Failure;
+use crate::run::address::Address;
 use crate::run::program::{shell_line_fault, shell_syntax_fault};
 use crate::settings::{self, Layer, Span};
 
@@ -79,7 +80,21 @@ pub(crate) struct Checks {
 impl Checks {
     /// Why the machine is unfit before its requirements have been checked, if it has any.
     pub(crate) fn unfit_at_first(&self) -> Option<&'static str> {
-        (!self.of_machine.is_empty()).then_some("--requires has not passed yet")
+        self.of_machine.first().map(|check| match check.spec {
+            Spec::Link(_) => "its link has not been checked yet",
+            _ => "--requires has not passed yet",
+        })
+    }
+
+    /// Makes the machine unfit while the link of an address is down. The flags of other checks do not slow this one.
+    pub(crate) fn require_links(&mut self, addresses: &[Address], layer: &Layer) {
+        let failover = layer.failover.map_or(USUAL_FAILOVER, |span| span.0);
+        self.of_machine
+            .extend(addresses.iter().map(|address| Check {
+                spec: Spec::Link(address.clone()),
+                rules: CheckRules::for_failover(failover),
+                brokers: None,
+            }));
     }
 }
 
@@ -138,7 +153,7 @@ impl CheckArgs {
                 usual.interval = usual.interval.max(MESSAGE_INTERVAL);
                 brokers = Some(settings::mqtt(layer.clone())?);
             }
-            Spec::Http { .. } | Spec::Tcp(_) | Spec::Notify => {}
+            Spec::Http { .. } | Spec::Tcp(_) | Spec::Notify | Spec::Link(_) => {}
         }
         let rules = CheckRules {
             interval: self.check_interval.unwrap_or(usual.interval),

@@ -54,7 +54,7 @@ impl Verdict {
                 candidate.unhealthy(why);
             }
             Verdict::Fit => {
-                tracing::info!("this machine is fit: --requires passes");
+                tracing::info!("this machine is fit: its requirements are met");
                 candidate.set_unfit(None);
             }
             Verdict::Unfit(why) => {

@@ -13,6 +13,7 @@ use super::args::Check;
 use super::network;
 use super::shell::{Environment, Shell};
 use super::spec::{Server, Spec};
+use crate::run::address::{Address, check_link};
 
 /// How much of a reason is logged, in characters.
 const LOGGED: usize = 200;
@@ -89,6 +90,7 @@ impl Counter {
     async fn repeat(self, check: Check, environment: Environment) {
         match (check.spec, check.brokers) {
             (Spec::Shell(line), _) => self.poll(Probe::Shell(Shell::new(line, environment))).await,
+            (Spec::Link(address), _) => self.poll(Probe::Link(address)).await,
             (Spec::Tcp(server), _) => self.poll(Probe::Network(server, None)).await,
             (Spec::Http { server, target }, _) => {
                 self.poll(Probe::Network(server, Some(target))).await;
@@ -182,6 +184,7 @@ impl Counter {
 /// A check that has to be asked.
 enum Probe {
     Shell(Shell),
+    Link(Address),
     /// With a target for HTTP.
     Network(Server, Option<String>),
 }
@@ -191,6 +194,7 @@ impl Probe {
     async fn attempt(&mut self, limit: Duration) -> Result<(), String> {
         let answer = match self {
             Probe::Shell(shell) => return shell.attempt(limit).await,
+            Probe::Link(address) => return check_link(address.clone()).await,
             Probe::Network(server, Some(target)) => {
                 timeout(limit, network::get(server, target)).await
             }

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use http_types::Uri;
 use raft_over_mqtt::{TopicWatch, short_line};
 
+use crate::run::address::Address;
+
 /// How much of a check is quoted in messages.
 const SHOWN: usize = 60;
 
@@ -24,6 +26,8 @@ pub(crate) enum Spec {
     Mqtt(String),
     /// The program must report through `sd_notify`.
     Notify,
+    /// The link of an `--address` must be up.
+    Link(Address),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +119,7 @@ impl fmt::Display for Spec {
             }
             Spec::Tcp(server) => format!("tcp://{server}"),
             Spec::Mqtt(filter) => format!("mqtt:{filter}"),
+            Spec::Link(address) => format!("of --address {address}"),
             Spec::Notify => "notify".to_owned(),
         };
         f.write_str(&short_line(&text, SHOWN))

@@ -12,6 +12,7 @@ use super::{Task, Unheard};
 use crate::run::contact::AGAIN;
 use crate::run::holder::sign_lock;
 use crate::run::release::block_until_started;
+use crate::run::resources::{Attached, Resources, if_any};
 use crate::run::settings::{Settings, Wanted};
 use crate::run::supervisor::{Grant, Input};
 use crate::run::timing::{Moment, Timing};
@@ -32,7 +33,8 @@ impl Task {
                 }
             }
         };
-        let given_way = self.give_way(held);
+        let is_leaving = AtomicBool::new(false);
+        let given_way = self.give_way(held, &is_leaving);
         tokio::pin!(taken_away, given_way);
         // A program that was left running goes on under the new claim.
         let mut told = self.is_kept.swap(false, Ordering::Relaxed);
@@ -42,6 +44,11 @@ impl Task {
                 self.settings.claim_in_words()
             );
         }
+        let mut attached = self
+            .resources
+            .as_ref()
+            .map(|resources| resources.attach(held.fence(), told));
+        let mut is_ready = attached.is_none();
         let (mut before, mut has_expired) = (None, true);
         while let Some(until) = held.until() {
             let until = match self.settings.keeps_running() {
@@ -57,7 +64,7 @@ impl Task {
                 tokio::time::sleep(self.timing.stopping_time()).await;
                 return Ok(());
             }
-            let input = match std::mem::replace(&mut told, true) {
+            let input = match told {
                 true => Input::Renewed { until },
                 false => Input::Granted(Grant {
                     token: held.token().value(),
@@ -65,10 +72,15 @@ impl Task {
                     until,
                 }),
             };
-            self.tell(input).await?;
+            // A grant would make the supervisor forget that it is to give way.
+            if told || is_ready && !is_leaving.load(Ordering::Relaxed) {
+                told = true;
+                self.tell(input).await?;
+            }
             self.check_ttl();
             tokio::select! {
                 _ = changes.changed() => {}
+                () = if_any(attached.as_mut().map(Attached::ready)), if !is_ready => is_ready = true,
                 () = held.ended() => {}
                 () = &mut taken_away => {
                     has_expired = false;
@@ -101,9 +113,10 @@ impl Task {
     }
 
     /// Returns when the holder of a service was asked to give way, and the supervisor has ended its program.
-    async fn give_way(&self, held: &Held) -> Result<(), Unheard> {
+    async fn give_way(&self, held: &Held, is_leaving: &AtomicBool) -> Result<(), Unheard> {
         let mut vacated = self.vacated.clone();
         let reason = held.dismissed().await;
+        is_leaving.store(true, Ordering::Relaxed);
         let Settings { name, node, .. } = &self.settings;
         if reason == MoveReason::ShutDown {
             // The supervisor is ending by itself.
@@ -120,6 +133,7 @@ impl Task {
                 _ => {}
             }
         };
+        if_any(self.resources.as_deref().map(Resources::detach)).await;
         if let Some(why) = block {
             block_until_started(&self.kv, name, &why).await;
         }

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::contact::{AGAIN, Contact};
 use super::holder::{lock_holders, name_lock_holders, name_winners};
 use super::release::block_and_clear;
+use super::resources::{Resources, if_any};
 use super::settings::{Settings, Wanted};
 use super::supervisor::Input;
 use super::timing::Timing;
@@ -35,7 +36,7 @@ const SILENT: Duration = Duration::from_secs(15);
 /// How long a claim that was given up after a timeout may take to leave the queue.
 const GOODBYE: Duration = Duration::from_millis(200);
 
-/// How long the other machines are waited for to hear why this one leaves.
+/// How long the other machines are waited for to hear why this one leaves, on a fast link.
 const NOTICE: Duration = Duration::from_millis(300);
 
 /// The message for a session that expired in the queue.
@@ -66,6 +67,7 @@ impl Claim {
         settings: &Settings,
         timing: Timing,
         candidate: Option<Candidate>,
+        resources: Option<Arc<Resources>>,
     ) -> Claim {
         let (vacate, vacated) = watch::channel((0, None));
         let (sender, events) = mpsc::channel(16);
@@ -83,6 +85,7 @@ impl Claim {
             events: sender,
             candidate,
             vacated,
+            resources,
             is_kept: Arc::default(),
         };
         let task = tokio::spawn(task.run(released));
@@ -140,6 +143,8 @@ struct Task {
     events: mpsc::Sender<Input>,
     /// `None` for a lock.
     candidate: Option<Candidate>,
+    /// `None` without `--address` and `--sync-dir`.
+    resources: Option<Arc<Resources>>,
     vacated: watch::Receiver<(u64, Option<String>)>,
     /// The program was left running when its claim ended.
     is_kept: Arc<AtomicBool>,
@@ -151,17 +156,19 @@ struct Unheard;
 impl Task {
     async fn run(mut self, released: oneshot::Receiver<Farewell>) -> Result<(), Failure> {
         let (contact, candidate) = (Arc::clone(&self.contact), self.candidate.clone());
-        let name = self.settings.name.clone();
+        let (name, resources) = (self.settings.name.clone(), self.resources.clone());
         // The claim is held until this has ended.
         let farewell = async {
             // Dropped rather than sent, it means the same: the process comes to its end.
             let farewell = released.await.unwrap_or_default();
+            if_any(resources.as_deref().map(Resources::detach)).await;
             if let Some(why) = &farewell.block {
                 let kv = contact.kv();
                 let _ = tokio::time::timeout(kv.timeout(), block_and_clear(&kv, &name, why)).await;
             }
             if let Some(candidate) = &candidate {
-                let _ = tokio::time::timeout(NOTICE, candidate.shut_down()).await;
+                let notice = NOTICE.max(3 * contact.kv().commit_time());
+                let _ = tokio::time::timeout(notice, candidate.shut_down()).await;
             }
             farewell.forget
         };
@@ -199,12 +206,17 @@ impl Task {
     }
 
     async fn contend(&mut self) -> Result<(), Failure> {
+        let resources = self.resources.clone();
+        if_any(resources.as_deref().map(Resources::let_others_begin)).await;
         let mut contender = self.contender();
         // The entry of a program that was left running keeps the standbys back for as long as the cluster has it.
         let mut _expired = None;
         loop {
             let taken = match self.patience {
-                None => self.take(&mut contender).await,
+                None => tokio::select! {
+                    taken = self.take(&mut contender) => taken,
+                    Some(never) = async { Some(resources.as_ref()?.stand_by().await) } => match never {},
+                },
                 Some(patience) => {
                     let taken = tokio::time::timeout(patience.left(), self.take(&mut contender));
                     taken

@@ -102,6 +102,14 @@ impl Container {
         }
     }
 
+    /// The id, which the engine puts into the name of the container's control group.
+    pub(super) async fn id(&self) -> Option<String> {
+        self.inspect("{{.Id}}")
+            .await
+            .ok()
+            .filter(|id| id.len() == 64)
+    }
+
     async fn is_running(&self) -> Result<bool, String> {
         match self.inspect("{{.State.Running}} {{.State.Status}}").await {
             // Podman has states of its own for these, in which a container is not `Running`.

@@ -95,12 +95,16 @@ pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Fail
             );
         }
         *name = container.to_string();
+        if settings.resources.has_files() {
+            settings.control_group = container.id().await;
+        }
     }
     let Some(name) = &mut kind.unit else {
         return Ok(TakenOver(None));
     };
     let unit = Unit::find(name).await.map_err(Failure::usage)?;
     name.clone_from(&unit.name);
+    settings.control_group = Some(unit.name.clone());
     let control = unit.take_over(timing).await.map_err(Failure::usage)?;
     Ok(TakenOver(Some(control)))
 }

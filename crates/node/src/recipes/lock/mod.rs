@@ -6,6 +6,7 @@
 //! log; a contender that ends, is dropped or loses its lease leaves the queue; and the revision of the key is a
 //! token that only ever grows from holder to holder.
 
+mod fence;
 mod owned;
 pub(super) mod queue;
 
@@ -14,10 +15,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{KeyEvent, KeyRange, MoveReason, Queue};
+use replica::{Condition, KeyEvent, KeyRange, MoveReason, Queue, Target};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
+pub use self::fence::Fence;
 pub(crate) use self::queue::late_after;
 use self::queue::{Entry, LATE, Place, Waits};
 use crate::error::{Error, Result};
@@ -82,6 +84,14 @@ impl Held {
             removed,
             looker: tokio::spawn(looking),
             service: None,
+        }
+    }
+
+    /// A handle for writes that succeed only while this claim is held.
+    pub fn fence(&self) -> Fence {
+        Fence {
+            session: self.session().clone(),
+            condition: Condition::equal(self.entry.key.clone(), Target::Created(self.token.0)),
         }
     }
 

@@ -76,6 +76,16 @@ impl Candidate {
         self.tell(Placement::step_down);
     }
 
+    /// Tells operators why the holder's files are no longer copied, or with `None` that they are again.
+    pub fn set_files_fault(&self, why: Option<&str>) {
+        self.tell(|placement, _| placement.set_files_fault(why));
+    }
+
+    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
+    pub fn prepared(&self) {
+        self.tell(Placement::prepared);
+    }
+
     /// The program has passed its check.
     pub fn healthy(&self) {
         self.tell(Placement::healthy);

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use replica::sync_dir::FileKeys;
 use replica::{
-    Action, Condition, KeyRange, Queue, ServiceKey, ServiceOrder, ServiceStatus, ServiceView,
-    StandbyState, Target,
+    Action, Condition, KeyRange, MAX_ACTIONS, Queue, RangeRequest, ServiceKey, ServiceOrder,
+    ServiceStatus, ServiceView, StandbyState, Target,
 };
 
 use super::feed::Feed;
@@ -122,7 +123,7 @@ impl Kv {
         self.amend_order(name, start).await
     }
 
-    /// Forgets a service that no machine offers any more.
+    /// Forgets a service that no machine offers any more, and the copy of its files.
     ///
     /// # Errors
     /// [`Error::Refused`] for an unknown service, and for one that still has a candidate; as [`Kv::propose`].
@@ -141,6 +142,7 @@ impl Kv {
                 "machine {machine:?} still offers service {name:?}: end it there first"
             )));
         }
+        self.remove_files(name).await?;
         let keys = KeyRange::Prefix(ServiceKey::prefix(name));
         self.act([], [Action::Delete(keys)]).await.map(drop)
     }
@@ -179,6 +181,21 @@ impl Kv {
         }
         let key = KeyRange::Key(ServiceKey::drain(machine));
         self.act([], [Action::Delete(key)]).await.map(drop)
+    }
+
+    /// Removes the head first, and chunks only while no machine has begun a new copy.
+    async fn remove_files(&self, name: &str) -> Result<()> {
+        let keys = FileKeys::of(name);
+        let absent =
+            [keys.barrier(), keys.head()].map(|key| Condition::equal(key, Target::Created(0)));
+        let delete = |key| Action::Delete(KeyRange::Key(key));
+        self.act(&absent[..1], [delete(keys.head())]).await?;
+        let chunks = self.all_pages(RangeRequest::keys(keys.chunks())).await?;
+        for batch in chunks.pairs.chunks(MAX_ACTIONS) {
+            let deletes: Vec<_> = batch.iter().map(|pair| delete(pair.key.clone())).collect();
+            self.act(absent.clone(), deletes).await?;
+        }
+        Ok(())
     }
 
     async fn service_view(&self, name: &str) -> Result<ServiceView> {

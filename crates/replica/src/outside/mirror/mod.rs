@@ -23,7 +23,7 @@ use bytes::Bytes;
 use raft::Time;
 
 use crate::outside::rate_limit::{Allowance, Bucket};
-use crate::state::{KeyEvent, KeyRange, KeyValue, RESERVED};
+use crate::state::{FILES, KeyEvent, KeyRange, KeyValue, RESERVED};
 use carried::Carried;
 pub use record::MirrorRecord;
 
@@ -117,7 +117,7 @@ pub struct Retain {
 
 impl Mirror {
     /// A mirror of the keys below these prefixes, as topics below `root`; an empty prefix is all keys
-    /// but the cluster's own.
+    /// but the cluster's own. The files of services are never mirrored.
     pub fn new(root: &str, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Mirror {
         // Texts, since what begins with half a character has another topic than it seems to.
         let prefixes: BTreeSet<String> = prefixes.into_iter().map(Into::into).collect();
@@ -193,7 +193,10 @@ impl Mirror {
             return;
         };
         let topic = |key: &Bytes| -> Arc<str> { topic_of(&self.root, key).into() };
-        let listed = pairs.into_iter().map(|pair| (topic(&pair.key), pair.value));
+        let shown = pairs
+            .into_iter()
+            .filter(|pair| !pair.key.starts_with(FILES));
+        let listed = shown.map(|pair| (topic(&pair.key), pair.value));
         let mut listed: BTreeMap<Arc<str>, Bytes> = listed.collect();
         // Escaped or not, what begins alike has topics that begin alike.
         let below: Arc<str> = topic(prefix);
@@ -236,6 +239,9 @@ impl Mirror {
 
     /// A key has changed.
     pub fn on_change(&mut self, event: &KeyEvent, now: Time) {
+        if event.key().starts_with(FILES) {
+            return;
+        }
         let topic = topic_of(&self.root, event.key()).into();
         let value = match event {
             KeyEvent::Put(pair) => pair.value.clone(),
@@ -732,6 +738,19 @@ mod tests {
             .on_listed(1, vec![pair("_/node/gw-1", "here")], bench.now);
         bench.mirror.on_listed(0, vec![pair("a", "1")], bench.now);
         bench.mirror.on_listed(0, Vec::new(), bench.now);
+        bench.run(MINUTE);
+        assert_eq!(bench.holds(), ["_/node/gw-1=here"]);
+    }
+
+    #[test]
+    fn the_files_of_services_are_never_mirrored() {
+        let mut bench = Bench::new(&["_/"]);
+        bench.connect();
+        let listed = vec![pair("_/files/a/c/1", "secret"), pair("_/node/gw-1", "here")];
+        bench.mirror.on_listed(0, listed, bench.now);
+        bench
+            .mirror
+            .on_change(&KeyEvent::Put(pair("_/files/a/c/2", "secret")), bench.now);
         bench.run(MINUTE);
         assert_eq!(bench.holds(), ["_/node/gw-1=here"]);
     }

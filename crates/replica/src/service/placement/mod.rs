@@ -40,6 +40,8 @@ pub struct Candidacy {
     pub keeps_running: bool,
     /// The service stays listed, as down, when its last candidate has gone.
     pub is_permanent: bool,
+    /// The holder fetches files or the like first, and counts as starting until it says that it is prepared.
+    pub prepares: bool,
 }
 
 impl Candidacy {
@@ -52,6 +54,7 @@ impl Candidacy {
             has_check: false,
             keeps_running: false,
             is_permanent: false,
+            prepares: false,
         }
     }
 }
@@ -87,6 +90,7 @@ pub enum Decision {
 pub struct Placement {
     candidacy: Candidacy,
     unfit: Option<String>,
+    files_fault: Option<String>,
     failures: Failures,
     /// `None` on a standby.
     run: Option<Run>,
@@ -126,6 +130,7 @@ impl Placement {
         Placement {
             candidacy,
             unfit: None,
+            files_fault: None,
             failures: Failures::default(),
             run: None,
             leaving: None,
@@ -169,6 +174,16 @@ impl Placement {
             self.failures.repaired();
         }
         self.unfit = why.map(one_line);
+    }
+
+    /// The holder's files are no longer copied for this reason, or with `None` they are again.
+    pub fn set_files_fault(&mut self, why: Option<&str>) {
+        self.files_fault = why.map(one_line);
+    }
+
+    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
+    pub fn prepared(&mut self, now: Time) {
+        self.run = self.run.map(|_| self.new_run(now));
     }
 
     /// The program was started again after a failure.
@@ -255,6 +270,7 @@ impl Placement {
             failures: self.failures.total,
             leaving: self.leaving,
             kept_token: self.kept_token,
+            files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
         }
     }
 
@@ -297,7 +313,11 @@ impl Placement {
         now: Time,
         wall_ms: u64,
     ) -> StartRecord {
-        self.run = Some(self.new_run(now));
+        let run = self.run.insert(self.new_run(now));
+        if self.candidacy.prepares {
+            run.health = Health::Starting;
+        }
+        self.files_fault = None;
         self.has_new_order = false;
         let goes_on = self.kept_token.take().is_some();
         let before = view.start.clone();

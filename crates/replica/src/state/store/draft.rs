@@ -9,7 +9,7 @@ use crate::state::leases::MAX_LEASE_KEYS;
 use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
 use crate::state::store::Store;
 use crate::state::{
-    Action, ActionResult, Comparison, Condition, KeyEvent, KeyRange, KeyValue, LeaseId,
+    Action, ActionResult, Comparison, Condition, FILES, KeyEvent, KeyRange, KeyValue, LeaseId,
     MAX_DELETED, MAX_LOOKED_AT, MAX_TRANSACTION_READ, RESERVED, Target,
 };
 use crate::wire::Answer;
@@ -32,7 +32,7 @@ pub(crate) struct Draft<'a> {
 /// By how many bytes a write changes what the state holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SizeChange {
-    /// The change in the users' keys.
+    /// The change in the users' keys and the copies of their files.
     pub(crate) users: isize,
     /// The change in the cluster's own keys, which begin with [`RESERVED`].
     pub(crate) own: isize,
@@ -97,10 +97,12 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn growth(&self) -> SizeChange {
         let mut growth = SizeChange::default();
+        let is_lasting =
+            |pair: &Option<Pair>| pair.as_ref().is_none_or(|pair| pair.lease == LeaseId::NONE);
         for (key, pair) in &self.drafted {
             let bytes = |pair: Option<&Pair>| pair.map_or(0, |pair| cost(key, pair) as isize);
             let more = bytes(pair.as_ref()) - bytes(self.store.pair(key));
-            match key.starts_with(RESERVED) {
+            match key.starts_with(RESERVED) && !(key.starts_with(FILES) && is_lasting(pair)) {
                 true => growth.own += more,
                 false => growth.users += more,
             }

@@ -28,9 +28,9 @@ use crate::state::store::claims::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
 use crate::state::{
-    Action, ActionResult, Condition, Cursor, KeyEvent, KeyRange, LEASE_TTL_MS, LeaseGrant, LeaseId,
-    MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted, Transaction,
-    Watched,
+    Action, ActionResult, Condition, Cursor, FILES, KeyEvent, KeyRange, LEASE_TTL_MS, LeaseGrant,
+    LeaseId, MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted,
+    Transaction, Watched,
 };
 use crate::wire::command::LoggedWrite;
 use crate::wire::{Answer, Operation, Reading, Value, Write, Written};
@@ -201,7 +201,11 @@ impl Store {
         // Keys that begin alike stand together: if the first and the last do, so do all between them.
         let ends = [self.pairs.first_key_value(), self.pairs.last_key_value()];
         let mut ends = ends.into_iter().flatten();
+        let files = KeyRange::Prefix(Bytes::from_static(FILES));
         ends.all(|(key, _)| key.starts_with(RESERVED))
+            && self
+                .pairs_of(&files)
+                .all(|(_, pair)| pair.lease != LeaseId::NONE)
     }
 
     pub(crate) fn pairs_of(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Pair)> {

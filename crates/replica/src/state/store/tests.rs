@@ -310,7 +310,7 @@ fn keys_of_users_are_found_on_both_sides_of_the_cluster_s_own() {
     };
     let own = ["_/lock/a/1", "_/node/a", "_/node/b"];
     assert!(is_free(&[]) && is_free(&own));
-    for of_user in ["", "A", "_", "_.", "_0", "__", "door/1"] {
+    for of_user in ["", "A", "_", "_.", "_0", "__", "door/1", "_/files/a/head"] {
         assert!(!is_free(&[of_user]), "{of_user}");
         assert!(!is_free(&[&own[..], &[of_user]].concat()), "{of_user}");
     }

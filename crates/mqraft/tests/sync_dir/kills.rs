@@ -1,0 +1,82 @@
+//! A program that writes without a break is killed with its mqraft, at random moments.
+//!
+//! `MQRAFT_FILE_KILLS` sets how often for each journal mode, `MQRAFT_FILE_LANES` on how many clusters at once, and
+//! `MQRAFT_FILE_SEED` when.
+
+use std::time::Duration;
+
+use testkit::machines::now;
+use testkit::{Bench, Process, Rng, number_from_env, require_mosquitto};
+
+/// The default of `--sync-age`.
+const AGE: Duration = Duration::from_secs(5);
+
+#[test]
+fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
+    require_mosquitto!();
+    let (lanes, seed) = (
+        number_from_env("MQRAFT_FILE_LANES", 1),
+        number_from_env("MQRAFT_FILE_SEED", 1),
+    );
+    let kills = number_from_env("MQRAFT_FILE_KILLS", 2).div_ceil(lanes);
+    let start = |(seed, mode)| std::thread::spawn(move || lane(mode, kills, seed));
+    let modes = (0..lanes).flat_map(|_| ["wal", "delete"]);
+    let running: Vec<_> = (seed..).zip(modes).map(start).collect();
+    let mut ages: Vec<Duration> = running
+        .into_iter()
+        .flat_map(|lane| lane.join().unwrap())
+        .collect();
+    ages.sort();
+    println!(
+        "{} kills; age of the successor's files: median {:.2?}, at most {:.2?}",
+        ages.len(),
+        ages[ages.len() / 2],
+        ages[ages.len() - 1]
+    );
+}
+
+/// Returns how much work each kill has cost.
+fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
+    let (bench, mut rng) = (Bench::start(), Rng::with_seed(seed));
+    let _node = bench.lone_leader();
+    bench.write("ledger.py", include_str!("ledger.py"));
+    let start = |number: u64| {
+        let (id, broker) = (number % 2, bench.insecure());
+        let machine = bench.process(&format!(
+            "run --id m{id} --sync-dir m{id} {broker} -- python3 ledger.py m{id} {mode}"
+        ));
+        machine.expect_log(if number == 0 {
+            "won election"
+        } else {
+            "is held by"
+        });
+        machine
+    };
+    let mut holder = start(0);
+    found_by(&holder);
+    let kill = |number| {
+        let (started_at, standby) = (now(), start(number));
+        // Longer than the age, so that a copy that stands still is noticed.
+        let kill_at = started_at + AGE + Duration::from_millis(rng.u64(100..2_100));
+        holder.expect_soon(|| now() >= kill_at);
+        holder.assert_not_logged("program ended");
+        let killed_at = now();
+        holder.kill();
+        let age = killed_at.saturating_sub(found_by(&standby));
+        assert!(age <= AGE, "{mode}, seed {seed}: {age:?}\n{}", holder.log());
+        standby.assert_not_logged("set aside");
+        holder = standby;
+        age
+    };
+    (1..=kills).map(kill).collect()
+}
+
+/// When the last transaction was made that a machine's program has found.
+fn found_by(machine: &Process) -> Duration {
+    machine.expect_soon(|| machine.stdout().ends_with('\n'));
+    let report = machine.stdout();
+    let [_, at, "ok"] = report.split_whitespace().collect::<Vec<_>>()[..] else {
+        panic!("{report}\n{}", machine.log());
+    };
+    Duration::from_secs_f64(at.parse().unwrap())
+}

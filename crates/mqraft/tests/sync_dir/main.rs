@@ -1,0 +1,6 @@
+//! `--sync-dir` with real processes, a real Mosquitto and a real SQLite.
+
+#![cfg(target_os = "linux")]
+
+mod kills;
+mod moves;
