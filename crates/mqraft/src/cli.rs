@@ -14,6 +14,7 @@ use crate::commands::{
 };
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
+use crate::help;
 use crate::output::{self, Format};
 #[cfg(target_os = "linux")]
 use crate::run::{check, kind, watchdog};
@@ -69,7 +70,7 @@ pub(crate) struct General {
     pub(crate) config: Option<PathBuf>,
 }
 
-/// The commands. The help of each is the doc comment of its arguments.
+/// The commands. The help of each is the doc comment of its arguments, and its entry in a text file of `help`.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     #[cfg(feature = "demo")]
@@ -210,7 +211,7 @@ impl Command {
                 output::write(|stdout| std::io::Write::write_all(stdout, &script))
             }
             Command::Manual { dir } => {
-                clap_mangen::generate_to(Cli::command(), &dir).map_err(|error| {
+                clap_mangen::generate_to(help::for_man(Cli::command()), &dir).map_err(|error| {
                     Failure::new(
                         Exit::Disk,
                         format!("cannot write to {}: {error}", dir.display()),

@@ -17,6 +17,7 @@ mod exit;
 pub mod fuzzing;
 mod habits;
 mod health;
+mod help;
 #[cfg(feature = "http")]
 mod http;
 mod interrupt;
@@ -52,7 +53,8 @@ use output::Format;
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
     let words = habits::own_words();
-    let Cli { general, command } = match Cli::try_parse() {
+    let parsed = Cli::try_parse().map_err(|said| help::in_full(said, Cli::command()));
+    let Cli { general, command } = match parsed {
         Ok(cli) => cli,
         Err(said) if said.use_stderr() => {
             log::raw_line(&refusal(&words, &said));

@@ -63,7 +63,8 @@ flags() {
   help=$("$program" "$@" --help)
   [ $# = 0 ] || echo "$*"
   sed -nE "s/^( {6}|  -., )(--[a-z0-9-]+).*/${*:+$* }\2/p" <<<"$help" | sed -e '/--help$/d' -e '/--version$/d'
-  sed -nE '/^Commands:/,/^$/s/^  ([a-z-]+).*/\1/p' <<<"$help" | while read -r command; do
+  # They stand below `Commands:`, or in groups from `Services:` on.
+  sed -nE -e '/^Commands:/,/^$/s/^  ([a-z-]+).*/\1/p' -e '/^Services:/,/^General:/s/^  ([a-z-]+).*/\1/p' <<<"$help" | while read -r command; do
     [ "$command" = help ] || flags "$@" "$command"
   done
 }

@@ -1,0 +1,124 @@
+//! The layout of `--help` and of the pages for `man`: commands in groups, examples first, shared flags last.
+//!
+//! It is added to the parser only when help is asked for, so no other command line pays for it or depends on it.
+
+mod entry;
+
+use clap::builder::styling::Styles;
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, Command};
+
+use entry::{Entry, GROUPS};
+
+/// The headings of flags that many commands have, in the order in which they follow a command's own.
+const SHARED: [&str; 4] = ["Node", "HTTP", "Connection", GENERAL];
+const GENERAL: &str = "General";
+
+/// The start of each help; `before-help` holds the groups or the examples.
+const HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}";
+
+/// Replaces the parser's plain help for this process's arguments by the full one. Other messages pass.
+pub(crate) fn in_full(said: clap::Error, cli: Command) -> clap::Error {
+    match said.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            for_terminal(cli).try_get_matches().err().unwrap_or(said)
+        }
+        _ => said,
+    }
+}
+
+fn for_terminal(cli: Command) -> Command {
+    let (groups, general) = (groups(&cli), heading(GENERAL));
+    let cli = with_general_flags(cli)
+        .before_help(groups)
+        .help_template(format!("{HEAD}{general}\n{{options}}{{after-help}}"));
+    describe_subcommands(cli, "", |command, entry| {
+        let command = command
+            .before_help(format!("{}\n{}", heading("Examples"), entry.examples()))
+            .help_template(format!("{HEAD}{{all-args}}{{after-help}}"));
+        match entry.details() {
+            details if details.is_empty() => command,
+            details => command.after_long_help(format!("{}\n{details}", heading("Details"))),
+        }
+    })
+}
+
+/// The commands for `clap_mangen`, which knows no templates and prints only the text after the flags.
+pub(crate) fn for_man(cli: Command) -> Command {
+    describe_subcommands(with_general_flags(cli), "", |command, entry| {
+        let (examples, details) = (entry.examples(), entry.details().replace("\n- ", "\n\n- "));
+        command.after_long_help(format!("Examples:\n{examples}\n\n{details}"))
+    })
+}
+
+/// Lists the commands that this build has.
+fn groups(cli: &Command) -> String {
+    let literal = cli.get_styles().get_literal();
+    let groups = GROUPS.map(|(name, file)| {
+        let built = Entry::all_in(file).filter(|entry| cli.find_subcommand(entry.path).is_some());
+        let rows = built.map(|Entry { path, summary, .. }| {
+            format!("  {literal}{path:<15}{literal:#}{summary}")
+        });
+        format!("{}\n{}", heading(name), rows.collect::<Vec<_>>().join("\n"))
+    });
+    groups.join("\n\n") + "\n\n`mqraft COMMAND --help` has examples, flags and details."
+}
+
+fn heading(name: &str) -> String {
+    let style = *Styles::default().get_header();
+    format!("{style}{name}:{style:#}")
+}
+
+/// Gives the flags of all commands a heading. clap's own `--help` and `--version` take none, and would come first.
+fn with_general_flags(cli: Command) -> Command {
+    let flag = |name, short, action| {
+        Arg::new(name)
+            .long(name)
+            .short(short)
+            .action(action)
+            .global(true)
+    };
+    cli.disable_help_flag(true)
+        .disable_version_flag(true)
+        .arg(
+            flag("help", 'h', ArgAction::Help)
+                .help("Prints help: a summary with -h, all details with --help"),
+        )
+        .arg(flag("version", 'V', ArgAction::Version).help("Prints the version"))
+        .mut_args(|flag| flag.help_heading(GENERAL))
+}
+
+fn describe_subcommands(
+    parent: Command,
+    path: &str,
+    describe: fn(Command, &Entry) -> Command,
+) -> Command {
+    parent.mut_subcommands(|command| {
+        let path = format!("{path} {}", command.get_name());
+        match Entry::all().find(|entry| entry.path == path.trim_start()) {
+            Some(entry) => {
+                describe_subcommands(describe(own_flags_first(command), &entry), &path, describe)
+            }
+            None => command,
+        }
+    })
+}
+
+/// clap prints headings in the order of their first flags, and `mut_arg` moves a flag to the end.
+fn own_flags_first(command: Command) -> Command {
+    let below = |heading| {
+        let flags = command.get_arguments();
+        flags.filter(move |flag| flag.get_help_heading() == Some(heading))
+    };
+    let shared: Vec<_> = SHARED
+        .into_iter()
+        .flat_map(below)
+        .map(|flag| flag.get_id().clone())
+        .collect();
+    shared
+        .iter()
+        .fold(command, |command, id| command.mut_arg(id, |flag| flag))
+}
+
+#[cfg(test)]
+mod tests;
