@@ -1,37 +1,10 @@
-//! Every relative link in the documentation leads somewhere, and every file that it names exists.
+//! Every relative link in the documentation leads somewhere, every file that it names exists, and the manual is short.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-/// The Markdown files below `dir`, without those of builds and hidden folders.
-fn pages(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if path.is_dir() && name != "target" && !name.starts_with('.') {
-            found.extend(pages(&path));
-        } else if name.ends_with(".md") {
-            found.push(path);
-        }
-    }
-    found
-}
-
-/// The lines of a page outside its code blocks.
-fn prose(text: &str) -> impl Iterator<Item = &str> {
-    let mut is_code = false;
-    text.lines().filter(move |line| {
-        let is_fence = line.trim_start().starts_with("```");
-        is_code ^= is_fence;
-        !is_code && !is_fence
-    })
-}
+use testkit::page::{self, prose, root};
 
 /// The anchors that GitHub gives the headings of a page.
 fn anchors(text: &str) -> BTreeSet<String> {
@@ -63,10 +36,23 @@ fn files(line: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// The text of all Rust files below `dir`.
+fn sources(dir: &Path) -> String {
+    let paths = fs::read_dir(dir).expect("a folder");
+    let read = |path: PathBuf| match path.extension() {
+        _ if path.is_dir() => sources(&path),
+        Some(extension) if extension == "rs" => fs::read_to_string(path).expect("a source"),
+        _ => String::new(),
+    };
+    paths
+        .map(|entry| read(entry.expect("an entry").path()))
+        .collect()
+}
+
 #[test]
 fn every_link_and_file_in_the_documentation_exists() {
     let mut broken = Vec::new();
-    for page in pages(&root()) {
+    for page in page::all() {
         let text = fs::read_to_string(&page).expect("a page");
         let folder = page.parent().expect("a folder");
         for line in prose(&text) {
@@ -95,6 +81,70 @@ fn every_link_and_file_in_the_documentation_exists() {
     );
 }
 
+/// The README and the pages for users.
+fn manual() -> Vec<PathBuf> {
+    let is_for_users = |page: &PathBuf| {
+        page.starts_with(root().join("docs")) && !page.starts_with(root().join("docs/internals"))
+    };
+    let pages = page::all().into_iter().filter(is_for_users);
+    pages.chain([root().join("README.md")]).collect()
+}
+
+/// Words are counted as by `wc -w`.
+#[test]
+fn the_manual_is_short() {
+    let words = |page| {
+        fs::read_to_string(page)
+            .expect("a page")
+            .split_whitespace()
+            .count()
+    };
+    let (readme, all) = (
+        words(root().join("README.md")),
+        manual().into_iter().map(words).sum::<usize>(),
+    );
+    assert!(readme <= 1_000, "the README has {readme} words");
+    assert!(readme < all && all <= 26_000, "the manual has {all} words");
+}
+
+#[test]
+fn the_readme_links_every_page_of_the_manual() {
+    let readme = fs::read_to_string(root().join("README.md")).expect("a page");
+    let linked: Vec<_> = links(&readme)
+        .chain(["README.md"])
+        .map(|link| root().join(link))
+        .collect();
+    for page in manual() {
+        assert!(linked.contains(&page), "README.md lacks {}", page.display());
+    }
+}
+
+/// Messages and comments name a page, and often a section of it, in quotes after a comma.
+#[test]
+fn every_page_and_section_that_the_code_names_exists() {
+    let sources = sources(&root().join("crates")).replace("\\\"", "\"");
+    let named = [" docs/", "(docs/", "`docs/"]
+        .into_iter()
+        .flat_map(|start| sources.split(start).skip(1));
+    let named = named.filter_map(|rest| rest.lines().next()?.split_once(".md"));
+    let mut sections = 0;
+    for (name, rest) in named.filter(|(name, _)| !name.contains(' ')) {
+        let text = fs::read_to_string(root().join(format!("docs/{name}.md")));
+        let text = text.unwrap_or_else(|error| panic!("the page {name}: {error}"));
+        if let Some((section, _)) = rest
+            .strip_prefix(", \"")
+            .and_then(|rest| rest.split_once('"'))
+        {
+            assert!(
+                text.contains(&format!("# {section}\n")),
+                "the page {name} lacks {section:?}"
+            );
+            sections += 1;
+        }
+    }
+    assert!(sections > 0);
+}
+
 /// A check that finds nothing would pass for ever.
 #[test]
 fn the_checks_see_links_headings_and_files() {
@@ -109,17 +159,6 @@ fn the_checks_see_links_headings_and_files() {
 /// nextest takes a filter that matches nothing, so a renamed test would leave its group unnoticed.
 #[test]
 fn every_test_that_the_nextest_configuration_names_exists() {
-    fn sources(dir: &Path) -> String {
-        let paths = fs::read_dir(dir).expect("a folder");
-        let read = |path: PathBuf| match path.extension() {
-            _ if path.is_dir() => sources(&path),
-            Some(extension) if extension == "rs" => fs::read_to_string(path).expect("a source"),
-            _ => String::new(),
-        };
-        paths
-            .map(|entry| read(entry.expect("an entry").path()))
-            .collect()
-    }
     let sources = sources(&root().join("crates"));
     let config = fs::read_to_string(root().join(".config/nextest.toml")).expect("a configuration");
     let filters = config.split("test(").skip(1);

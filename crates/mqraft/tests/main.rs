@@ -58,6 +58,7 @@ mod status;
 mod terminal;
 mod tiebreaker;
 mod timeout;
+mod tutorial;
 mod two_machines;
 mod watches;
 mod witness;

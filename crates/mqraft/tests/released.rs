@@ -86,3 +86,27 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
         assert_eq!(keys, gateways.recorded_keys());
     }
 }
+
+/// The advice of docs/operations.md, "Upgrade", for keeping the way back open.
+#[test]
+fn the_directories_of_releases_take_frame_version_2_and_refuse_1() {
+    require_mosquitto!();
+    for recorded in RELEASES.map(recording) {
+        let bench = Bench::start();
+        let cluster = fs::read_to_string(recorded.join("cluster.txt")).expect("a name");
+        let (url, key) = (bench.url(), recorded.join("cluster.key"));
+        let flags = format!(
+            "--broker {url} --cluster {cluster} --key-file {}",
+            key.display()
+        );
+        let _nodes = ["a", "b"].map(|id| {
+            restore(&recorded.join(id), &bench.path(id));
+            let node = format!("node --id {id} --data-dir {id} {flags} --frame-version");
+            bench
+                .run(&format!("{node} 1"))
+                .expect_failure(2, "newer than frame version 1");
+            bench.process(&format!("{node} 2"))
+        });
+        bench.run_ok(&format!("put after yes {flags}"));
+    }
+}

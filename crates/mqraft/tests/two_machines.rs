@@ -1,4 +1,4 @@
-//! What the README shows first: two machines, a broker, one line on each that names only the broker and the
+//! A pair with a witness: two machines, a broker, one line on each that names only the broker and the
 //! program. Each machine is a network namespace with a link to the broker.
 
 #![cfg(target_os = "linux")]
