@@ -2,13 +2,26 @@
 // `mqraft get` prints `open` and `42`; JSON tells the types apart.
 
 const { isUtf8 } = require('node:buffer');
+// Not `instanceof`: a function node has classes of its own.
+const {
+  isAnyArrayBuffer,
+  isArrayBufferView,
+  isMap,
+  isPromise,
+  isRegExp,
+  isSet,
+  isUint8Array,
+} = require('node:util/types');
+
+/** What JSON would turn into a plain object, mostly an empty one. */
+const NOT_JSON = [isMap, isSet, isRegExp, isPromise, isAnyArrayBuffer, isArrayBufferView];
 
 /** @type {(this: any, field: string, value: unknown) => unknown} */
 function replace(field, value) {
   const given = this[field];
-  if (given instanceof Uint8Array) return { type: 'Buffer', base64: Buffer.from(given).toString('base64') };
+  if (isUint8Array(given)) return { type: 'Buffer', base64: Buffer.from(given).toString('base64') };
   const isNumber = typeof value === 'number';
-  if ((isNumber && !Number.isFinite(value)) || value instanceof Map || value instanceof Set) {
+  if ((isNumber && !Number.isFinite(value)) || NOT_JSON.some((is) => is(value))) {
     throw new Error(`the payload cannot be stored: JSON has no ${isNumber ? value : value.constructor.name}`);
   }
   return value;
@@ -43,7 +56,7 @@ function parse(text) {
  */
 function encode(payload, asText) {
   if (typeof payload === 'string' && (asText || parse(payload) === payload)) return payload;
-  if (payload instanceof Uint8Array && (asText || !isUtf8(payload))) return payload;
+  if (isUint8Array(payload) && (asText || !isUtf8(payload))) return payload;
   const json = JSON.stringify(payload, replace);
   if (json === undefined) throw new Error('no value: set msg.payload, to null if the key is to be removed');
   return json;
