@@ -75,10 +75,10 @@ impl Engine {
                 (Err(failure), Some(node)) => Err(node.explain(failure).await),
                 (done, _) => done,
             };
-            let done = done.map_err(|failure| match inner.handles.api(on) {
-                Ok(api) => failure.of_silence(api.cluster()),
-                Err(_) => failure,
-            });
+            let done = match inner.handles.get(on) {
+                Some(Handle::Cluster(access, _)) => access.explain(done).await,
+                _ => done,
+            };
             inner.answer(number, done);
         });
         asked.insert(number, (!is_ending).then(|| task.abort_handle()));

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use raft_over_mqtt::{Cluster, Error, ErrorKind};
+use raft_over_mqtt::input::redact;
+use raft_over_mqtt::{Cluster, Error, ErrorKind, Excess};
 use serde::Serialize;
+
+use crate::silence::Silence;
 
 /// A failure as another language tells it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -18,7 +21,7 @@ pub struct Failure {
     pub missing: Vec<String>,
     /// The end of the message. Names of options and functions stand in braces, as JavaScript spells them.
     #[serde(skip)]
-    names: &'static str,
+    names: String,
 }
 
 /// Spells an option or a function of JavaScript in the caller's language: `clusterKey`, or `insecure: true`.
@@ -31,7 +34,7 @@ impl Failure {
             message: message.into(),
             oldest: None,
             missing: Vec::new(),
-            names: "",
+            names: String::new(),
         }
     }
 
@@ -76,25 +79,28 @@ impl Failure {
     }
 
     /// Continues the message with a text that has names of options in braces.
-    pub(crate) fn naming(self, names: &'static str) -> Failure {
-        Failure { names, ..self }
+    pub(crate) fn naming(self, names: &str) -> Failure {
+        Failure {
+            names: names.to_owned(),
+            ..self
+        }
     }
 
     /// Completes the message in the caller's language.
     pub(crate) fn spelled(mut self, spell: Spelling) -> Failure {
-        let parts = std::mem::take(&mut self.names).split(['{', '}']);
-        for (place, part) in parts.enumerate() {
+        let names = std::mem::take(&mut self.names);
+        for (place, part) in names.split(['{', '}']).enumerate() {
             match place % 2 {
                 0 => self.message += part,
                 _ => self.message += &spell(part),
             }
         }
-        self.message = crate::secrets::hide(&self.message);
+        self.message = redact(&self.message).into_owned();
         self
     }
 
     /// Why no answer came, where the node or client knows more than that.
-    pub(crate) fn of_silence(mut self, cluster: &Cluster) -> Failure {
+    pub(crate) async fn of_silence(mut self, cluster: &Cluster, silence: &Silence) -> Failure {
         if self.code != "TIMED_OUT" {
             return self;
         }
@@ -124,8 +130,18 @@ impl Failure {
             (self.code, self.missing) = ("NOT_FORMED", missing);
         } else if let Some(cause) = cause {
             self.message = format!("{waited}: {cause}");
+        } else if let Cluster::Client(client) = cluster
+            && let Some(cause) = silence.cause(client).await
+        {
+            (self.message, self.names) = (format!("{waited}: "), cause);
         }
         self
+    }
+}
+
+impl From<Excess> for Failure {
+    fn from(excess: Excess) -> Failure {
+        Failure::new("TOO_LARGE", excess.to_string())
     }
 }
 
@@ -163,7 +179,8 @@ impl From<Error> for Failure {
             Error::Insecure { broker } => {
                 failure.message =
                     format!("insecure mode is for a broker on this machine, and {broker} is not: ");
-                failure.names = "make a key with {generateKey}() and give it to every node";
+                failure.names =
+                    "make a key with {generateKey}() and give it to every node".to_owned();
             }
             _ => {}
         }

@@ -12,11 +12,26 @@ use crate::failure::Failure;
 use crate::lock;
 use crate::node::Node;
 use crate::session::Session;
+use crate::silence::Silence;
 
 /// The way to a cluster through a node or a client, and its end.
 pub(crate) struct Access {
     api: Arc<JsonApi>,
     closing: Closing,
+    silence: Silence,
+}
+
+impl Access {
+    /// Adds the cause to the outcome of a request that got no answer.
+    pub(crate) async fn explain<T>(&self, done: Result<T, Failure>) -> Result<T, Failure> {
+        match done {
+            Ok(answer) => {
+                self.silence.on_answer();
+                Ok(answer)
+            }
+            Err(failure) => Err(failure.of_silence(self.api.cluster(), &self.silence).await),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -36,6 +51,7 @@ impl Handle {
         let access = Access {
             api: Arc::new(JsonApi::new(cluster)),
             closing: Closing::default(),
+            silence: Silence::default(),
         };
         Handle::Cluster(Arc::new(access), node.map(Arc::new))
     }

@@ -28,6 +28,7 @@ mod runtime;
 mod secrets;
 mod session;
 pub mod signals;
+mod silence;
 mod subscriptions;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mqtt::Qos;
 use raft_over_mqtt::{
-    Client, Contender, Data, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, WriteAccess,
-    Written,
+    Client, Contender, Data, Excess, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, Value,
+    Write, WriteAccess, Written,
 };
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
@@ -40,6 +40,7 @@ pub(crate) async fn carry_out(
     handles: &Handles,
     heart: &Arc<Heart>,
 ) -> Result<Done, Failure> {
+    check_size(&operation)?;
     let kv = || {
         let kv = handles.api(on)?.cluster().kv();
         Ok::<Kv, Failure>(match timeout {
@@ -136,6 +137,7 @@ pub(crate) async fn carry_out(
         }
         Operation::Transact { transaction } => {
             let transaction = transaction.read().map_err(|why| Failure::option(&why))?;
+            transaction.check_size()?;
             kv()?.transact(transaction).await?.into()
         }
         Operation::Watch {
@@ -368,5 +370,34 @@ fn qos(level: u8) -> Qos {
     match level {
         0 => Qos::AtMostOnce,
         _ => Qos::AtLeastOnce,
+    }
+}
+
+/// Names the limit that a key or a value has passed. The library's error lists all limits.
+fn check_size(operation: &Operation) -> Result<(), Excess> {
+    let optional = |data: &Option<Data>| data.clone().map(|data| Value(data.0));
+    match operation {
+        Operation::Put { key, value, .. } => {
+            Write::put(key.0.clone(), value.0.clone()).check_size()
+        }
+        Operation::Swap {
+            key,
+            expected,
+            value,
+        } => {
+            let swap = Write::CompareAndSwap {
+                key: key.0.clone(),
+                expected: optional(expected),
+                value: optional(value),
+            };
+            swap.check_size()
+        }
+        Operation::Delete { key } | Operation::Add { key, .. } | Operation::Get { key } => {
+            KeyRange::Key(key.0.clone()).check_size()
+        }
+        Operation::List { range } | Operation::Watch { range, .. } => {
+            KeyRange::from(range.clone()).check_size()
+        }
+        _ => Ok(()),
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
+use raft_over_mqtt::input::redact;
 use raft_over_mqtt::{Error, HandOver, KeyFile, KeyRing, Mqtt, NodeBuilder, RaftNode, WriteAccess};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
@@ -142,7 +143,7 @@ impl Options {
             let why = secrets::without_value(&error.inner().to_string());
             match error.path().to_string() {
                 path if path == "." || why.contains(&format!("`{path}`")) => de::Error::custom(why),
-                path => de::Error::custom(format!("`{}`: {why}", secrets::hide(&path))),
+                path => de::Error::custom(format!("`{}`: {why}", redact(&path))),
             }
         })
     }
@@ -270,9 +271,9 @@ impl Options {
             node = node.witness();
         }
         let node = node.keys(self.keys()?);
-        match self.data_dir {
-            Some(_) => Ok(node),
-            None => Err(Failure::option("a node needs a ")
+        match &self.data_dir {
+            Some(dir) if !dir.as_os_str().is_empty() => Ok(node),
+            _ => Err(Failure::option("a node needs a ")
                 .naming("`{dataDir}`: its votes and its log must outlive the process")),
         }
     }

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use raft_over_mqtt::input::redact;
+
 const CLUSTER_KEY: &str = "mqraft-key-";
 const PEM: &str = "-----BEGIN ";
 
@@ -33,25 +35,6 @@ fn secret_begins(text: &str) -> Option<usize> {
     key.into_iter().chain(text.find(PEM)).min()
 }
 
-/// The message without the cluster keys and PEM sections in it.
-pub(crate) fn hide(message: &str) -> String {
-    let (mut hidden, mut rest) = (String::new(), message);
-    while let Some(at) = secret_begins(rest) {
-        let (before, secret) = rest.split_at(at);
-        let length = match secret.starts_with(PEM) {
-            true => secret.rfind("-----END ").and_then(|end| {
-                let label = end + "-----END ".len();
-                Some(label + secret[label..].find("-----")? + "-----".len())
-            }),
-            false => secret.find(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | ':')),
-        };
-        hidden += before;
-        hidden += "(hidden)";
-        rest = &secret[length.unwrap_or(secret.len())..];
-    }
-    hidden + rest
-}
-
 /// What `serde` says of a value that does not fit, without that value.
 pub(crate) fn without_value(message: &str) -> String {
     // The errors of Node.js begin with their status.
@@ -59,7 +42,7 @@ pub(crate) fn without_value(message: &str) -> String {
     let found = ["invalid type: ", "invalid value: "].map(|start| message.strip_prefix(start));
     let found = found.into_iter().flatten().next();
     let Some((found, expected)) = found.and_then(|rest| rest.rsplit_once(", expected ")) else {
-        return hide(message);
+        return redact(message).into_owned();
     };
     let kind = found.split(['`', '"']).next().unwrap_or_default().trim();
     let kind = match kind {
@@ -84,27 +67,6 @@ pub(crate) fn without_value(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn keys_are_hidden_and_the_rest_is_kept() {
-        for (message, hidden) in [
-            (
-                r#"node id "mqraft-key-1:00ff": too long"#,
-                r#"node id "(hidden)": too long"#,
-            ),
-            (
-                "a -----BEGIN KEY-----\nAAAA\n-----END KEY----- b",
-                "a (hidden) b",
-            ),
-            ("a -----BEGIN KEY-----\nAAAA", "a (hidden)"),
-            (
-                "it begins with `mqraft-key-1:`",
-                "it begins with `mqraft-key-1:`",
-            ),
-        ] {
-            assert_eq!(hide(message), hidden);
-        }
-    }
 
     #[test]
     fn content_is_told_from_the_name_of_a_file() {

@@ -64,6 +64,32 @@ function checkSignal(signal) {
   throw wrong(`\`signal\` must be an AbortSignal, not ${kindOf(signal)}${hint}`);
 }
 
+/**
+ * Refuses a list in place of an object: the native part would read it by the order of the fields.
+ * @param {unknown} value
+ * @param {string} name
+ */
+function checkNoList(value, name) {
+  if (Array.isArray(value)) throw wrong(`${name} must be an object, not an Array`);
+}
+
+/** @type {(request: unknown) => string} Refuses the numbers that JSON has not: `Infinity` would become `null`. */
+function jsonOf(request) {
+  checkData(request, 'request');
+  return JSON.stringify(request, (name, value) => {
+    const isLost = typeof value === 'bigint' || (typeof value === 'number' && !Number.isFinite(value));
+    if (isLost) throw wrong(`\`${name}\` cannot be infinite or a bigint in a JSON request`);
+    return value;
+  });
+}
+
+/** @param {unknown} second What follows the options of a node or a client. */
+function checkOnlyOptions(second) {
+  if (tagOf(second) === 'Object' || typeof second === 'function') {
+    throw wrong('all options go into the first argument, and the result is a promise: there is no second argument');
+  }
+}
+
 /** @param {unknown} work */
 function checkWork(work) {
   if (typeof work !== 'function') throw wrong(`the work must be a function, not ${kindOf(work)}`);
@@ -86,6 +112,7 @@ const isPem = (value) =>
  */
 function clusterOptions(given) {
   const { cert, passphrase, ...options } = optionsOf(given);
+  checkNoList(options.handOver, '`handOver`');
   if (cert !== undefined && options.certificate !== undefined) throw wrong('give only one of `cert` and `certificate`');
   if (cert !== undefined) options.certificate = cert;
   for (const name of ['ca', 'certificate', 'key']) {
@@ -106,4 +133,17 @@ function decrypted(key, passphrase) {
   }
 }
 
-module.exports = { checkData, checkEncoding, checkSignal, checkWork, clusterOptions, isPem, kindOf, known, optionsOf };
+module.exports = {
+  checkData,
+  checkEncoding,
+  checkNoList,
+  checkOnlyOptions,
+  checkSignal,
+  checkWork,
+  clusterOptions,
+  isPem,
+  jsonOf,
+  kindOf,
+  known,
+  optionsOf,
+};

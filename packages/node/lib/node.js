@@ -1,4 +1,12 @@
-const { checkEncoding, checkSignal, checkWork, clusterOptions, known, optionsOf } = require('./arguments.js');
+const {
+  checkEncoding,
+  checkOnlyOptions,
+  checkSignal,
+  checkWork,
+  clusterOptions,
+  known,
+  optionsOf,
+} = require('./arguments.js');
 const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
 const { RaftError } = require('./errors.js');
 const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
@@ -26,8 +34,9 @@ class RaftNode extends State {
     return require('./classic.js').ClassicNode.of(client, id);
   }
 
-  static async start(options) {
+  static async start(options, second) {
     const node = new RaftNode(options);
+    checkOnlyOptions(second);
     await node.start();
     return node;
   }
@@ -192,8 +201,9 @@ class RaftClient extends State {
     begin(this);
   }
 
-  static async connect(given) {
+  static async connect(given, second) {
     const { signal, ...options } = clusterOptions(given);
+    checkOnlyOptions(second);
     checkSignal(signal);
     const unused = NODE_OPTIONS.filter((name) => options[name] !== undefined);
     if (unused.length > 0) {

@@ -2,7 +2,7 @@
 
 const { EventEmitter } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { checkData, checkEncoding, checkWork, kindOf, known } = require('./arguments.js');
+const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
 const { ask, claims, native } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
 
@@ -237,6 +237,7 @@ class State extends EventEmitter {
   }
 
   async txn(transaction, options) {
+    checkNoList(transaction, 'a transaction');
     return this._ask({ op: 'transact', transaction: withoutUndefined(transaction) }, options, ['timeout']);
   }
 
@@ -304,8 +305,7 @@ class State extends EventEmitter {
 
   /** Any request of docs/mqtt-api.md but `watch`. */
   async request(request, options) {
-    checkData(request, 'request');
-    return JSON.parse(await this._ask({ op: 'json', request: JSON.stringify(request) }, options));
+    return JSON.parse(await this._ask({ op: 'json', request: jsonOf(request) }, options));
   }
 
   async transfer(to, options) {

@@ -56,6 +56,13 @@ test('no error repeats a secret', async () => {
     [{ username: 'a', password: 47114711 }, /`password`: expected a string/],
     [{ insecure: clusterKey }, /`insecure`: expected a boolean/],
     [{ id: clusterKey }, /hidden/],
+    [{ id: String(key) }, /hidden/],
+    [{ id: String(key).slice(0, -30) }, /hidden/],
+    [{ id: lines.join('') }, /hidden/],
+    ...['id', 'cluster', 'tiebreaker', 'mqttVersion'].map((name) => [
+      { [name]: 'mqtt://a:47114711@127.0.0.1' },
+      /hidden/,
+    ]),
   ];
   for (const [wrong, message] of starts) await assert.rejects(RaftNode.start({ ...good, ...wrong }), keeps(message));
   const manager = new MQTTClient().certificateManager;

@@ -301,6 +301,13 @@ test('an argument of the wrong kind is refused, and nothing is done', async () =
     [() => a.whileLeader(Promise.resolve()), /must be a function, not a Promise/],
     [() => a.whileElected('x', () => {}), /must be a function, not undefined/],
     [async () => (await a.candidate('x', 'a')).setUnfit(false), /`setFit\(\)`/],
+    [() => a.txn([[], [{ put: 'x', value: 'z' }]]), /must be an object, not an Array/],
+    [() => a.request({ op: 'cas', key: 'x', expected: 'y', value: 1 / 0 }), /`value` cannot be infinite/],
+    [() => a.request({ op: 'revoke', lease: 5n }), /`lease` cannot be .* a bigint/],
+    [() => RaftClient.connect(cluster, { cluster: 'other' }), /no second argument/],
+    [() => RaftNode.start(cluster, () => {}), /no second argument/],
+    [() => RaftNode.start({ ...cluster, handOver: [1, 2, 3] }), /`handOver` must be an object/],
+    [() => RaftNode.start({ ...cluster, id: 'x', dataDir: '' }), /needs a `dataDir`/],
     [() => RaftNode.start(broker.url), /must be an object, not a string/],
     [() => RaftNode.start({ ...cluster, tags: new Map() }), /`tags` cannot be a Map/],
     [() => RaftNode.start({ ...cluster, voters: 'a,b' }), /`voters`: expected a list, not text/],
@@ -310,6 +317,32 @@ test('an argument of the wrong kind is refused, and nothing is done', async () =
   await a.put('x', 'y', { ttl: undefined, lease: undefined, timeout: undefined, signal: undefined });
   assert.equal(await a.get('x', { encoding: 'utf8', timeout: undefined }), 'y');
   await (await a.lock('x', { timeout: undefined })).release();
+});
+
+test('the limit that was passed is named', async () => {
+  const [a] = nodes;
+  const value = 'x'.repeat(60_000);
+  for (const [call, message] of [
+    [() => a.get(value), /a key has 60000 bytes, and may have at most 1024/],
+    [() => a.list({ prefix: value }), /a key has 60000 bytes/],
+    [() => a.put('x', value + value), /a value has 120000 bytes, and may have at most 65536/],
+    [() => a.cas('x', value, value), /the expected value with the new one has 120000 bytes/],
+    [() => a.txn({ else: ['x', 'y'].map((put) => ({ put, value })) }), /a transaction has 12\d+ bytes.* 98304/],
+  ]) {
+    await assert.rejects(call(), { code: 'TOO_LARGE', message });
+  }
+});
+
+test('a client is told of a forgotten cluster name and of a wrong cluster key', async () => {
+  for (const [wrong, cause] of [
+    [{ cluster: undefined }, /no node of the cluster default; .*`cluster` plant-a/],
+    [{ clusterKey: generateKey() }, /another cluster key .*: give `clusterKeyFile`/],
+  ]) {
+    const client = await RaftClient.connect({ ...cluster, ...wrong });
+    const isNamed = ({ code, message }) => code === 'TIMED_OUT' && cause.test(message);
+    const ask = () => client.get('x', { timeout: 200 }).then(() => false, isNamed);
+    await until(`an error says ${cause}`, ask).finally(() => client.close());
+  }
 });
 
 test('a package for import, too', async () => {

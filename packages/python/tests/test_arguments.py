@@ -30,6 +30,7 @@ def options(cluster, tmp_path):
         ({"failover": "5"}, "`failover` is a number of seconds, not a str"),
         ({"keep_alive": True}, "not a bool"),
         ({"hand_over": {"hold": datetime.timedelta(1)}}, "`hold` is a number of seconds"),
+        ({"hand_over": [1, 2, 3]}, "`hand_over` is a bool or a dict"),
         ({"log": True}, "`log` is a function"),
         ({"on_leader": coroutine}, "`on_leader` cannot be an `async def`"),
     ],
@@ -45,6 +46,10 @@ def test_an_argument_of_the_wrong_kind_is_refused(options):
             lambda: node.lock("a", ttl=True),
             lambda: node.get("a", timeout="5"),
             lambda: node.add("a", True),
+            lambda: node.txn(conditions={}),
+            lambda: node.txn(then=None),
+            lambda: node.request("get"),
+            lambda: node.request({"op": "get", "key": b"a"}),
             lambda: node.watch("a", since=1, current=True),
             lambda: node.while_leader(coroutine),
             lambda: node.while_elected("a", "x", None),
@@ -70,6 +75,7 @@ def test_no_error_repeats_a_secret(options):
         ({**tls, "key": KEY}, "the given PEM text holds no PEM certificate"),
         ({**tls, "key": KEY.encode()}, "the given PEM text holds no PEM certificate"),
         ({"cluster_key": None, "cluster_key_file": cluster_key}, "give the key itself as `cluster_key`"),
+        ({"id": "mqtt://a:47114711@127.0.0.1"}, "hidden"),
         ({"username": "a", "password": 47114711}, "`password`: expected a string"),
     ]:
         with pytest.raises((FileError, OptionError), match=message) as raised:

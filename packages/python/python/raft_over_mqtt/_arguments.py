@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import inspect
+import json
+from collections.abc import Iterable, Mapping
 from typing import SupportsFloat
 
 from .errors import OptionError
@@ -28,3 +30,20 @@ def check_plain_function(call: object, name: str) -> None:
     check_callable(call, name)
     if inspect.iscoroutinefunction(call):
         raise OptionError(f"`{name}` cannot be an `async def` in raft_over_mqtt.sync: import from raft_over_mqtt")
+
+
+def steps(given: object, name: str) -> list[object]:
+    """The conditions or actions of a transaction. `list` alone would take the keys of a single one."""
+    if isinstance(given, str | bytes | Mapping) or not isinstance(given, Iterable):
+        raise OptionError(f"`{name}` is a list of dicts, not a {type(given).__name__}")
+    return list(given)
+
+
+def json_of(request: object) -> str:
+    """A request as JSON."""
+    if not isinstance(request, Mapping):
+        raise OptionError(f"a request is a dict, not a {type(request).__name__}")
+    try:
+        return json.dumps(dict(request), allow_nan=False)
+    except (TypeError, ValueError) as error:
+        raise OptionError(f"a request holds only what JSON has: {error}") from None

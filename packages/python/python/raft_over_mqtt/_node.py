@@ -13,7 +13,7 @@ from typing import Any, TypedDict, TypeVar
 from ._arguments import check_callable, milliseconds
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
 from ._state import Claim, Claiming, State, while_held
-from .errors import RaftError, error_of
+from .errors import OptionError, RaftError, error_of
 
 T = TypeVar("T")
 
@@ -74,6 +74,8 @@ def _options(given: Mapping[str, object]) -> dict[str, object]:
 
 
 def _option(name: str, value: object) -> object:
+    if name == "hand_over" and isinstance(value, list | tuple):
+        raise OptionError(f"`hand_over` is a bool or a dict, not a {type(value).__name__}")
     if name == "stall_timeout" and isinstance(value, bool):
         return value
     if name in (*_TIMES, "hold", "tenure"):

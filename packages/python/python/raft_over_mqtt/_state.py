@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._arguments import check_callable, milliseconds
+from ._arguments import check_callable, json_of, milliseconds, steps
 from ._bridge import Asked, Bridge, hiding_nothing
 from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
 
@@ -391,7 +391,11 @@ class State:
         A condition is `{"key": "door", "value": "open"}` or `{"key": "door", "absent": True}`, an action
         `{"put": "door", "value": "shut"}`, `{"add": "count", "delta": 1}`, `{"get": "door"}` or `{"delete": "door"}`.
         """
-        transaction = {"if": list(conditions), "then": list(then), "else": list(otherwise)}
+        transaction = {
+            "if": steps(conditions, "conditions"),
+            "then": steps(then, "then"),
+            "else": steps(otherwise, "otherwise"),
+        }
         done = await self._ask("transact", transaction=transaction, timeout=milliseconds(timeout))
         read = [
             [Entry(**entry) for entry in result] if isinstance(result, list) else result for result in done["results"]
@@ -522,7 +526,7 @@ class State:
 
     async def request(self, request: Mapping[str, Any]) -> dict[str, Any]:
         """Make any JSON request of docs/mqtt-api.md but `watch`. An answer with `error` is raised."""
-        answer: dict[str, Any] = json.loads(await self._ask("json", request=json.dumps(dict(request))))
+        answer: dict[str, Any] = json.loads(await self._ask("json", request=json_of(request)))
         return answer
 
     async def transfer(self, to: str | None = None) -> str:
