@@ -41,6 +41,10 @@ fn a_wrong_cluster_prefix_or_key_is_named() {
     }
     let run = bench.process(&format!("run {broker} --cluster-key-file right -- true"));
     run.expect_log("use --cluster plant-a");
+    let watch = bench.process(&format!("leader --watch {broker} --cluster-key-file right"));
+    watch.expect_log("use --cluster plant-a");
+    let joiner = bench.launch_node("c", "--join");
+    joiner.expect_log("give this node its --cluster");
 
     keyed.expect_exit_on(rustix::process::Signal::TERM, 0);
     ask(&format!("leader {right}"))
@@ -68,6 +72,8 @@ fn habits_of_other_programs_and_pasted_text_get_a_tip() {
         ("put a –insecure", "type --insecure"),
         ("status --cluster\u{a0}a", "space (U+00A0)"),
         ("status --insecure\r", "Unix line ends"),
+        ("status --config “a.toml”", "typographic quote"),
+        ("status --config=~/a.toml", "write the home directory out"),
         ("status …", "your own flags"),
         (
             "status --insecure --broker mqtt://ann:50%off@127.0.0.1",

@@ -104,3 +104,18 @@ fn certificates_and_key_may_be_given_as_pem_text() {
     ]);
     Answer::of(command, &bench).expect_exit(0);
 }
+
+#[test]
+fn git_and_docker_ignore_the_file_with_the_cluster_key_of_compose() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for (file, rule) in [
+        (".gitignore", ".env"),
+        ("contrib/docker/Dockerfile.dockerignore", "**/.env"),
+    ] {
+        let rules = read_to_string(root.join(file)).expect("a file");
+        assert!(
+            rules.lines().any(|line| line == rule),
+            "{file} lacks {rule}"
+        );
+    }
+}

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use serde_json::{Value, json};
 use testkit::terminal::in_terminal;
@@ -212,4 +213,27 @@ fn init_asks_a_pair_and_tells_the_next_machine() {
         written.assert_contains(&format!("\n{setting}\n"));
         asking.stdout().assert_contains(flag);
     }
+}
+
+#[test]
+fn init_refuses_the_placeholder_for_a_fence_command() {
+    let bench = Bench::without_broker();
+    let init = "init --id b --data-dir data --dir etc --broker mqtt://127.0.0.1:1";
+    bench
+        .run(&format!(
+            "{init} --fence COMMAND-THAT-SWITCHES-THE-FIRST-MACHINE-OFF"
+        ))
+        .expect_failure(2, "replace COMMAND-THAT");
+    assert!(!bench.path("etc").exists());
+}
+
+#[test]
+fn init_keeps_a_password_in_the_fence_command_from_other_users() {
+    let bench = Bench::without_broker();
+    let mut init =
+        bench.command("init --id b --data-dir data --dir etc --broker mqtt://127.0.0.1:1");
+    init.args(["--fence", "plug http://ann:sesame@127.0.0.1"]);
+    testkit::Answer::of(init, &bench).expect_exit(0);
+    let file = fs::metadata(bench.path("etc/mqraft.toml")).expect("a file");
+    assert_eq!(file.mode() & 0o077, 0);
 }

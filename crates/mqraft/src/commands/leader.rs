@@ -50,6 +50,12 @@ async fn watch(client: &Client, format: Format) -> Result<(), Failure> {
             && shown.as_ref() != Some(&line)
         {
             output::line(&line)?;
+            if shown.is_none()
+                && statuses.is_empty()
+                && let Some(cause) = client.survey().await.cause()
+            {
+                tracing::error!("no node answers: {cause}");
+            }
             shown = Some(line);
         }
         client.leader_changed(WATCH_INTERVAL).await?;
@@ -103,7 +109,7 @@ impl IsLeader {
             let wait = client.status_wait(client.timeout().left().min(NODE_WAIT));
             let status = client.status_of(&node, wait).await?;
             let Some(status) = status else {
-                let mut failure = Failure::usage(format!("no answer from {node} in {wait:?}"));
+                let mut failure = Failure::usage(format!("no answer from {node} in {wait:.1?}"));
                 if let Some(cause) = client.survey().await.cause() {
                     failure.explain(&cause);
                 }

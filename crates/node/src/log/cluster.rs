@@ -333,7 +333,7 @@ impl ClusterLog {
             }
             Event::Waiting { missing } if missing.is_empty() => {
                 let message = format!(
-                    "cluster {} is not formed yet, and this node forms none: start a node with --auto and without --join, or all voters with --voters",
+                    "cluster {} is not formed yet, and this node forms none: start a node with --auto and without --join, or all voters with --voters. If the cluster runs already, give this node its --cluster and --prefix: `mqraft status` names them",
                     self.cluster
                 );
                 self.say("waiting", now, Level::WARN, &message, Fields::default());

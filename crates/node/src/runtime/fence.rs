@@ -107,7 +107,10 @@ fn wait(shell: &mut Child, timeout: Duration) -> Outcome {
         }
     };
     match output.recv_timeout(LAST_OUTPUT) {
-        Ok(line) if !line.is_empty() => Err(format!("{end}: {}", short_line(&line, LOGGED))),
+        Ok(line) if !line.is_empty() => Err(format!(
+            "{end}: {}",
+            short_line(&mqtt::input::redact(&line), LOGGED)
+        )),
         _ => Err(end),
     }
 }
@@ -139,6 +142,19 @@ fn last_line(pipe: Option<impl Read + Send + 'static>) -> mpsc::Receiver<String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_in_the_output_is_hidden() {
+        let outcome = run(
+            "echo no answer from http://ann:sesame@plug; exit 1",
+            "a",
+            TIMEOUT,
+        );
+        assert_eq!(
+            outcome.unwrap_err(),
+            "exit code 1: no answer from http://ann:<hidden>@plug"
+        );
+    }
 
     #[test]
     fn only_exit_code_0_confirms() {

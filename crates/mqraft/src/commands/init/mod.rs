@@ -83,6 +83,7 @@ fn write_all(
         section.complete(ask)?;
         pair::complete(&mut layer)?;
     }
+    pair::check(&layer)?;
     // The configuration names files, and other users may read it.
     if [&layer.ca, &layer.cert, &layer.key]
         .into_iter()
@@ -111,7 +112,7 @@ fn write_all(
         || layer.username.is_some()
         || layer.password_file.is_some()
         || layer.cert.is_some();
-    let mode = if has_secret {
+    let mode = if has_secret || layer.fence.as_deref().is_some_and(holds_secret) {
         secret_file::SECRET
     } else {
         0o644

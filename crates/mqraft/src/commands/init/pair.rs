@@ -11,6 +11,19 @@ With only two machines, what decides which goes on when the other fails?
   none    there will be a third machine or a witness, which is the safest
 Tiebreaker (Enter for none)";
 
+/// Stands for the fence command in the line for the next machine.
+const PLACEHOLDER: &str = "COMMAND-THAT-SWITCHES-THE-FIRST-MACHINE-OFF";
+
+/// Refuses a line that was pasted with its placeholder, which would show only when the other machine fails.
+pub(super) fn check(layer: &Layer) -> Result<(), Failure> {
+    match layer.fence.as_deref() {
+        Some(PLACEHOLDER) => Err(Failure::usage(format!(
+            "--fence: replace {PLACEHOLDER} by the command that switches the other machine off: docs/pair.md"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Asks unless the flags answer it, or name more than two voters.
 pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
     let voters = layer
@@ -39,6 +52,6 @@ pub(super) fn fence_for_next(layer: &Layer) -> Option<String> {
     let command = layer.fence.as_ref()?;
     Some(match command.contains("MQRAFT_PEER") {
         true => command.clone(),
-        false => "COMMAND-THAT-SWITCHES-THE-FIRST-MACHINE-OFF".to_owned(),
+        false => PLACEHOLDER.to_owned(),
     })
 }
