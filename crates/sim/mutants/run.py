@@ -6,8 +6,9 @@
     run.py --all              every killer on every mutant: what would have noticed by itself?
     run.py --check            only whether each patch is complete and still applies; takes a second
 
-The mutants are of the last commit: a clone of it below the target directory is patched, built
-incrementally and patched back. Five kinds of killers are tried in this order:
+The mutants are of the last commit: a clone of it below the target directory is built once with all
+that can share a build (schemata.py), and once for each of the others. The killer that REPORT names
+is tried first, and then five kinds in this order:
 
     scripts      golden scripts, hostile peers and the tests of the crates that could notice
     stress       the seeded storm of crates/raft/tests/cluster/stress.rs
@@ -15,26 +16,34 @@ incrementally and patched back. Five kinds of killers are tried in this order:
     plant        its machines with programs, power cuts, new disks and old images: likewise
     simulation   a bounded campaign of crates/sim, which has its own brokers and sessions: not for crates/mqtt
 
-Before the mutants, the killers that they need are tried on the tree as it is: one that fails there
-tells nothing. The exit code is 0 if every mutant applies, builds and is killed.
+A killer counts only if the same command passes with no mutant switched on.
+The exit code is 0 if every mutant applies, builds and is killed.
 """
 
 import argparse
+import functools
 import json
 import os
 import re
+import resource
+import shutil
+import signal
 import subprocess
 import sys
 import time
 from pathlib import Path
 
+import schemata
+
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
+REPORT = ROOT / "docs/internals/bench/mutants.txt"
 FIELDS = ["Name", "Area", "Bug", "Breaks", "Killed by"]
 KINDS = ["scripts", "stress", "sites", "plant", "simulation"]
 
-# What takes ten times as long as it should has been made to go round in circles.
-LIMITS = {"scripts": 120, "stress": 300, "sites": 900, "plant": 900, "simulation": 900}
+# Seconds of processor time after which a killer has been made to go round in circles: one test, or anything else.
+SHORT, LONG = 60, 1800
+MEMORY = 8 << 30
 
 PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
@@ -55,6 +64,8 @@ class Mutant:
                 self.fields[field] += " " + line.strip()
         self.files = re.findall(r"^\+\+\+ b/(\S+)", text, re.M)
         self.name = self.fields.get("Name", path.stem)
+        reported = re.search(rf"^{re.escape(self.name)} +(.*?)(?:  |$)", REPORT.read_text(), re.M)
+        self.last_killer = reported[1] if reported else ""
 
     def complaint(self):
         """What is wrong with the file itself, if anything."""
@@ -82,7 +93,7 @@ def git(*words, tree=ROOT, check=True):
     )
 
 
-# A mutant is built again and again, and mostly killed by its first tests.
+# Most mutants are killed by their first test, so building takes longest.
 QUICKLY_BUILT = ["--config=profile.release.opt-level=1"] + [
     f"--config=profile.release.package.{crate}.codegen-units=256"
     for crate in ("mqraft-raft", "mqraft-replica", "mqraft-mqtt", "raft-over-mqtt")
@@ -102,17 +113,47 @@ class Scratch:
             git("clone", "--quiet", "--no-checkout", ROOT, self.tree)
         git("fetch", "--quiet", ROOT, "HEAD", tree=self.tree)
         git("checkout", "--quiet", "--force", "--detach", self.commit, tree=self.tree)
+        self.shared = {}  # The sources with all mutants that can be switched on.
+        self.switched = set()
+        self.kept = {}  # The executables of the shared sources, by cargo's words.
+        self.mutant = None
 
     def clean(self):
         git("checkout", "--quiet", "--", ".", tree=self.tree)
 
-    def apply(self, mutant):
-        self.clean()
-        applied = git("apply", mutant.path, tree=self.tree, check=False)
-        return None if applied.returncode == 0 else first_line(applied.stderr)
+    def share(self, mutants):
+        """Merges the mutants that can share a build."""
+        sources = {file: (self.tree / file).read_text() for mutant in mutants for file in mutant.files}
+        for mutant in mutants:
+            git("apply", mutant.path, tree=self.tree)
+            mutant.sources = {file: (self.tree / file).read_text() for file in mutant.files}
+            self.clean()
+            if all(schemata.can_switch(sources[file], text) for file, text in mutant.sources.items()):
+                self.switched.add(mutant)
+        for file, source in sources.items():
+            patched = {it.name: it.sources[file] for it in mutants if it in self.switched and file in it.files}
+            self.shared[file] = schemata.merge(source, patched)
+        for crate in ("raft", "replica", "store", "mqtt"):
+            root = f"crates/{crate}/src/lib.rs"
+            self.shared.setdefault(root, (self.tree / root).read_text())
 
     def cargo(self, *words):
+        """The executables of the current mutant, by target."""
+        if words not in self.kept:
+            self.kept[words] = {
+                target: (shutil.copy(path, f"{path}-shared"), folder)
+                for target, (path, folder) in self.compile(self.shared, words).items()
+            }
+        shared = self.kept[words]
+        own = shared if self.mutant in self.switched else self.compile(self.shared | self.mutant.sources, words)
+        return {target: Executable(*own[target], self.mutant.name, shared[target][0]) for target in own}
+
+    def compile(self, sources, words):
         """Builds; returns the executables by target, or what the compiler said."""
+        for file, text in sources.items():
+            text += schemata.SWITCH if file.endswith("/lib.rs") else ""
+            if (self.tree / file).read_text() != text:
+                (self.tree / file).write_text(text)
         environment = {
             **os.environ,
             "CARGO_TARGET_DIR": str(self.build),
@@ -131,7 +172,7 @@ class Scratch:
                 executables[target] = (message["executable"], Path(message["manifest_path"]).parent)
             elif message["reason"] == "compiler-message" and not error:
                 if message["message"]["level"] == "error":
-                    error = first_line(message["message"]["rendered"])
+                    error = " ".join(message["message"]["rendered"].splitlines()[:2])
         if done.returncode != 0:
             raise DoesNotBuild(error or first_line(done.stderr))
         return executables
@@ -146,21 +187,43 @@ def first_line(text):
     return lines[0] if lines else "without a word"
 
 
-def run(executable, words, limit, **environment):
+class Executable:
+    """A program with one mutant, and the same program without it."""
+
+    def __init__(self, path, folder, mutant, unmutated):
+        self.path, self.folder, self.mutant, self.unmutated = path, folder, mutant, unmutated
+
+    def run(self, words, limit, **environment):
+        return run(self.path, self.folder, tuple(words), limit, **environment, **{schemata.VARIABLE: self.mutant})
+
+    def must_pass_unmutated(self, words, limit, **environment):
+        """Returns the output. Half of the time has to be enough."""
+        status, output = run_once(self.unmutated, self.folder, tuple(words), limit // 2, **environment)
+        if status != 0:
+            sys.exit(f"without any mutant, {self.unmutated} {' '.join(words)} fails:\n{output[-2000:]}")
+        return output
+
+
+def run(path, folder, words, limit, **environment):
     """Runs to the end or to the limit; None as exit code says that it had to be stopped."""
-    path, folder = executable
-    try:
-        done = subprocess.run(
-            [path, *words],
-            cwd=folder,
-            env={**os.environ, "RUST_BACKTRACE": "0", **environment},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            timeout=limit,
-        )
-        return done.returncode, done.stdout.decode(errors="replace")
-    except subprocess.TimeoutExpired as stopped:
-        return None, (stopped.stdout or b"").decode(errors="replace")
+
+    def set_limits():
+        resource.setrlimit(resource.RLIMIT_CPU, (limit, limit))
+        resource.setrlimit(resource.RLIMIT_DATA, (MEMORY, MEMORY))
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+    done = subprocess.run(
+        [path, *words],
+        cwd=folder,
+        env={**os.environ, "RUST_BACKTRACE": "0", **environment},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        preexec_fn=set_limits,
+    )
+    return None if done.returncode == -signal.SIGKILL else done.returncode, done.stdout.decode(errors="replace")
+
+
+run_once = functools.cache(run)
 
 
 def first_panic(output):
@@ -182,44 +245,48 @@ def some(names):
 
 
 def scripts(scratch, files, options):
-    of = lambda crate: any(file.startswith(f"crates/{crate}/") for file in files)
-    if of("raft"):
-        built = scratch.cargo("test", "--no-run", "-p", "mqraft-raft", "--lib", "--test", "cluster")
-        verdict = tests(built["cluster"], "raft", ["--skip", "stress::", "--nocapture"])
-        verdict = verdict if verdict.by else tests(built["raft"], "raft", [])
-        if verdict.by:
-            return verdict
-    if of("raft") or of("replica"):
-        built = scratch.cargo("test", "--no-run", "-p", "mqraft-replica", "--lib")
-        verdict = tests(built["replica"], "replica", options.tests)
-        if verdict.by:
-            return verdict
-    if of("store"):
-        built = scratch.cargo("test", "--no-run", "-p", "mqraft-store", "--lib", "--tests")
-        for target in ["store", "stories", "crashes", "rot"]:
-            verdict = tests(built[target], "store", [])
-            if verdict.by:
+    def of(crate):
+        return any(file.startswith(f"crates/{crate}/") for file in files)
+
+    suites = [
+        (of("raft"), "raft", ["--test", "cluster"], ["cluster", "raft"]),
+        (of("raft") or of("replica"), "replica", [], ["replica"]),
+        (of("store"), "store", ["--tests"], ["store", "stories", "crashes", "rot"]),
+        (of("mqtt"), "mqtt", [], ["mqtt"]),
+    ]
+    suites.sort(key=lambda suite: not scratch.mutant.last_killer.startswith(f"{suite[1]} "))
+    for crate, more, targets in (suite[1:] for suite in suites if suite[0]):
+        built = scratch.cargo("test", "--no-run", "-p", f"mqraft-{crate}", "--lib", *more)
+        listed = {target: built[target].must_pass_unmutated(["--list"], SHORT) for target in targets}
+        found = [(target, name) for target in targets for name in re.findall(r"^(\S+): test$", listed[target], re.M)]
+        found.sort(key=lambda test: likelihood(scratch.mutant, test[1]), reverse=True)
+        for target, name in found:
+            is_chosen = crate != "replica" or not options.tests or any(part in name for part in options.tests)
+            if is_chosen and not name.startswith("stress::") and (verdict := test(built[target], crate, name)).by:
                 return verdict
-    if of("mqtt"):
-        built = scratch.cargo("test", "--no-run", "-p", "mqraft-mqtt", "--lib")
-        return tests(built["mqtt"], "mqtt", [])
     return Verdict()
 
 
-def tests(executable, crate, words):
-    status, output = run(executable, words, LIMITS["scripts"])
+def likelihood(mutant, name):
+    """Ranks a test: the last killer, then the golden scripts, then by the words that it shares with the mutant."""
+    last = mutant.last_killer.replace(",", " ").split()[1:2]
+    is_last = any(name.replace("::tests::", "::").startswith(start) for start in last)
+    words = set(re.findall(r"[a-z]{4,}", " ".join([mutant.name, mutant.fields["Killed by"], *mutant.files])))
+    return is_last, "script" in name, len((words - {"tests", "replica"}) & set(re.findall(r"[a-z]+", name)))
+
+
+def test(executable, crate, name):
+    words = ["--exact", name, "--nocapture"]
+    status, output = executable.run(words, SHORT)
     if status == 0:
         return Verdict()
-    if status is None:
-        return Verdict(f"tests of {crate}", "they do not end")
+    executable.must_pass_unmutated(words, SHORT)
     stories = output.partition("scripts that failed:")[2]
     stories = re.findall(r"testscripts/(\w+)\.txt", stories)
     if stories:
         return Verdict(some(stories), first_panic(output))
-    failed = re.findall(r"^test (\S+) .*\bFAILED$", output, re.M)
-    failed = failed or re.findall(r"^    (\S+::\S+)$", output, re.M)
-    failed = [name.replace("::tests::", "::") for name in failed]
-    return Verdict(f"{crate} {some(failed) or 'tests'}", first_panic(output))
+    why = "it does not end" if status is None else first_panic(output)
+    return Verdict(f"{crate} {name.replace('::tests::', '::')}", why)
 
 
 def stress(scratch, files, options):
@@ -227,11 +294,10 @@ def stress(scratch, files, options):
         return Verdict()
     built = scratch.cargo("test", "--no-run", "-p", "mqraft-raft", "--lib", "--test", "cluster")
     words = ["stress::", "--nocapture"]
-    status, output = run(
-        built["cluster"], words, LIMITS["stress"], STRESS_SEEDS=str(options.stress)
-    )
+    status, output = built["cluster"].run(words, LONG, STRESS_SEEDS=str(options.stress))
     if status == 0:
         return Verdict()
+    built["cluster"].must_pass_unmutated(words, LONG, STRESS_SEEDS=str(options.stress))
     if status is None:
         return Verdict("stress", "it does not end")
     seeds = [int(seed) for seed in re.findall(r"STRESS_SEED=(\d+)", output)]
@@ -241,51 +307,37 @@ def stress(scratch, files, options):
 def sites(scratch, files, options):
     if not any(file.startswith("crates/replica/") for file in files):
         return Verdict()
-    return simulate(scratch, "sites", ["--sites", "--seeds", options.sites], options)
+    return simulate(scratch, "sites", ["--sites"], options.sites, options)
 
 
 def plant(scratch, files, options):
     if not any(file.startswith("crates/replica/") for file in files):
         return Verdict()
-    return simulate(scratch, "plant", ["--plant", "--seeds", options.sites], options)
+    return simulate(scratch, "plant", ["--plant"], options.sites, options)
 
 
 def simulation(scratch, files, options):
     if all(file.startswith("crates/mqtt/") for file in files):
         return Verdict()
-    return simulate(scratch, "simulation", ["--seeds", options.seeds], options)
+    return simulate(scratch, "simulation", [], options.seeds, options)
 
 
-def simulate(scratch, kind, words, options):
-    executable, folder = scratch.cargo("build", "-p", "sim")["sim"]
-    command = [executable, *words, "--jobs", str(options.jobs)]
-    command += ["--seconds", str(options.seconds), "--fail-fast"]
-    began = time.monotonic()
-    process = subprocess.Popen(
-        command,
-        cwd=folder,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE,
-        env={**os.environ, "RUST_BACKTRACE": "0"},
-    )
-    os.set_blocking(process.stderr.fileno(), False)
-    heard = ""
-    while True:
-        # The first seed that fails is enough.
-        heard += (process.stderr.read() or b"").decode(errors="replace")
-        found = re.search(r"^seed (\d+)(?: failed)?: (.*)$", heard, re.M)
-        status = process.poll()
-        too_long = time.monotonic() - began > LIMITS[kind]
-        if found or too_long or status is not None:
-            break
-        time.sleep(0.05)
-    process.kill()
-    process.wait()
-    if found:
-        return Verdict(kind, found[2], f"seed {found[1]}")
-    if too_long:
-        return Verdict(kind, "it does not end")
-    return Verdict() if status == 0 else Verdict(kind, first_panic(heard))
+def simulate(scratch, kind, words, seeds, options):
+    sim = scratch.cargo("build", "-p", "sim")["sim"]
+    words = [*words, "--jobs", str(options.jobs), "--seconds", str(options.seconds), "--fail-fast", "--seeds"]
+    for tried in [*map(one_seed, re.findall(rf"^{kind}, seed (\d+)", scratch.mutant.last_killer)), seeds]:
+        status, output = sim.run([*words, tried], LONG)
+        if found := re.search(r"^seed (\d+)(?: failed)?: (.*)$", output, re.M):
+            sim.must_pass_unmutated([*words, one_seed(found[1])], LONG)
+            return Verdict(kind, found[2], f"seed {found[1]}")
+        if status != 0:
+            sim.must_pass_unmutated([*words, tried], LONG)
+            return Verdict(kind, "it does not end" if status is None else first_panic(output))
+    return Verdict()
+
+
+def one_seed(seed):
+    return f"{seed}..{int(seed) + 1}"
 
 
 KILLERS = {"scripts": scripts, "stress": stress, "sites": sites, "plant": plant, "simulation": simulation}
@@ -293,12 +345,10 @@ KILLERS = {"scripts": scripts, "stress": stress, "sites": sites, "plant": plant,
 
 def try_mutant(scratch, mutant, options):
     """The verdicts by kind; with --all one of each, otherwise up to the first killer."""
-    problem = scratch.apply(mutant)
-    if problem:
-        return problem, {}
+    scratch.mutant = mutant
     verdicts = {}
     try:
-        for kind in options.kinds:
+        for kind in sorted(options.kinds, key=lambda kind: not mutant.last_killer.startswith(kind)):
             verdicts[kind] = KILLERS[kind](scratch, mutant.files, options)
             if verdicts[kind].by and not options.all:
                 break
@@ -321,26 +371,18 @@ def check(mutants):
     return failed == 0
 
 
-def baseline(scratch, mutants, options):
-    scratch.clean()
-    files = [file for mutant in mutants for file in mutant.files]
-    for kind in options.kinds:
-        verdict = KILLERS[kind](scratch, files, options)
-        if verdict.by:
-            sys.exit(f"without any mutant, {verdict.by} fails: {verdict.why} {verdict.after}")
-
-
 def campaign(mutants, options):
     scratch = Scratch()
-    baseline(scratch, mutants, options)
+    scratch.share(mutants)
+    mutants.sort(key=lambda mutant: [] if mutant in scratch.switched else mutant.files)
     print(f"mutants of commit {scratch.commit[:12]}, {time.strftime('%Y-%m-%d', time.gmtime())}")
     print(f"stress: {options.stress} seeds")
     print(f"sites: seeds {options.sites}")
     print(f"simulation: seeds {options.seeds}, {options.seconds} virtual seconds each")
     print()
-    columns = [*options.kinds] if options.all else ["killed by", "after"]
+    columns = [*options.kinds] if options.all else ["killed by"]
     widths = [max(len(mutant.name) for mutant in mutants)]
-    widths += [44 if column in ("scripts", "killed by") else 10 for column in columns]
+    widths += [80 if column in ("scripts", "killed by") else 10 for column in columns]
     print(row(widths, ["mutant", *columns, "s", "first words"]), flush=True)
     survived, broken, alone = [], [], {}
     for mutant in mutants:
@@ -361,7 +403,7 @@ def campaign(mutants, options):
         if options.all:
             cells = [cell(verdicts[kind], kind) for kind in options.kinds]
         else:
-            cells = [first.by, first.after]
+            cells = [", ".join(filter(None, [first.by, first.after]))]
         print(row(widths, [mutant.name, *cells, took, first.why[:110]]), flush=True)
     scratch.clean()
     killed = len(mutants) - len(survived) - len(broken)
@@ -410,7 +452,7 @@ def main():
     if not paths:
         parser.error(f"no mutant is called {options.pattern}")
     mutants = [Mutant(path) for path in paths]
-    held = check(mutants) if options.check else campaign(mutants, options)
+    held = check(mutants) and (options.check or campaign(mutants, options))
     sys.exit(0 if held else 1)
 
 
