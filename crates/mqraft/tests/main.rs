@@ -38,6 +38,7 @@ mod quiet;
 mod refusals;
 mod released;
 mod run;
+mod run_address;
 mod run_checks;
 mod run_demotion;
 mod run_family;

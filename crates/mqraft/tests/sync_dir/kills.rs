@@ -40,10 +40,13 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
     let (bench, mut rng) = (Bench::start(), Rng::with_seed(seed));
     let _node = bench.lone_leader();
     bench.write("ledger.py", include_str!("ledger.py"));
+    // Files that never change are read outside the pause.
+    std::fs::create_dir_all(bench.path("m0/old")).unwrap();
+    (0..20).for_each(|number| drop(bench.write(&format!("m0/old/{number}"), "")));
     let start = |number: u64| {
         let (id, broker) = (number % 2, bench.insecure());
         let machine = bench.process(&format!(
-            "run --id m{id} --sync-dir m{id} {broker} -- python3 ledger.py m{id} {mode}"
+            "run --id m{id} --sync-dir m{id} --log info,raft_over_mqtt::sync_dir=debug,mqraft::run::resources=debug {broker} -- python3 ledger.py m{id} {mode}"
         ));
         machine.expect_log(if number == 0 {
             "won election"
@@ -64,6 +67,9 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
         holder.kill();
         let age = killed_at.saturating_sub(found_by(&standby));
         assert!(age <= AGE, "{mode}, seed {seed}: {age:?}\n{}", holder.log());
+        if age > AGE * 2 / 3 {
+            println!("close to the limit, {age:?}:\n{}", holder.log());
+        }
         standby.assert_not_logged("set aside");
         holder = standby;
         age

@@ -116,6 +116,7 @@ fn above_the_limit_the_service_runs_on_with_its_own_files_and_status_says_so() {
             .join(" ")
             .contains(fault)
     });
+    bench.ask("service move door").expect_failure(1, fault);
     a.assert_not_logged("program ended");
     a.expect_exit_on(Signal::TERM, 0);
     let a = machine(&bench, "a", "--sync-age 2s");

@@ -1,13 +1,16 @@
 //! Patterns for the files that stay on their machine.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use glob::{MatchOptions, Pattern};
+use replica::sync_dir::{Content, Manifest, parent};
 
 /// A pattern as in `.gitignore`: `*.log` matches at any depth, `log/` only folders, `/cache` and `a/b` from the top of
 /// the directory, and `!keep.log` takes back what an earlier pattern has left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExcludePattern {
+    pub(super) text: String,
     glob: Pattern,
     only_folders: bool,
     takes_back: bool,
@@ -28,6 +31,7 @@ impl FromStr for ExcludePattern {
             false => Pattern::new(&format!("**/{path}")),
         };
         Ok(ExcludePattern {
+            text: text.to_owned(),
             glob: glob.map_err(|error| format!("{}: {REMEDY}", error.msg))?,
             only_folders: text.ends_with('/'),
             takes_back: text.starts_with('!'),
@@ -49,6 +53,36 @@ pub(super) fn is_excluded(patterns: &[ExcludePattern], path: &[u8], is_folder: b
         .iter()
         .rfind(matches)
         .is_some_and(|it| !it.takes_back)
+}
+
+/// The paths that these patterns leave out, also by a folder above them.
+pub(super) fn excluded_paths(
+    patterns: &[ExcludePattern],
+    manifest: &Manifest,
+) -> BTreeSet<Vec<u8>> {
+    let mut paths = BTreeSet::new();
+    for (path, entry) in &manifest.entries {
+        if parent(path).is_some_and(|folder| {
+            paths.contains(folder) || is_excluded(patterns, path, entry.content == Content::Folder)
+        }) {
+            paths.insert(path.clone());
+        }
+    }
+    paths
+}
+
+/// The copy without what this machine leaves out: its patterns may differ from those of the last holder.
+pub(super) fn without_excluded(patterns: &[ExcludePattern], copy: &Manifest) -> Manifest {
+    let (excluded, mut kept) = (excluded_paths(patterns, copy), copy.clone());
+    kept.entries.retain(|path, _| !excluded.contains(path));
+    for entry in kept.entries.values_mut() {
+        if let Content::HardLink(first) = &entry.content
+            && excluded.contains(first)
+        {
+            *entry = copy.entries[first].clone();
+        }
+    }
+    kept
 }
 
 #[cfg(test)]

@@ -17,6 +17,9 @@ use crate::error::{Error, Result};
 /// An empty file that is made when the directory has become the service's, and removed before a restore changes it.
 pub(super) const MARKER: &[u8] = b".mqraft/marker";
 
+/// An empty file that is there while the directory has changes that could not be stored.
+pub(super) const UNSAVED: &[u8] = b".mqraft/unsaved";
+
 /// The stamps of all entries, by path.
 pub(super) type Listing = BTreeMap<Vec<u8>, Stamp>;
 
@@ -103,42 +106,60 @@ impl Root {
         Some(Stamp::of(&self.dir.symlink_metadata(as_path(path)).ok()?))
     }
 
+    /// When the marker was made. Where a file system does not keep that, `chown` changes it too.
     pub(super) fn marker_ns(&self) -> Option<u64> {
-        Some(self.stamp(MARKER)?.changed_ns)
+        let changed_ns = self.stamp(MARKER)?.changed_ns;
+        let made = open(&self.dir, as_path(MARKER)).and_then(|marker| marker.metadata()?.created());
+        Some(made.map_or(changed_ns, ns_of))
     }
 
     /// Files, folders and symbolic links. It stops soon after it has found `most` of them.
     pub(super) fn list(&self, exclude: &[ExcludePattern], most: usize) -> Result<Listing> {
-        let own = self.with("list", b"", |dir, _| dir.dir_metadata())?;
-        let mut listing = Listing::from([(Vec::new(), Stamp::of(&own))]);
-        let mut folders = vec![Vec::new()];
-        while let Some(folder) = folders.pop().filter(|_| listing.len() <= most) {
-            for (path, stamp) in self.with("list", &folder, |dir, _| children(dir, &folder))? {
-                let is_copied =
-                    stamp.kind.is_dir() || stamp.kind.is_file() || stamp.kind.is_symlink();
-                let is_foreign = path == OWN_FOLDER.as_bytes() || path == b"lost+found";
-                if is_copied && !is_foreign && !is_excluded(exclude, &path, stamp.kind.is_dir()) {
-                    folders.extend(stamp.kind.is_dir().then(|| path.clone()));
-                    listing.insert(path, stamp);
-                }
+        self.with("list", b"", |dir, path| dir.symlink_metadata(path))?;
+        self.list_from(&[Vec::new()], &Listing::new(), exclude, most)
+    }
+
+    /// As [`Root::list`], for the entries `starts` and what lies below them, but for those to `skip`.
+    pub(super) fn list_from(
+        &self,
+        starts: &[Vec<u8>],
+        skip: &Listing,
+        exclude: &[ExcludePattern],
+        most: usize,
+    ) -> Result<Listing> {
+        let mut found: Vec<_> = starts
+            .iter()
+            .filter_map(|path| Some((path.clone(), self.stamp(path)?)))
+            .collect();
+        let mut listing = Listing::new();
+        while let Some((path, stamp)) = found.pop().filter(|_| listing.len() <= most) {
+            let is_copied = stamp.kind.is_dir() || stamp.kind.is_file() || stamp.kind.is_symlink();
+            let is_foreign = path == OWN_FOLDER.as_bytes() || path == b"lost+found";
+            let is_left_out = !path.is_empty() && is_excluded(exclude, &path, stamp.kind.is_dir());
+            if !is_copied || is_foreign || is_left_out || listing.contains_key(&path) {
+                continue;
             }
+            if stamp.kind.is_dir() {
+                found.extend(self.with("list", &path, |dir, _| children(dir, &path, skip))?);
+            }
+            listing.insert(path, stamp);
         }
         Ok(listing)
     }
 }
 
-fn children(dir: &Dir, folder: &[u8]) -> io::Result<Vec<(Vec<u8>, Stamp)>> {
+fn children(dir: &Dir, folder: &[u8], skip: &Listing) -> io::Result<Vec<(Vec<u8>, Stamp)>> {
     let mut children = Vec::new();
     for entry in unless_gone(dir.read_dir(as_path(folder)))?
         .into_iter()
         .flatten()
     {
         let entry = entry?;
-        if let Some(metadata) = unless_gone(entry.metadata())? {
-            children.push((
-                join(folder, entry.file_name().as_bytes()),
-                Stamp::of(&metadata),
-            ));
+        let path = join(folder, entry.file_name().as_bytes());
+        if !skip.contains_key(&path)
+            && let Some(metadata) = unless_gone(entry.metadata())?
+        {
+            children.push((path, Stamp::of(&metadata)));
         }
     }
     Ok(children)
@@ -181,8 +202,14 @@ pub(super) fn join(folder: &[u8], name: &[u8]) -> Vec<u8> {
 
 /// The clock by which files are stamped, in nanoseconds since 1970.
 pub(super) fn wall_ns() -> u64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
+    ns_of(SystemTime::now())
+}
+
+fn ns_of(time: SystemTime) -> u64 {
+    u64::try_from(
+        time.duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_nanos(),
+    )
+    .unwrap_or(u64::MAX)
 }

@@ -4,19 +4,19 @@
 //! on the disk, so a directory that a power cut has left half restored never counts as the service's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, Permissions};
+use std::fs::{File, Permissions, TryLockError};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cap_std::fs::{DirBuilder, DirBuilderExt};
 use replica::sync_dir::{ChunkId, Content, Entry, Manifest, OWN_FOLDER, Takeover, parent};
 
-use super::listing::{MARKER, Root, as_path, join, open, unless_gone};
+use super::listing::{MARKER, Root, UNSAVED, as_path, join, open, unless_gone};
 use super::owners::Owners;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const STAGED: &[u8] = b".mqraft/new";
 const REPLACED: &[u8] = b".mqraft/replaced";
@@ -66,7 +66,7 @@ pub(super) fn restore(
 }
 
 /// Makes `.mqraft`, and opens it. It belongs to the directory's owner, whose program may walk through it.
-pub(super) fn make_own_folder(root: &Root) -> Result<File> {
+fn make_own_folder(root: &Root) -> Result<File> {
     root.with("create", OWN_FOLDER.as_bytes(), |dir, path| {
         dir.create_dir_with(path, DirBuilder::new().recursive(true).mode(0o700))?;
         let folder = open(dir, path)?;
@@ -75,6 +75,18 @@ pub(super) fn make_own_folder(root: &Root) -> Result<File> {
             .for_each(|stamp| give_to(&folder, stamp.owner));
         Ok(folder)
     })
+}
+
+/// Makes the directory and `.mqraft`, and keeps other processes from using them for as long as the result lives.
+pub(super) fn lock(path: &Path) -> Result<File> {
+    let own_folder = make_own_folder(&Root::create(path)?)?;
+    match own_folder.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(Error::Refused(format!(
+            "another process copies {} already: give each service a directory of its own",
+            path.display()
+        ))),
+        _ => Ok(own_folder),
+    }
 }
 
 /// Marks the directory as the service's, and returns the marker's time.
@@ -91,6 +103,15 @@ pub(super) fn mark(root: &Root) -> Result<u64> {
         folder.sync_all()?;
         root.marker_ns().ok_or(ErrorKind::NotFound.into())
     })
+}
+
+/// Notes whether the directory has changes that could not be stored. It writes only if that has changed.
+pub(super) fn note_unsaved(root: &Root, is_unsaved: bool) -> Result<()> {
+    match (root.stamp(UNSAVED).is_some(), is_unsaved) {
+        (false, true) => root.with("create", UNSAVED, |dir, path| dir.create(path)?.sync_all()),
+        (true, false) => root.with("remove", UNSAVED, |dir, path| dir.remove_file(path)),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn remove_all(root: &Root, folder: &[u8]) -> Result<()> {
@@ -174,7 +195,7 @@ impl<'a> Restore<'a> {
             written.push(staged);
         }
         // After all are written, so that they can share a commit of the file system's journal.
-        written.iter().try_for_each(|staged| self.sync(staged))
+        self.sync_all(written.iter().map(Vec::as_slice).collect())
     }
 
     fn swap(&mut self) -> Result<()> {
@@ -188,11 +209,11 @@ impl<'a> Restore<'a> {
             self.place(path, entry, &numbered(STAGED, number))?;
         }
         self.set_all_metadata()?;
-        let mut left = self
+        let left = self
             .changed
             .iter()
             .filter(|folder| self.copy.content(folder) == Some(&Content::Folder));
-        left.try_for_each(|folder| self.sync(folder))
+        self.sync_all(left.copied().collect())
     }
 
     /// Makes read-only folders writable. A failure shows when something is to be changed there.
@@ -262,6 +283,17 @@ impl<'a> Restore<'a> {
             }
         }
         Ok(())
+    }
+
+    fn sync_all(&self, paths: Vec<&[u8]>) -> Result<()> {
+        // A sync of the whole file system also waits for other programs' writes, so it pays only for many files.
+        #[cfg(target_os = "linux")]
+        if paths.len() > 64 {
+            return self.root.with("sync", b"", |dir, path| {
+                Ok(rustix::fs::syncfs(open(dir, path)?)?)
+            });
+        }
+        paths.into_iter().try_for_each(|path| self.sync(path))
     }
 
     fn sync(&self, path: &[u8]) -> Result<()> {

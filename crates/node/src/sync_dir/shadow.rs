@@ -2,7 +2,7 @@
 //!
 //! A *pass* lists the directory and reads the files that may have changed. If a pass finds nothing new, each entry was
 //! the same from the pass before until this one, so the shadow is the directory at the moment between them: what a crash
-//! of the program would have left. A program that never keeps still for so long is paused for one pass.
+//! of the program would have left. A program that never keeps still for so long is paused while its busy files are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStringExt;
@@ -15,7 +15,7 @@ use replica::sync_dir::{
 
 use super::chunks::Chunked;
 use super::exclude::ExcludePattern;
-use super::listing::{Listing, Root, Stamp, open, unless_gone, wall_ns};
+use super::listing::{Listing, Root, Stamp, UNSAVED, open, unless_gone, wall_ns};
 use super::owners::Owners;
 use crate::error::{Error, Result};
 
@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 const UNSETTLED_NS: u64 = 2_000_000_000;
 
 /// How often one capture looks for a quiet moment, and how long the program runs between two tries.
-const TRIES: usize = 5;
+const TRIES: usize = 6;
 const BETWEEN_TRIES: Duration = Duration::from_millis(100);
 
 /// The processes that write to a [`SyncedDir`](crate::SyncedDir). `()` stands for processes that are not known.
@@ -64,6 +64,13 @@ struct File {
     settled: Option<Stamp>,
 }
 
+/// What becomes of a file that cannot be read, or lies beyond the limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unread {
+    Fails,
+    IsListed,
+}
+
 impl Shadow {
     pub(super) fn new(path: PathBuf, exclude: Vec<ExcludePattern>) -> Shadow {
         Shadow {
@@ -76,11 +83,15 @@ impl Shadow {
         }
     }
 
-    /// Reads a directory to which no program writes. Files beyond the limit are listed, and not read.
+    /// Reads a directory to which no program writes.
     pub(super) fn survey(&mut self) -> Result<Local> {
         let root = Root::create(&self.path)?;
         self.mapped.clear();
-        self.read(&root, root.list(&self.exclude, usize::MAX)?)?;
+        self.read(
+            &root,
+            root.list(&self.exclude, usize::MAX)?,
+            Unread::IsListed,
+        )?;
         Ok(Local {
             manifest: self.manifest(),
             changed_ns: self
@@ -89,7 +100,14 @@ impl Shadow {
                 .map(|(path, stamp)| (path.clone(), stamp.changed_ns))
                 .collect(),
             marker_ns: root.marker_ns(),
+            is_unsaved: root.stamp(UNSAVED).is_some(),
         })
+    }
+
+    /// Whether the directory has anything but folders.
+    pub(super) fn has_files(&mut self) -> Result<bool> {
+        let listing = Root::create(&self.path)?.list(&self.exclude, MAX_SYNCED_ENTRIES)?;
+        Ok(listing.values().any(|stamp| !stamp.kind.is_dir()))
     }
 
     /// Makes the shadow the directory at one moment, and returns that moment in nanoseconds since 1970.
@@ -98,11 +116,18 @@ impl Shadow {
         if let Some(moment) = self.pass(root)? {
             return Ok(moment);
         }
-        for _ in 0..TRIES {
+        for attempt in 0..TRIES {
+            let listed_ns = wall_ns();
             if let Some(moment) = self.pass(root)? {
                 return Ok(moment);
             }
-            if let Some(moment) = self.pass_in_pause(root, program)? {
+            // A program that keeps changing old files, too, needs a pause for all.
+            let busy_since_ns = if attempt % 2 == 0 {
+                listed_ns.saturating_sub(UNSETTLED_NS)
+            } else {
+                0
+            };
+            if let Some(moment) = self.capture_in_pause(root, program, busy_since_ns)? {
                 return Ok(moment);
             }
             std::thread::sleep(BETWEEN_TRIES);
@@ -154,25 +179,69 @@ impl Shadow {
         self.files.values().flat_map(|file| file.content.chunks())
     }
 
-    fn pass_in_pause(&mut self, root: &Root, program: &dyn Program) -> Result<Option<u64>> {
+    /// Pauses the program for the entries that have changed since a time. The others are checked afterwards.
+    fn capture_in_pause(
+        &mut self,
+        root: &Root,
+        program: &dyn Program,
+        busy_since_ns: u64,
+    ) -> Result<Option<u64>> {
+        let is_busy = |stamp: &Stamp| {
+            stamp.changed_ns >= busy_since_ns || self.mapped.contains(&stamp.inode.1)
+        };
+        let mut busy = Shadow::new(self.path.clone(), self.exclude.clone());
+        busy.mapped.clone_from(&self.mapped);
+        busy.listing = self
+            .listing
+            .extract_if(.., |_, stamp| is_busy(stamp))
+            .collect();
+        busy.files = self
+            .files
+            .extract_if(.., |path, _| busy.listing.contains_key(path))
+            .collect();
+        self.links
+            .retain(|path, _| !busy.listing.contains_key(path));
+
+        let moment = busy.passes_in_pause(root, program, &self.listing)?;
+        let now = self.list(root)?;
+        let kept_still = self
+            .listing
+            .iter()
+            .all(|(path, stamp)| now.get(path) == Some(stamp));
+        self.listing.append(&mut busy.listing);
+        self.files.append(&mut busy.files);
+        self.links.append(&mut busy.links);
+        Ok(moment.filter(|_| kept_still))
+    }
+
+    /// One pass over this shadow's entries and new ones beside them, and a second that confirms it.
+    fn passes_in_pause(
+        &mut self,
+        root: &Root,
+        program: &dyn Program,
+        quiet: &Listing,
+    ) -> Result<Option<u64>> {
+        let (starts, exclude): (Vec<_>, _) =
+            (self.listing.keys().cloned().collect(), self.exclude.clone());
+        let list = || root.list_from(&starts, quiet, &exclude, MAX_SYNCED_ENTRIES + 1);
         let pause = program.pause();
-        if let Some(moment) = self.pass(root)? {
-            return Ok(Some(moment));
-        }
-        // Beside a program that stands still, the stamps are enough to show other writers.
-        let (moment, is_complete) = (wall_ns(), || {
-            pause.as_ref().is_some_and(|pause| pause.is_complete())
-        });
-        if is_complete() && self.list(root)? == self.listing {
-            return Ok(Some(moment));
-        }
-        self.pass(root)
+        self.read(root, list()?, Unread::Fails)?;
+        let (moment, stood_still) = (
+            wall_ns(),
+            pause.as_ref().is_some_and(|pause| pause.is_complete()),
+        );
+        let has_changed = match stood_still {
+            // Then the stamps are enough to show other writers.
+            true => list()? != self.listing,
+            false => self.read(root, list()?, Unread::Fails)?,
+        };
+        Ok((!has_changed).then_some(moment))
     }
 
     /// Returns the moment at which it began if it has found nothing new.
     fn pass(&mut self, root: &Root) -> Result<Option<u64>> {
         let begun = wall_ns();
-        let has_changed = self.read(root, self.list(root)?)?;
+        let has_changed = self.read(root, self.list(root)?, Unread::Fails)?;
         Ok((!has_changed).then_some(begun))
     }
 
@@ -197,7 +266,7 @@ impl Shadow {
     }
 
     /// Brings the shadow up to a listing, and returns whether anything has changed.
-    fn read(&mut self, root: &Root, listing: Listing) -> Result<bool> {
+    fn read(&mut self, root: &Root, listing: Listing, unread: Unread) -> Result<bool> {
         // After an error the listing stays empty, so the next pass cannot take the shadow for complete.
         let mut has_changed = std::mem::take(&mut self.listing) != listing;
         let mut before = std::mem::take(&mut self.files);
@@ -218,9 +287,13 @@ impl Shadow {
             } else if stamp.size <= room {
                 room -= stamp.size;
                 let mut file = before.remove(path).unwrap_or_default();
-                has_changed |=
-                    file.refresh(root, path, *stamp, self.mapped.contains(&stamp.inode.1))?;
+                match file.refresh(root, path, *stamp, self.mapped.contains(&stamp.inode.1)) {
+                    Err(_) if unread == Unread::IsListed => continue,
+                    refreshed => has_changed |= refreshed?,
+                }
                 self.files.insert(path.clone(), file);
+            } else if unread == Unread::Fails {
+                return Err(self.too_large(&format!("{} MiB", MAX_SYNCED_BYTES >> 20)));
             }
         }
         self.listing = listing;

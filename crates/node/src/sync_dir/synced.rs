@@ -3,23 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::sync_dir::{
-    ChunkId, Content, Head, Local, MAX_MANIFEST, Manifest, Takeover, Writer, parent,
-};
+use replica::sync_dir::{ChunkId, Head, Local, MAX_MANIFEST, Manifest, Takeover, Writer};
 use replica::{KeyRange, Queue};
 use tokio::time::Instant;
 
 use super::chunks::{Chunked, compress};
 use super::download::{Download, Outline};
-use super::exclude::{ExcludePattern, is_excluded};
+use super::exclude::{ExcludePattern, excluded_paths, without_excluded};
 use super::listing::{Root, wall_ns};
-use super::restore::{Moved, make_own_folder, mark, restore};
+use super::restore::{Moved, lock, mark, note_unsaved, restore};
 use super::shadow::{Program, Shadow};
 use super::upload::Upload;
 use crate::cluster::Cluster;
@@ -85,7 +83,7 @@ pub struct SyncedDir {
     upload: Option<Upload>,
     full: Option<Full>,
     /// Locked, so that no other process uses the directory.
-    _own_folder: File,
+    own_folder: File,
 }
 
 /// A copy has found no room in the state. Each further try costs traffic.
@@ -115,13 +113,7 @@ impl SyncedDir {
         ttl: Duration,
     ) -> Result<SyncedDir> {
         Queue::check_name(service).map_err(Error::Refused)?;
-        let own_folder = make_own_folder(&Root::create(&settings.path)?)?;
-        if let Err(TryLockError::WouldBlock) = own_folder.try_lock() {
-            let path = settings.path.display();
-            return Err(Error::Refused(format!(
-                "another process copies {path} already: give each service a directory of its own"
-            )));
-        }
+        let own_folder = lock(&settings.path)?;
         Ok(SyncedDir {
             shadow: Arc::new(Mutex::new(Shadow::new(
                 settings.path.clone(),
@@ -132,7 +124,7 @@ impl SyncedDir {
             download: Download::new(service, ttl),
             upload: None,
             full: None,
-            _own_folder: own_folder,
+            own_folder,
         })
     }
 
@@ -142,7 +134,7 @@ impl SyncedDir {
     /// [`Error::File`]; as [`Kv::get`](crate::Kv::get).
     pub async fn would_start_empty(&mut self, cluster: &Cluster) -> Result<bool> {
         let is_stored = cluster.kv().get(self.download.keys.head()).await?.is_some();
-        Ok(!is_stored && !self.survey().await?.manifest.has_files())
+        Ok(!is_stored && !self.on_disk(Shadow::has_files).await?)
     }
 
     /// On a standby: keeps in memory what the directory lacks of the copy, so that a takeover need not wait for it.
@@ -171,6 +163,9 @@ impl SyncedDir {
     /// [`Error::File`]; [`Error::Refused`] for a damaged copy; as [`Fence::write`]. The program must not start then.
     pub async fn take_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
         self.upload = None;
+        // The directory may have been removed, and the lock with it.
+        let _ = self.own_folder.unlock();
+        self.own_folder = self.on_disk(|shadow| lock(&shadow.path)).await?;
         let local = self.survey().await?;
         let mut upload = Upload::begin(cluster, fence, &mut self.download).await?;
         let restored = match upload.current.clone() {
@@ -217,7 +212,7 @@ impl SyncedDir {
                 Err(_) => {
                     let late = || {
                         format!(
-                            "the copy is more than {age:?} behind; if that lasts, the link is too slow for the changes (--sync-exclude, --sync-age)"
+                            "the copy is more than {age:?} behind; if that lasts, the link or the disk is too slow for the changes (--sync-exclude, --sync-age)"
                         )
                     };
                     report(Some(fault.clone().unwrap_or_else(late)));
@@ -243,12 +238,33 @@ impl SyncedDir {
     /// [`Error::File`]; [`Error::Refused`] for a directory that is too large or has been emptied; as [`Fence::write`].
     pub async fn hand_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
         self.full = None;
+        // The claim, or this process, may end first.
+        self.note_unsaved(true).await;
         self.store(cluster, fence, None).await
     }
 
     /// Returns whether the copy was put into the directory.
-    async fn restore(&mut self, cluster: &Cluster, local: Local, copy: &Outline) -> Result<bool> {
-        let wanted = without_excluded(&copy.manifest, &self.settings.exclude);
+    async fn restore(
+        &mut self,
+        cluster: &Cluster,
+        mut local: Local,
+        copy: &Outline,
+    ) -> Result<bool> {
+        let wanted = without_excluded(&self.settings.exclude, &copy.manifest);
+        // Files that this machine used to leave out are newer than any copy.
+        let own = copy
+            .head
+            .writers()
+            .filter(|writer| writer.machine == self.machine);
+        let before: Vec<ExcludePattern> = own
+            .flat_map(|writer| &writer.exclude)
+            .flat_map(|text| text.parse())
+            .collect();
+        local.changed_ns.extend(
+            excluded_paths(&before, &local.manifest)
+                .into_iter()
+                .map(|path| (path, u64::MAX)),
+        );
         let takeover = Takeover::of(&self.machine, &local, &copy.head, &wanted);
         if takeover == Takeover::Keep {
             return Ok(false);
@@ -303,6 +319,26 @@ impl SyncedDir {
         fence: &Fence,
         program: Option<Arc<dyn Program>>,
     ) -> Result<()> {
+        let stored = self.try_store(cluster, fence, program).await;
+        if !stored.as_ref().is_err_and(Error::is_transient) {
+            self.note_unsaved(stored.is_err()).await;
+        }
+        stored
+    }
+
+    /// Where this fails, the files' times alone tell whether they were stored.
+    async fn note_unsaved(&self, is_unsaved: bool) {
+        let _ = self
+            .on_disk(move |shadow| note_unsaved(&Root::open(&shadow.path)?, is_unsaved))
+            .await;
+    }
+
+    async fn try_store(
+        &mut self,
+        cluster: &Cluster,
+        fence: &Fence,
+        program: Option<Arc<dyn Program>>,
+    ) -> Result<()> {
         let running = program.as_ref().map(|_| fence);
         let (manifest, marker_ns, taken_ns) = self
             .on_disk(move |shadow| capture(shadow, program.as_deref().unwrap_or(&())))
@@ -333,7 +369,12 @@ impl SyncedDir {
             _ => {}
         }
         let (before, stored) = (
-            upload.current.as_ref().map(|copy| copy.head.clone()),
+            // After an outage this copy may replace another machine's. Forgotten here, that machine sets its files aside.
+            upload
+                .current
+                .as_ref()
+                .map(|copy| copy.head.clone())
+                .filter(|head| head.writer.machine == self.machine),
             upload.stored.clone(),
         );
         let (next, new) = self
@@ -405,6 +446,12 @@ impl SyncedDir {
             marker_ns,
             taken_ns,
             unsaved_ns,
+            exclude: self
+                .settings
+                .exclude
+                .iter()
+                .map(|pattern| pattern.text.clone())
+                .collect(),
         }
     }
 
@@ -449,6 +496,8 @@ fn new_chunks(
     if encoded.len() > MAX_MANIFEST {
         return Err(shadow.too_large(&format!("{} MiB of file names", MAX_MANIFEST >> 20)));
     }
+    // No machine could start from such a copy. The next capture names a limit that was passed in a pause.
+    Manifest::decode(&encoded).ok_or(Error::Busy)?;
     let mut encoded = Chunked::of(encoded);
     let (ids, mut new) = (encoded.cut(), BTreeMap::new());
     for (id, chunk) in shadow
@@ -466,23 +515,4 @@ fn new_chunks(
         true => Ok((ids, new)),
         false => Err(Error::Busy),
     }
-}
-
-/// The copy without what this machine leaves out: its patterns may differ from those of the last holder.
-fn without_excluded(copy: &Manifest, exclude: &[ExcludePattern]) -> Manifest {
-    let mut kept = Manifest::default();
-    for (path, entry) in &copy.entries {
-        let is_wanted = |folder| {
-            kept.content(folder).is_some()
-                && !is_excluded(exclude, path, entry.content == Content::Folder)
-        };
-        if parent(path).is_none_or(is_wanted) {
-            let entry = match &entry.content {
-                Content::HardLink(first) if kept.content(first).is_none() => &copy.entries[first],
-                _ => entry,
-            };
-            kept.entries.insert(path.clone(), entry.clone());
-        }
-    }
-    kept
 }

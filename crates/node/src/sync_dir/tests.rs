@@ -347,3 +347,49 @@ async fn a_damaged_copy_is_named_and_changes_no_file() {
     assert!(error.to_string().contains("damaged"), "{error}");
     assert_eq!(b.read("file"), "own");
 }
+
+#[tokio::test]
+async fn files_that_were_too_large_or_left_out_are_set_aside_for_good() {
+    let (mut a, mut b, _cluster) = pair().await;
+    a.turn(|a| {
+        ["file", "old.log"]
+            .iter()
+            .for_each(|name| a.write(name, "a"))
+    })
+    .await;
+    let held = b.win().await;
+    fs::File::create(b.path("large"))
+        .unwrap()
+        .set_len(33 << 20)
+        .unwrap();
+    assert!(
+        b.store(&held)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("32 MiB")
+    );
+    held.release().await.unwrap();
+    drop(a.files);
+    a.files = SyncedDir::open(SyncSettings::new(a.dir.path()), "door", "a", TTL).unwrap();
+    a.turn(|a| assert_eq!(a.read(".mqraft/set-aside/1/old.log"), "a"))
+        .await;
+    b.turn(|b| assert!(b.path(".mqraft/set-aside/1/large").exists()))
+        .await;
+}
+
+#[tokio::test]
+async fn maintenance_on_the_machine_that_ran_last_is_kept() {
+    let (mut a, _b, _cluster) = pair().await;
+    let prepared = testkit::temp_dir();
+    fs::write(prepared.path().join("file"), "prepared").unwrap();
+    let written = std::time::Instant::now();
+    assert!(
+        testkit::wait_for_async(testkit::PATIENCE, || written.elapsed().as_millis() > 50).await
+    );
+    a.turn(|a| a.write("file", "stored")).await;
+    fs::rename(prepared.path(), a.path("conf")).unwrap();
+    fs::set_permissions(a.path(".mqraft/marker"), fs::Permissions::from_mode(0o640)).unwrap();
+    a.turn(|a| assert_eq!(a.read("conf/file"), "prepared"))
+        .await;
+}

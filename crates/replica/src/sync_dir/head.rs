@@ -70,6 +70,9 @@ pub struct Writer {
     /// For how long after that the program may have written before a crash or a cut ended it; 0 if it had ended.
     #[n(3)]
     pub unsaved_ns: u64,
+    /// The patterns of the files that were left out.
+    #[n(4)]
+    pub exclude: Vec<String>,
 }
 
 /// The record of the current copy.
@@ -109,7 +112,8 @@ impl Head {
         minicbor::decode(bytes).ok()
     }
 
-    pub(super) fn writers(&self) -> impl Iterator<Item = &Writer> {
+    /// The last writer and the earlier ones: one for each machine.
+    pub fn writers(&self) -> impl Iterator<Item = &Writer> {
         [&self.writer].into_iter().chain(&self.earlier)
     }
 }

@@ -20,6 +20,8 @@ pub struct Local {
     pub changed_ns: BTreeMap<Vec<u8>, u64>,
     /// When its marker was made, if it has one.
     pub marker_ns: Option<u64>,
+    /// Its last copy has failed, so it may have changes of any age that were never stored.
+    pub is_unsaved: bool,
 }
 
 /// What happens to the directory before the program starts.
@@ -63,7 +65,9 @@ impl Local {
             false => COARSE_NS / 100,
         };
         different.all(|path| {
-            let changed = self.changed_at(path);
+            // Files that came in a renamed folder keep their own times.
+            let folders = upwards(path).filter(|it| !it.is_empty());
+            let changed = folders.map(|it| self.changed_at(it)).max().unwrap_or(0);
             changed.saturating_add(coarse(changed)) >= own.taken_ns
         })
     }
@@ -71,20 +75,25 @@ impl Local {
     /// Whether each file that differs was in this directory's last copy, or was written just after it.
     fn was_stored(&self, copy: &Manifest, own: &Writer) -> bool {
         let until = own.taken_ns.saturating_add(own.unsaved_ns);
-        self.manifest.entries.iter().all(|(path, entry)| {
-            entry.content == Content::Folder
-                || self.manifest.agrees_with(copy, path)
-                || self.changed_at(path) <= until
-        })
+        !self.is_unsaved
+            && self.manifest.entries.iter().all(|(path, entry)| {
+                entry.content == Content::Folder
+                    || self.manifest.agrees_with(copy, path)
+                    || self.changed_at(path) <= until
+            })
     }
 
     /// A removal shows in the time of the nearest folder that is left.
     fn changed_at(&self, path: &[u8]) -> u64 {
-        let mut upwards = std::iter::successors(Some(path), |path| parent(path));
-        upwards
+        upwards(path)
             .find_map(|path| self.changed_ns.get(path).copied())
             .unwrap_or(0)
     }
+}
+
+/// A path, and the folders above it.
+fn upwards(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(Some(path), |path| parent(path))
 }
 
 #[cfg(test)]
@@ -103,6 +112,7 @@ mod tests {
             marker_ns: 7,
             taken_ns: taken * SECOND,
             unsaved_ns: 5 * SECOND,
+            exclude: Vec::new(),
         };
         let first = Head::after(None, Vec::new(), writer("gw-1", 100));
         let head = Head::after(Some(&first), Vec::new(), writer("gw-2", 200));
@@ -119,6 +129,7 @@ mod tests {
         Local {
             manifest,
             changed_ns,
+            is_unsaved: false,
             marker_ns,
         }
     }
@@ -129,6 +140,15 @@ mod tests {
         let (other, fewer) = (&[("a", file("other"))][..], &copy[..1]);
         let new_disk = [("lost+found", Content::Folder)];
         let stories = [
+            (
+                "the copy had failed",
+                "gw-1",
+                Local {
+                    is_unsaved: true,
+                    ..local(other, 103, MARKER)
+                },
+                SetAside,
+            ),
             (
                 "a restart in place",
                 "gw-2",

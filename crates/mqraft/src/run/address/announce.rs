@@ -35,7 +35,7 @@ pub(super) fn announce(
     let frames = match ip {
         // Some devices heed only requests, and some only replies.
         IpAddr::V4(ip) => vec![arp(mac, ip, 1, [0; 6]), arp(mac, ip, 2, mac)],
-        IpAddr::V6(ip) => vec![advertisement(mac, ip, ipv6_setting(name, "forwarding"))],
+        IpAddr::V6(ip) => vec![advertisement(mac, ip, is_set("ipv6", name, "forwarding"))],
     };
     for frame in frames {
         sendto(socket.as_raw_fd(), &frame, link, MsgFlags::empty())?;
@@ -44,8 +44,8 @@ pub(super) fn announce(
 }
 
 /// Whether a switch of an interface is on.
-pub(super) fn ipv6_setting(interface: &str, name: &str) -> bool {
-    std::fs::read(format!("/proc/sys/net/ipv6/conf/{interface}/{name}"))
+pub(super) fn is_set(family: &str, interface: &str, name: &str) -> bool {
+    std::fs::read(format!("/proc/sys/net/{family}/conf/{interface}/{name}"))
         .is_ok_and(|value| value != b"0\n")
 }
 

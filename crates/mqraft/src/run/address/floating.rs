@@ -165,8 +165,7 @@ impl Kernel {
         };
         let mut all = self.addresses.iter().zip(&interfaces);
         let added = all.try_for_each(|(address, on)| {
-            on.assigned(address, seconds)
-                .add(on.is_in_network)
+            on.add(address, seconds)
                 .map_err(|error| failed(address, error.to_string()))
         });
         match allowed() {

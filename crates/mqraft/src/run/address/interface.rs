@@ -15,8 +15,8 @@ pub(super) struct Interface {
     pub(super) name: String,
     pub(super) link: LinkAddr,
     flags: InterfaceFlags,
-    /// The machine has an address of its own in the network of the floating one, on this interface.
-    pub(super) is_in_network: bool,
+    /// The prefix of the machine's own address in the network of the floating one, on this interface.
+    own_prefix: Option<u8>,
 }
 
 impl Interface {
@@ -33,20 +33,29 @@ impl Interface {
             .map_err(|error| format!("cannot list the interfaces: {error}"))?;
         let all = listed.filter_map(|found| {
             let link = *found.address?.as_link_addr()?;
-            let is_in_network = own
+            let own = own
                 .iter()
-                .any(|assigned| assigned.interface as usize == link.ifindex());
+                .find(|assigned| assigned.interface as usize == link.ifindex());
             Some(Interface {
                 name: found.interface_name,
                 link,
                 flags: found.flags,
-                is_in_network,
+                own_prefix: own.map(|own| own.prefix),
             })
         });
         choose(address, &all.collect::<Vec<_>>()).cloned()
     }
 
-    pub(super) fn assigned(&self, address: &Address, seconds: u32) -> Assigned {
+    /// Adds the address here, or sets its lifetime anew.
+    pub(super) fn add(&self, address: &Address, seconds: u32) -> std::io::Result<()> {
+        let assigned = self.assigned(address, seconds);
+        if address.ip.is_ipv4() && !announce::is_set("ipv4", &self.name, "promote_secondaries") {
+            netlink::promote_secondaries(assigned.interface)?;
+        }
+        assigned.add(self.own_prefix)
+    }
+
+    fn assigned(&self, address: &Address, seconds: u32) -> Assigned {
         let interface = u32::try_from(self.link.ifindex()).unwrap_or_default();
         Assigned {
             ip: address.ip,
@@ -74,7 +83,7 @@ fn choose<'a>(address: &Address, all: &'a [Interface]) -> Result<&'a Interface, 
         .iter()
         .find(is_cabled)
         .filter(|_| all.iter().filter(is_cabled).count() == 1);
-    all.iter().find(|it| it.is_in_network).or(only).ok_or_else(|| {
+    all.iter().find(|it| it.own_prefix.is_some()).or(only).ok_or_else(|| {
         format!("no interface is in its network: name one, as in {address}@eth0; this machine has {}", names())
     })
 }
@@ -83,7 +92,7 @@ fn choose<'a>(address: &Address, all: &'a [Interface]) -> Result<&'a Interface, 
 pub(crate) fn find(address: &Address) -> Result<Address, String> {
     let wrong = |why| format!("--address {address}: {why}");
     let found = Interface::of(address).map_err(wrong)?;
-    if address.ip.is_ipv6() && announce::ipv6_setting(&found.name, "disable_ipv6") {
+    if address.ip.is_ipv6() && announce::is_set("ipv6", &found.name, "disable_ipv6") {
         return Err(wrong(format!(
             "IPv6 is off: set net.ipv6.conf.{}.disable_ipv6 to 0",
             found.name

@@ -4,13 +4,14 @@ use std::io;
 use std::net::IpAddr;
 
 use netlink_packet_core::{
-    DecodeError, Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REPLACE,
-    NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage, NetlinkPayload,
-    NetlinkSerializable, Parseable,
+    DecodeError, DefaultNla, Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR,
+    NLM_F_REPLACE, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
+    NetlinkPayload, NetlinkSerializable, Parseable,
 };
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
-use nix::libc::{RTM_DELADDR, RTM_GETADDR, RTM_NEWADDR};
+use netlink_packet_route::link::LinkHeader;
+use nix::libc::{AF_INET, IFLA_AF_SPEC, RTM_DELADDR, RTM_GETADDR, RTM_NEWADDR, RTM_SETLINK};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{SocketFlags, SocketType, socket_with};
 
@@ -27,27 +28,66 @@ pub(super) struct Assigned {
 /// All addresses of this machine.
 pub(super) fn list() -> io::Result<Vec<Assigned>> {
     let messages = loop {
-        match request(RTM_GETADDR, NLM_F_DUMP, AddressMessage::default()) {
+        match request(RTM_GETADDR, NLM_F_DUMP, emit(&AddressMessage::default())) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             listed => break listed?,
         }
     };
+    let messages = messages
+        .iter()
+        .map(|bytes| AddressMessage::parse(&bytes[..]));
+    let messages = messages
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(io::Error::other)?;
     Ok(messages.iter().filter_map(Assigned::read).collect())
 }
 
+/// Sets `promote_secondaries`. Without it, an IPv4 address takes all later ones of its network along when it goes: also
+/// the machine's own, after a late DHCP. A unit's sandbox forbids the way through `/proc`.
+pub(super) fn promote_secondaries(interface: u32) -> io::Result<()> {
+    const IFLA_INET_CONF: u16 = 1;
+    const PROMOTE_SECONDARIES: u16 = 20;
+    let nested = [
+        PROMOTE_SECONDARIES,
+        IFLA_INET_CONF,
+        AF_INET as u16,
+        IFLA_AF_SPEC,
+    ];
+    let setting = nested
+        .into_iter()
+        .fold(1u32.to_ne_bytes().to_vec(), |value, kind| {
+            emit(&DefaultNla::new(kind, value))
+        });
+    let header = LinkHeader {
+        index: interface,
+        ..LinkHeader::default()
+    };
+    request(RTM_SETLINK, NLM_F_ACK, [emit(&header), setting].concat()).map(drop)
+}
+
+fn emit(part: &impl Emitable) -> Vec<u8> {
+    let mut bytes = vec![0; part.buffer_len()];
+    part.emit(&mut bytes);
+    bytes
+}
+
 impl Assigned {
-    /// Adds it, or sets its lifetime anew. `has_route`: the machine has an address of its own in this network.
-    pub(super) fn add(self, has_route: bool) -> io::Result<()> {
+    /// Adds it, or sets its lifetime anew. `own_prefix` is that of the machine's own address in this network.
+    pub(super) fn add(self, own_prefix: Option<u8>) -> io::Result<()> {
         let (mut message, mut lifetimes, mut flags) =
             (self.message(), CacheInfo::default(), AddressFlags::empty());
         lifetimes.ifa_valid = self.seconds;
         match self.ip {
             IpAddr::V4(_) => lifetimes.ifa_preferred = self.seconds,
             // It is never preferred, so the connection to the broker does not start from it. Without duplicate detection
-            // the program can bind it at once. A route of its own would pass its lifetime on to the machine's.
-            IpAddr::V6(_) if has_route => flags = AddressFlags::Nodad | AddressFlags::Noprefixroute,
+            // the program can bind it at once.
             IpAddr::V6(_) => flags = AddressFlags::Nodad,
         }
+        // A second route would make it the source of connections (IPv4), or pass its lifetime on to the first (IPv6).
+        flags.set(
+            AddressFlags::Noprefixroute,
+            own_prefix.is_some_and(|own| self.ip.is_ipv6() || own != self.prefix),
+        );
         message.attributes.extend([
             AddressAttribute::CacheInfo(lifetimes),
             AddressAttribute::Flags(flags),
@@ -55,14 +95,14 @@ impl Assigned {
         request(
             RTM_NEWADDR,
             NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
-            message,
+            emit(&message),
         )
         .map(drop)
     }
 
     /// Succeeds also if the address or its interface is gone.
     pub(super) fn remove(self) -> io::Result<()> {
-        match request(RTM_DELADDR, NLM_F_ACK, self.message()) {
+        match request(RTM_DELADDR, NLM_F_ACK, emit(&self.message())) {
             Err(error)
                 if matches!(
                     Errno::from_io_error(&error),
@@ -110,8 +150,8 @@ impl Assigned {
     }
 }
 
-/// Sends one request, and returns the addresses in the answer. A list that changed meanwhile is `Interrupted`.
-fn request(kind: u16, flags: u16, message: AddressMessage) -> io::Result<Vec<AddressMessage>> {
+/// Sends one request, and returns the messages of the answer. A list that changed meanwhile is `Interrupted`.
+fn request(kind: u16, flags: u16, message: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
     let socket = socket_with(
         rustix::net::AddressFamily::NETLINK,
         SocketType::RAW,
@@ -139,7 +179,7 @@ fn request(kind: u16, flags: u16, message: AddressMessage) -> io::Result<Vec<Add
                 _ if answer.header.flags & NLM_F_DUMP_INTR != 0 => {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
-                NetlinkPayload::InnerMessage(Message(_, address)) => found.push(address),
+                NetlinkPayload::InnerMessage(Message(_, bytes)) => found.push(bytes),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
                 _ => return Ok(found),
             }
@@ -147,8 +187,8 @@ fn request(kind: u16, flags: u16, message: AddressMessage) -> io::Result<Vec<Add
     }
 }
 
-/// A message about an address, with its type. The crate's enum of all messages would link all their parsers.
-struct Message(u16, AddressMessage);
+/// The type and the bytes of a message. The crate's enum of all messages would link all their parsers.
+struct Message(u16, Vec<u8>);
 
 impl NetlinkSerializable for Message {
     fn message_type(&self) -> u16 {
@@ -156,11 +196,11 @@ impl NetlinkSerializable for Message {
     }
 
     fn buffer_len(&self) -> usize {
-        self.1.buffer_len()
+        self.1.len()
     }
 
     fn serialize(&self, buffer: &mut [u8]) {
-        self.1.emit(buffer);
+        buffer.copy_from_slice(&self.1);
     }
 }
 
@@ -168,9 +208,6 @@ impl NetlinkDeserializable for Message {
     type Error = DecodeError;
 
     fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Message, DecodeError> {
-        Ok(Message(
-            header.message_type,
-            AddressMessage::parse(payload)?,
-        ))
+        Ok(Message(header.message_type, payload.to_vec()))
     }
 }

@@ -75,12 +75,16 @@ impl Kv {
     /// until the next move or [`Kv::clear_move`].
     ///
     /// # Errors
-    /// [`Error::Refused`] for an unknown service, a stopped one, and a machine that cannot take it; as [`Kv::propose`].
+    /// [`Error::Refused`] for an unknown service, a stopped one, one whose files are no longer copied, and a machine
+    /// that cannot take it; as [`Kv::propose`].
     pub async fn move_service(&self, name: &str, to: Option<&str>) -> Result<String> {
         let order = self.give_order(name, |order, status| {
             if order.stopped {
                 return Err(format!("service {name:?} is stopped: start it first"));
             }
+if let Some(why) = &status.files_fault && to != status.machine.as_deref() {
+return Err(format!("the files of service {name:?} are no longer copied: {why}. To move it all the same, drain its machine"));
+}
             order.target = Some(choose_target(status, to)?);
             Ok(())
         });

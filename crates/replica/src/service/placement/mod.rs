@@ -488,7 +488,10 @@ impl Placement {
         if now < at {
             self.wake_at(at);
         }
-        (now >= at).then_some(reason)
+        // Unasked, the service moves to no machine that would start with old files.
+        let may_move =
+            self.files_fault.is_none() || reason == MoveReason::Moved && self.has_new_order;
+        (now >= at && may_move).then_some(reason)
     }
 
     /// When and why the service is to move to this standby, if it stays fit.

@@ -240,6 +240,19 @@ fn failback_waits_until_the_machine_has_been_fit_without_a_break() {
 }
 
 #[test]
+fn failback_waits_until_the_files_are_copied_again() {
+    let mut plant = Plant::of(&["a"]);
+    plant.tell("a", |placement, _| {
+        placement.set_files_fault(Some("too large"))
+    });
+    plant.boot("b", preferred(Some(SECOND)));
+    plant.run(60 * SECOND);
+    assert_eq!(plant.starts, "a");
+    plant.tell("a", |placement, _| placement.set_files_fault(None));
+    assert_eq!(plant.starts, "ab");
+}
+
+#[test]
 fn after_a_power_cut_the_first_machine_waits_a_moment_for_a_better_one() {
     let mut plant = Plant::of(&["a"]);
     plant.boot("b", preferred(None));
