@@ -36,8 +36,8 @@ impl Window {
 
     /// A batch of so many bytes was answered, or given up, after this time.
     pub fn observe(&mut self, bytes: usize, took: Duration) {
-        // It creeps up by a part of the difference, so that a link that has become slower is learned again.
-        self.quickest = match bytes <= 2 * SMALLEST && took > self.quickest {
+        // At the smallest window it creeps up, so that a link that has become slower is learned again.
+        self.quickest = match self.bytes == SMALLEST && took > self.quickest {
             true => self.quickest + (took - self.quickest) / 8,
             false => self.quickest.min(took),
         };
