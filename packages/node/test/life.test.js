@@ -190,7 +190,9 @@ test('a client that ends gives up its election, its lock and its place in a queu
     const winner = await start(`${end} await client.lock('press', { ttl: 60_000 }); await stand().catch(() => {});`);
     await until('it has won', () => node.elected('job'));
     const standby = await start(`${end} await stand().catch(() => {});`);
-    await until('the other stands', async () => (await places()) === 3);
+    // Until a lease has its key, its client may not have heard of it, and cannot revoke it.
+    const withKey = async () => (await node.request({ op: 'leases' })).leases.filter(({ keys }) => keys > 0);
+    await until('the other stands', async () => (await withKey()).length === 3);
     for (const [{ child, ended }, left] of [
       [standby, 2],
       [winner, 0],
