@@ -1,4 +1,4 @@
-// Builds the native part for this system: `npm install` from git and `npm pack` run it.
+// Builds the native part for this system, for pack.js and for `npm install` from git.
 // MQRAFT_PROFILE names another profile of Cargo than `release`; MQRAFT_BUILT a folder where Cargo has built it already.
 
 const { spawnSync } = require('node:child_process');
@@ -27,18 +27,39 @@ function fail(message) {
 const env = { ...process.env };
 if (fileName().includes('-musl')) env.RUSTFLAGS = `${env.RUSTFLAGS ?? ''} -C target-feature=-crt-static`;
 
+/** Where progress is seen: npm hides the output of an install script, but not what goes to the terminal itself. */
+function progressOutput() {
+  try {
+    return process.env.npm_lifecycle_event === 'prepare' ? fs.openSync('/dev/tty', 'w') : process.stderr.fd;
+  } catch {
+    return process.stderr.fd;
+  }
+}
+
 /** Builds the library, and returns the folder that holds it. */
 function build() {
-  cargo(['build', '--locked', '--profile', profile, '--package', 'node-package'], { stdio: 'inherit', env });
+  const progress = progressOutput();
+  fs.writeSync(progress, 'Compiling node-raft-over-mqtt. The first build takes several minutes.\n');
+  const stdio = ['ignore', progress, progress];
+  cargo(['build', '--locked', '--profile', profile, '--package', 'node-package'], { stdio, env });
   const { target_directory: target } = JSON.parse(
     cargo(['metadata', '--format-version', '1', '--no-deps', '--offline'], { maxBuffer: 1 << 26 }),
   );
   return path.join(target, profile === 'dev' ? 'debug' : profile);
 }
 
-const library = { win32: 'raft_over_mqtt_node.dll', darwin: 'libraft_over_mqtt_node.dylib' }[process.platform];
-const built = path.join(process.env.MQRAFT_BUILT ?? build(), library ?? 'libraft_over_mqtt_node.so');
-const native = path.join(__dirname, 'native');
-fs.rmSync(native, { recursive: true, force: true });
-fs.mkdirSync(native);
-fs.copyFileSync(built, path.join(native, fileName()));
+/** The library for this system, which is built unless MQRAFT_BUILT has it. */
+function builtLibrary() {
+  const extension = process.platform === 'darwin' ? 'dylib' : 'so';
+  return path.join(process.env.MQRAFT_BUILT ?? build(), `libraft_over_mqtt_node.${extension}`);
+}
+
+if (require.main === module) {
+  const built = builtLibrary();
+  const native = path.join(__dirname, 'native');
+  fs.rmSync(native, { recursive: true, force: true });
+  fs.mkdirSync(native);
+  fs.copyFileSync(built, path.join(native, fileName()));
+}
+
+module.exports = { builtLibrary, fail };

@@ -14,10 +14,14 @@ function isMusl() {
   }
 }
 
-/** What the file for this system is called. Programs for musl do not run with glibc, nor the other way. */
-function fileName() {
+/** This system, such as `linux-arm64`. Programs for musl do not run with glibc, nor the other way. */
+function thisPlatform() {
   const libc = process.platform === 'linux' && isMusl() ? '-musl' : '';
-  return `raft-over-mqtt.${process.platform}-${process.arch}${libc}.node`;
+  return `${process.platform}-${process.arch}${libc}`;
+}
+
+function fileName(platform = thisPlatform()) {
+  return `raft-over-mqtt.${platform}.node`;
 }
 
 function load() {
@@ -25,14 +29,14 @@ function load() {
   try {
     return require(file);
   } catch (cause) {
-    const system = `${process.platform} on ${process.arch}`;
+    const system = `${process.platform} on ${process.arch}${thisPlatform().endsWith('-musl') ? ' with musl' : ''}`;
     const why =
       cause.code === 'MODULE_NOT_FOUND'
         ? `node-raft-over-mqtt has no prebuilt program for ${system}. To build it, install Rust (https://rustup.rs) ` +
-          'and a C compiler, and then install the package from its git repository.'
+          'and a C compiler, and install what `node packages/node/pack.js .` makes in its git repository.'
         : `the native part of node-raft-over-mqtt for ${system} cannot be loaded: ${cause.message}`;
     throw Object.assign(new Error(why, { cause }), { code: 'NATIVE' });
   }
 }
 
-module.exports = { fileName, load };
+module.exports = { fileName, load, thisPlatform };

@@ -80,7 +80,7 @@ function tlsMosquitto(dir, ...lines) {
 /** The programs in the package's README from this heading on. */
 function examples(heading) {
   const root = path.dirname(require.resolve('node-raft-over-mqtt/package.json'));
-  const readme = fs.readFileSync(path.join(root, 'packages/node/README.md'), 'utf8');
+  const readme = fs.readFileSync(path.join(root, 'README.md'), 'utf8');
   return [...readme.slice(readme.indexOf(heading)).matchAll(/```js\n(.*?)```/gs)].map(([, program]) => program);
 }
 
