@@ -22,6 +22,10 @@ test:
 ci:
     .ci/run
 
+# The program and all packages for x86-64 and aarch64, in target/release-folder.
+release *targets="":
+    scripts/release.sh {{targets}}
+
 # Formats, and mends what clippy can.
 fix:
     cargo fmt --all

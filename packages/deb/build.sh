@@ -3,6 +3,7 @@
 #
 # Builds the Debian package and prints its path. Needs Rust and dpkg-dev; installs cargo-deb if it is missing.
 # MQRAFT_PROFILE names another profile of Cargo than `dist`. With --no-build the program is there already.
+# For a package of another architecture, MQRAFT_PROGRAM names a build of mqraft that runs here.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 profile=${MQRAFT_PROFILE:-dist}
@@ -16,7 +17,7 @@ else
 fi
 
 # What the program says of itself: manual pages, completions and a configuration.
-mqraft=$target/${profile/#dev/debug}/mqraft
+mqraft=${MQRAFT_PROGRAM:-$target/${profile/#dev/debug}/mqraft}
 made=target/deb
 rm -rf "$made"
 mkdir -p "$made/man"

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# usage: packages/release/compile.sh TARGET
+#
+# Compiles the program and the libraries for Node.js and Python into target/TARGET/dist. For Linux, Zig is the C compiler
+# and linker: it knows every processor and every version of the C library. macOS is built on macOS.
+set -euo pipefail
+# shellcheck source=packages/release/common.sh
+source "$(dirname "$0")/common.sh"
+target=${1:-}
+select_target "$target"
+
+# One command, so that what the three share is compiled once.
+arguments=(--locked --profile dist -p mqraft -p node-package -p python-package)
+
+# conda-forge has the standard library's source for more versions and targets than it has builds.
+use_standard_library_source() {
+  local version prefix
+  version=$(rustc --version | cut -d ' ' -f 2)
+  prefix=$tools/rust-$version
+  command -v micromamba >/dev/null ||
+    fail "Rust has no standard library for $target. Run 'rustup target add $target', or install micromamba."
+  echo "Rust has no standard library for $target: compiling it from conda-forge's source." >&2
+  [ -d "$prefix/lib/rustlib/src" ] ||
+    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "rust=$version" "rust-src=$version"
+  export PATH=$prefix/bin:$PATH RUSTC_BOOTSTRAP=1
+  arguments+=(-Z build-std)
+}
+[ -d "$(rustc --print target-libdir --target "$target")" ] || use_standard_library_source
+
+# Messages of panics name source files: not by the folders of whoever built the release.
+RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo --remap-path-prefix=$tools=tools"
+export RUSTFLAGS
+
+case $target in
+  *-darwin)
+    # Python's functions are found when it loads the library.
+    RUSTFLAGS+=" -C link-arg=-Wl,-undefined,dynamic_lookup"
+    exec cargo build "${arguments[@]}" --target "$target"
+    ;;
+  # Linked statically, which is the default for musl, there would be no shared libraries.
+  *-musl) RUSTFLAGS+=" -C target-feature=-crt-static" ;;
+  *) target+=.$glibc ;;
+esac
+use_python_tools
+exec cargo zigbuild "${arguments[@]}" --target "$target"

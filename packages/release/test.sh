@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# usage: packages/release/test.sh
+#
+# Tries the folder that scripts/release.sh has built, as a new user would: on a clean Debian 11 without a compiler or a
+# way to the internet. The aarch64 program runs under qemu-user. Needs root on x86-64 Debian, and micromamba for a newer
+# Node.js and Python than Debian 11 has; installs the rest.
+set -euo pipefail
+# shellcheck source=packages/release/common.sh
+source "$(dirname "$0")/common.sh"
+release=$target_dir/release-folder
+root=$tools/debian-11
+[ -f "$release/SHA256SUMS" ] || fail "$release is missing. Run scripts/release.sh."
+command -v micromamba >/dev/null || fail "micromamba is missing. Install it, or add it to PATH."
+scripts/install-debian.sh debootstrap:debootstrap qemu-aarch64:qemu-user systemd-nspawn:systemd-container ip:iproute2
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+make_roots() {
+  rm -rf "$root" "$root-arm64"
+  debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,procps,openssh-server,mosquitto,mosquitto-clients,curl \
+    bullseye "$root"
+  chroot "$root" sh -c 'ssh-keygen -t ed25519 -N "" -f /root/.ssh/id_ed25519 && cp /root/.ssh/*.pub /root/.ssh/authorized_keys'
+  echo "gw-* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$root/root/.ssh/known_hosts"
+  micromamba create --quiet --yes --prefix "$root/opt/languages" --relocate-prefix /opt/languages \
+    --override-channels --channel conda-forge nodejs=22 python=3.10
+  npm install --loglevel=error --prefix "$root/opt" npm@12 express@5
+  debootstrap --variant=minbase --foreign --arch=arm64 bullseye "$root-arm64"
+  touch "$root/complete"
+}
+[ "$root/complete" -nt packages/release/test.sh ] || make_roots >/dev/null
+
+(cd "$release" && sha256sum --check --quiet SHA256SUMS)
+echo "ok: checksums"
+
+for archive in "$release"/mqraft-*.tar.gz; do
+  tar -xf "$archive" -C "$scratch"
+  name=$(basename "$archive" .tar.gz)
+  size=$(stat -c %s "$scratch/$name/mqraft")
+  [ "$size" -le $((14 << 20)) ] || fail "$name has $size bytes, more than 14 MiB"
+  echo "ok: $name has $size bytes"
+done
+
+dpkg-deb --extract "$release"/mqraft_*_arm64.deb "$scratch/arm64"
+timeout 120 qemu-aarch64 -L "$root-arm64" "$scratch/arm64/usr/bin/mqraft" demo --kill-leader-after 5s --exit
+echo "ok: the aarch64 program runs the demo with Debian 11's C library"
+
+timeout 900 unshare --mount --net packages/release/machines.sh "$root" "$release" "$scratch"

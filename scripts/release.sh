@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# usage: scripts/release.sh [--no-build] [TARGET…]
+#
+# Builds the release folder, target/release-folder: for each target the program, a wheel and (with glibc) a Debian package;
+# the npm package with the libraries of all targets; the nodes for Node-RED; and SHA256SUMS. The default targets are
+# x86-64 and aarch64 Linux; packages/release/common.sh lists the others.
+#
+# Runs on Linux. Needs Rust, Python with venv, Node.js with npm, and for each target `rustup target add` or micromamba.
+# With --no-build, packages/release/compile.sh has run for each target, here or on another machine.
+set -euo pipefail
+if [[ ${1:-} == -h || ${1:-} == --help ]]; then
+  exec sed -n '2,/^set /s/^# \{0,1\}//p' "$0"
+fi
+# shellcheck source=packages/release/common.sh
+source "$(dirname "$0")/../packages/release/common.sh"
+
+build=true
+if [ "${1:-}" = --no-build ]; then
+  build=false
+  shift
+fi
+[ $# -gt 0 ] || set -- x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu
+for program in cargo python3 node npm; do
+  command -v "$program" >/dev/null || fail "$program is missing. Install it, or add it to PATH."
+done
+host=$(rustc --print host-tuple)
+for target; do
+  select_target "$target"
+  $build || [ -f "$compiled/mqraft" ] || fail "$compiled/mqraft is missing. Run without --no-build."
+  [[ $target != *-linux-gnu* || " $* " == *" $host "* ]] ||
+    fail "add the target $host: its program writes the manual pages of the Debian packages."
+done
+
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+umask 022
+staging=$(mktemp -d)
+trap 'rm -rf "$staging"' EXIT
+folder=$staging/release-folder
+mkdir "$folder"
+
+pack_program() {
+  local name=mqraft-$version-$target
+  mkdir "$staging/$name"
+  cp -r "$compiled/mqraft" README.md CHANGELOG.md LICENSE-* docs contrib "$staging/$name"
+  tar --create --gzip --owner=0 --group=0 --file "$folder/$name.tar.gz" --directory "$staging" "$name"
+}
+
+pack_deb() {
+  MQRAFT_PROFILE=dist MQRAFT_PROGRAM=$target_dir/$host/dist/mqraft \
+    packages/deb/build.sh --no-build --no-strip --variant release --target "$target" --output "$folder/"
+}
+
+# `maturin build` would compile the library again: maturin writes the metadata alone.
+pack_wheel() {
+  local wheel=$staging/wheel-$target
+  mkdir -p "$wheel/raft_over_mqtt"
+  cp packages/python/python/raft_over_mqtt/{*.py,*.pyi,py.typed} "$wheel/raft_over_mqtt"
+  cp "$compiled/libraft_over_mqtt_python.$extension" "$wheel/raft_over_mqtt/_native.abi3.so"
+  maturin pep517 write-dist-info --manifest-path packages/python/Cargo.toml --metadata-directory "$wheel"
+  install -D --mode=644 --target-directory "$(echo "$wheel"/*.dist-info)/licenses" LICENSE-*
+  sed -i "/^Tag: /s/[^-]*$/$wheel_platform/" "$wheel"/*.dist-info/WHEEL
+  wheel pack --dest-dir "$folder" "$wheel"
+}
+
+use_python_tools
+libraries=()
+for target; do
+  echo "== $target"
+  select_target "$target"
+  if $build; then packages/release/compile.sh "$target"; fi
+  pack_program
+  if [[ $target == *-linux-gnu* ]]; then pack_deb >/dev/null; fi
+  pack_wheel >/dev/null
+  libraries+=("$node_platform=$compiled/libraft_over_mqtt_node.$extension")
+done
+node packages/node/pack.js "$folder" "${libraries[@]}" >/dev/null
+npm pack --loglevel=error --pack-destination "$folder" ./packages/node-red >/dev/null
+(cd "$folder" && sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .)
+
+rm -rf "$target_dir/release-folder"
+mv "$folder" "$target_dir"
+echo "== $target_dir/release-folder"
+ls -1sh "$target_dir/release-folder"
