@@ -135,7 +135,7 @@ impl Lan {
     }
 
     /// Stops all processes before it kills any, so that none reacts to the end of another.
-    fn kill_all(&self, machine: usize) {
+    pub fn kill_all(&self, machine: usize) {
         const KILL_ALL: &str = r#"for _ in 1 2 3 4 5; do
             pids=$(ip netns pids "$0"); [ -n "$pids" ] || break; kill -STOP $pids; kill -KILL $pids
         done"#;

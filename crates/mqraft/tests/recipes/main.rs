@@ -1,0 +1,19 @@
+//! The files of `contrib/recipes`, unchanged, with the real programs in network namespaces at `--failover 2s`.
+//!
+//! ```text
+//!  gw-1 ──┐
+//!         ├── switch ── machine 0: the witness, devices and clients
+//!  gw-2 ──┘
+//! ```
+//!
+//! The ignored tests need `MQRAFT_RECIPES`, a directory that `install.sh` has filled: `.ci/campaign recipes`.
+
+#![cfg(target_os = "linux")]
+
+mod addresses;
+mod faults;
+mod modbus;
+mod mosquitto;
+mod node_red;
+mod site;
+mod zigbee2mqtt;
