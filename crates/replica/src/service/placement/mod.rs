@@ -96,6 +96,8 @@ pub struct Placement {
     run: Option<Run>,
     leaving: Option<MoveReason>,
     kept_token: Option<u64>,
+    /// The program has passed its check. That is reported once, also if it is left running into the next claim.
+    has_passed_check: bool,
     /// Until when a better machine is waited for.
     settles_at: Time,
     order_revision: Option<u64>,
@@ -135,6 +137,7 @@ impl Placement {
             run: None,
             leaving: None,
             kept_token: None,
+            has_passed_check: false,
             settles_at: Time(0),
             order_revision: None,
             was_stopped: false,
@@ -189,12 +192,14 @@ impl Placement {
     /// The program was started again after a failure.
     pub fn restarted(&mut self, now: Time) {
         if self.run.is_some_and(|run| run.health == Health::Failing) {
+            self.has_passed_check = false;
             self.run = Some(self.new_run(now));
         }
     }
 
     /// The program has passed its check.
     pub fn healthy(&mut self, now: Time) {
+        self.has_passed_check = true;
         match &mut self.run {
             Some(run) if run.health == Health::Starting => {
                 (run.health, run.since) = (Health::Healthy, now);
@@ -313,13 +318,14 @@ impl Placement {
         now: Time,
         wall_ms: u64,
     ) -> StartRecord {
+        let goes_on = self.kept_token.take().is_some();
+        self.has_passed_check &= goes_on;
         let run = self.run.insert(self.new_run(now));
         if self.candidacy.prepares {
             run.health = Health::Starting;
         }
         self.files_fault = None;
         self.has_new_order = false;
-        let goes_on = self.kept_token.take().is_some();
         let before = view.start.clone();
         if let Some(before) = before.clone().filter(|_| goes_on) {
             return StartRecord { token, ..before };
@@ -351,6 +357,7 @@ impl Placement {
 
     fn new_run(&self, now: Time) -> Run {
         let health = match self.candidacy.has_check {
+            _ if self.has_passed_check => Health::Healthy,
             true => Health::Starting,
             false => Health::Running,
         };
@@ -363,6 +370,7 @@ impl Placement {
 
     /// Marks the run as failed, and returns its length. `None` if no program runs.
     fn fail(&mut self, now: Time) -> Option<Duration> {
+        self.has_passed_check = false;
         let run = self.run.as_mut()?;
         let before = std::mem::replace(&mut run.health, Health::Failing);
         (before != Health::Failing).then(|| now.since(run.started))

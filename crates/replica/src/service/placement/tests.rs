@@ -438,6 +438,28 @@ fn a_program_that_was_left_running_comes_first_unless_another_has_started() {
 }
 
 #[test]
+fn only_a_program_that_was_left_running_stays_healthy_under_the_next_claim() {
+    for (is_kept, state) in [
+        (true, ServiceState::Healthy),
+        (false, ServiceState::Starting),
+    ] {
+        let mut plant = Plant::default();
+        plant.boot("a", |candidacy: &mut Candidacy| {
+            (candidacy.keeps_running, candidacy.has_check) = (true, true);
+        });
+        plant.tell("a", Placement::healthy);
+        let token = plant.status().token;
+        let mut a = plant.end_session("a");
+        a.set_kept(token.filter(|_| is_kept));
+        plant.begin_session("a", a);
+        plant.settle();
+        plant.run(SETTLE);
+        plant.tell("a", Placement::prepared);
+        assert_eq!(plant.status().state, state);
+    }
+}
+
+#[test]
 fn an_entry_without_a_record_and_records_that_cannot_be_read_count_as_fit() {
     let mut plant = Plant::of(&["a"]);
     plant.put(
