@@ -8,6 +8,7 @@ import signal
 import socket
 import sqlite3
 import time
+from pathlib import Path
 from queue import SimpleQueue
 
 from paho.mqtt.client import Client
@@ -24,7 +25,7 @@ log = logging.getLogger("collector")
 class Outbox:
     """Readings on their way to the broker, oldest first."""
 
-    def __init__(self, path: str, broker: str, topic: str) -> None:
+    def __init__(self, path: str, broker: str, topic: str, username: str | None, password: str | None) -> None:
         self.topic = topic
         self.database = sqlite3.connect(path)
         self.database.execute("PRAGMA journal_mode = WAL")
@@ -33,6 +34,7 @@ class Outbox:
         self.row_of_message: dict[int, int] = {}
         self.acknowledged: SimpleQueue[int] = SimpleQueue()
         self.client = Client(CallbackAPIVersion.VERSION2)
+        self.client.username_pw_set(username, password)
         self.client.on_publish = lambda _client, _data, message, *_: self.acknowledged.put(message)
         self.client.on_connect = lambda _client, _data, _flags, reason, _: log.info("connect to %s: %s", broker, reason)
         self.client.on_connect_fail = lambda *_: log.warning("cannot reach the broker %s: buffering", broker)
@@ -72,6 +74,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--register", type=int, default=0, help="address of the first holding register")
     parser.add_argument("--count", type=int, default=1, choices=range(1, 126), metavar="1..125")
     parser.add_argument("--broker", required=True, help="host of the MQTT broker")
+    parser.add_argument("--username", help="for the broker")
+    parser.add_argument("--password-file", type=Path)
     parser.add_argument("--topic", required=True)
     parser.add_argument("--buffer", required=True, help="the SQLite file")
     return parser.parse_args()
@@ -82,7 +86,8 @@ def main() -> None:
     args = arguments()
     # SIGTERM waits until the reading under way is stored.
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
-    outbox = Outbox(args.buffer, args.broker, args.topic)
+    password = args.password_file.read_text().rstrip("\r\n") if args.password_file else None
+    outbox = Outbox(args.buffer, args.broker, args.topic, args.username, password)
     device = ModbusTcpClient(args.device, timeout=2, retries=0)
     while signal.SIGTERM not in signal.sigpending():
         try:

@@ -4,7 +4,7 @@ const fs = require('node:fs');
 const password = fs.readFileSync('node-red.hash', 'utf8').trim();
 
 module.exports = {
-  userDir: '/var/lib/mqraft/node-red',
+  userDir: '/var/lib/mqraft-services/node-red',
   // The default name differs from host to host.
   flowFile: 'flows.json',
   // Whoever can deploy a flow can read the cluster key.

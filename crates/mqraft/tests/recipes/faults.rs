@@ -141,7 +141,9 @@ fn run_lane(seed: u64, count: u64) -> Vec<Fault> {
     let mut active = site.boot();
     mosquitto::retain(&site, "kept");
     site.await_copied("mosquitto.db", "kept");
-    let (mut deck, mut done) = (Vec::new(), Vec::new());
+    // Even a short run has the faults after which none of our processes can remove an address.
+    let first = [Fault::AllStopped, Fault::AllKilled][(seed % 2) as usize];
+    let (mut deck, mut done) = (vec![first], Vec::new());
     for _ in 0..count {
         if deck.is_empty() {
             deck.extend(FAULTS);
@@ -155,7 +157,10 @@ fn run_lane(seed: u64, count: u64) -> Vec<Fault> {
         match length {
             Some(length) => std::thread::sleep(length),
             None => {
-                testkit::eventually!(|| healthy_starts(&site) > before, "no start after {fault:?}");
+                testkit::eventually!(
+                    || healthy_starts(&site) > before,
+                    "no start after {fault:?}"
+                );
                 assert_served(&site, &mut monitor);
             }
         }
@@ -169,8 +174,9 @@ fn run_lane(seed: u64, count: u64) -> Vec<Fault> {
 }
 
 fn healthy_starts(site: &Site) -> usize {
-let logs = site.nodes.values().map(Process::log);
-logs.map(|log| log.matches("program is healthy").count()).sum()
+    let logs = site.nodes.values().map(Process::log);
+    logs.map(|log| log.matches("program is healthy").count())
+        .sum()
 }
 
 /// A neighbour that remembers the former machine reaches both addresses, sooner than it would by asking again.

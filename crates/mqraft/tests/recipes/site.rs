@@ -89,7 +89,7 @@ impl Site {
         site.must(0, "mqraft keygen key");
         site.must(0, &format!("for a in {BROKER}/24 {DEVICE}/24 '2001:db8::1/64 nodad'; do ip address add $a dev switch; done"));
         for machine in [0, 1, 2] {
-            site.must(0, &format!("umask 022; mkdir gw-{machine}; cd gw-{machine}; mkdir -p bin etc lib/mqraft; cp ../key etc/cluster.key"));
+            site.must(0, &format!("umask 022; mkdir gw-{machine}; cd gw-{machine}; mkdir -p bin etc tmp lib/mqraft lib/mqraft-services; cp ../key etc/cluster.key"));
             let (data, section) = match machine {
                 0 => ("data", ""),
                 _ => ("/var/lib/mqraft", section.as_str()),

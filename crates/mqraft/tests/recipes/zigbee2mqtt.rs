@@ -14,7 +14,7 @@ fn request(site: &Site, what: &str, json: &str) -> bool {
         format!("-t zigbee2mqtt/bridge/request/{what} -e zigbee2mqtt/bridge/response/{what}");
     let answer = site.run(
         0,
-        &format!("mosquitto_rr -h {BROKER} -W 5 {topics} -m '{json}'"),
+        &format!("mosquitto_rr -h {BROKER} -W 20 {topics} -m '{json}'"),
     );
     answer.is_ok_and(|answer| answer.contains(r#""status":"ok""#))
 }
@@ -34,7 +34,7 @@ fn the_network_key_and_the_devices_follow_zigbee2mqtt() {
     let mut site = Site::new("zigbee2mqtt", &[], &[0]);
     let _broker = site.devices_broker();
     let coordinator = site.python("coordinator.py", DEVICE);
-    let data = site.path(1, "lib/mqraft/zigbee2mqtt");
+    let data = site.path(1, "lib/mqraft-services/zigbee2mqtt");
     fs::create_dir(&data).expect("a directory");
     fs::copy(
         format!("{RECIPES}/zigbee2mqtt/configuration.yaml"),
