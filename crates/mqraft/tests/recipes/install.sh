@@ -18,9 +18,8 @@ opt=$(realpath "$1")
 "$opt/modbus/bin/ruff" format --no-cache --line-length 120 --check "$here" "$root/contrib/recipes"
 
 "$root/scripts/install-debian.sh" node:nodejs npm:npm
-for package in "$root" "$root/packages/node-red"; do
-  (cd "$package" && npm pack --silent --pack-destination "$opt")
-done
+node "$root/packages/node/pack.js" "$opt"
+(cd "$root/packages/node-red" && npm pack --silent --pack-destination "$opt")
 npm install --no-audit --no-fund --silent --prefix "$opt/node-red" node-red@4 "$opt"/*.tgz
 cp "$root/contrib/recipes/node-red/settings.js" "$opt/node-red"
 
