@@ -140,10 +140,11 @@ class Scratch:
     def cargo(self, *words):
         """The executables of the current mutant, by target."""
         if words not in self.kept:
-            self.kept[words] = {
-                target: (shutil.copy(path, f"{path}-shared"), folder)
-                for target, (path, folder) in self.compile(self.shared, words).items()
-            }
+            try:
+                built = self.compile(self.shared, words)
+            except DoesNotBuild as error:
+                sys.exit(f"a patch no longer compiles; its name stands above this line in {self.tree}: {error}")
+            self.kept[words] = {it: (shutil.copy(path, f"{path}-shared"), at) for it, (path, at) in built.items()}
         shared = self.kept[words]
         own = shared if self.mutant in self.switched else self.compile(self.shared | self.mutant.sources, words)
         return {target: Executable(*own[target], self.mutant.name, shared[target][0]) for target in own}
@@ -374,7 +375,8 @@ def check(mutants):
 def campaign(mutants, options):
     scratch = Scratch()
     scratch.share(mutants)
-    mutants.sort(key=lambda mutant: [] if mutant in scratch.switched else mutant.files)
+    # New ones first, and those that need the simulator or a build of their own last.
+    mutants.sort(key=lambda it: (it not in scratch.switched, ", seed" in it.last_killer, it.last_killer != ""))
     print(f"mutants of commit {scratch.commit[:12]}, {time.strftime('%Y-%m-%d', time.gmtime())}")
     print(f"stress: {options.stress} seeds")
     print(f"sites: seeds {options.sites}")
