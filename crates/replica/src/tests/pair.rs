@@ -267,6 +267,11 @@ fn two_that_a_split_broker_let_go_on_stop_when_they_meet() {
         assert_eq!(plant.running(), ["a", "b"]);
         plant.put("a", "only on a");
         plant.put("b", "only on b");
+        // While its question cannot arrive, a node takes nothing from the other, not even its term.
+        let term = plant.world.node(chosen).replica.term();
+        plant.world.deaf_to = vec![(other(chosen), chosen)];
+        plant.run(3 * SECOND);
+        assert_eq!(plant.world.node(chosen).replica.term(), term);
         plant.world.deaf_to.clear();
         plant.run(FAILOVER);
         plant.may_overlap = false;
