@@ -80,11 +80,11 @@ ReceiveProposal(n) ==
 
 IsRequest(m) == m.kind \in {"RequestVote", "RequestPreVote"}
 
-\* Of each kind the newest is remembered.
+\* Of each kind the newest is remembered. One that is answered at once displaces none.
 Hold(n) ==
     waiting' = IF Line.input = "message" /\ IsRequest(Sent[Line.id])
             THEN [waiting EXCEPT ![n] = {Line.id} \cup
-                     {id \in @ : Sent[id].kind /= Sent[Line.id].kind}]
+                     {id \in @ : Sent[id].kind /= Sent[Line.id].kind \/ ~Recorded.heard}]
             ELSE waiting
 
 Input ==
