@@ -296,6 +296,30 @@ fn two_that_a_split_broker_let_go_on_stop_when_they_meet() {
 }
 
 #[test]
+fn the_chosen_node_of_a_split_pair_gives_no_way_while_it_restarts() {
+    let mut plant = pair(Tiebreaker::Broker, true);
+    plant.world.deaf_to = vec![("a", "b"), ("b", "a")];
+    plant.world.split_retained();
+    plant.may_overlap = true;
+    plant.run(FAILOVER);
+    plant.world.deaf_to.clear();
+    plant.run(FAILOVER);
+    take_over(&mut plant, "a");
+    plant.run(40 * SECOND);
+    assert_eq!(plant.sole_runner(), "a");
+    // Its disk keeps it from leading for longer than any claim lasts.
+    plant.kill("a");
+    plant
+        .world
+        .delays
+        .syncs
+        .insert("a".to_owned(), 100 * SECOND);
+    plant.boot("a");
+    plant.run(60 * SECOND);
+    assert_eq!(plant.running(), [""; 0]);
+}
+
+#[test]
 fn a_witness_takes_the_place_of_the_tiebreaker_until_it_is_removed() {
     let mut plant = pair(Tiebreaker::Broker, false);
     boot_with(&mut plant, "w", |config| config.witness = true);
