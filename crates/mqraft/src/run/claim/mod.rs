@@ -297,7 +297,9 @@ impl Task {
         }
         let why = match self.contact.cluster().broker_fault() {
             Some(fault) => format!("no broker: {fault}"),
-            None if kind == ErrorKind::LeaseEnded => SESSION_ENDED.to_owned(),
+            None if kind == ErrorKind::LeaseEnded && !self.is_kept.load(Ordering::Relaxed) => {
+                SESSION_ENDED.to_owned()
+            }
             None => error.to_string(),
         };
         let is_full = kind == ErrorKind::Full;
