@@ -12,6 +12,7 @@ use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
 use crate::node::Death;
 use crate::plan::{FOUNDING, Profile, Strike};
+use crate::quiet::AGREEMENT_BOUND;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -154,7 +155,15 @@ impl World {
             self.run_until(self.now + SECOND);
         }
         self.await_ready();
-        self.check_acknowledged(self.now - SECOND);
+        let before = self.now - SECOND;
+        let replicas = voters.iter().filter_map(|host| self.hosts[*host].replica());
+        let stores: Vec<_> = replicas.map(|node| (node.name(), node.store())).collect();
+        self.history.check_stores(&stores, before);
+        // An observer's sources have just failed one after the other, so it has the usual time after a fault.
+        if self.plan.profile.observers > 0 {
+            self.run_until(before + AGREEMENT_BOUND);
+        }
+        self.check_acknowledged(before);
     }
 
     fn fail_one(&mut self, failing: usize, other: usize, how: u64) {
