@@ -226,7 +226,16 @@ impl Replica {
             },
             _ => None,
         };
-        self.end_task(token, end.unwrap_or(TaskEnd::Busy));
+        self.end_task(token, end.unwrap_or(self.end_of_unproposed()));
+    }
+
+    /// With lease reads a node is confirmed while its successor waits for the lease, and has taken the same request.
+    fn end_of_unproposed(&self) -> TaskEnd {
+        let raft = self.raft.as_ref();
+        match raft.is_some_and(|raft| raft.configuration().settings.lease_reads) {
+            true => TaskEnd::Unknown,
+            false => TaskEnd::Busy,
+        }
     }
 
     /// A quorum has confirmed that this node leads, or it has not. True if that was for a task.
