@@ -107,6 +107,7 @@ lock/mod.rs   value               token
 lock/mod.rs   token               token
 lock/mod.rs   term                - the token alone decides
 lock/mod.rs   until               - as `remaining`
+lock/mod.rs   fence               - for `mqraft run --sync-dir`; a program passes the token on
 lock/mod.rs   is_held             isHeld
 lock/mod.rs   lost                signal
 lock/mod.rs   dismissed           signal
@@ -140,6 +141,8 @@ service/candidate.rs healthy      - for the checks of `mqraft run`; a program ju
 service/candidate.rs unhealthy    - as `healthy`
 service/candidate.rs crashed      - as `healthy`
 service/candidate.rs restarted    - as `healthy`
+service/candidate.rs prepared     - for `mqraft run --sync-dir` and `--address`
+service/candidate.rs set_files_fault - as `prepared`
 service/candidate.rs set_kept     - for `mqraft run --on-outage keep`
 service/candidate.rs superseded   - as `set_kept`
 service/operator.rs  services     request
