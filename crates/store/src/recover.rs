@@ -300,7 +300,12 @@ impl<F: DiskFile> Walk<F> {
         record: Record<'static>,
     ) -> Result<(), &'static str> {
         if let Record::Checkpoint(checkpoint) = &record {
-            let agrees = self.last.is_none() || *checkpoint == self.ledger.checkpoint();
+            let mut expected = self.ledger.checkpoint();
+            if checkpoint.hard_state.committed == Index(0) {
+                // An earlier build, which knows no commit index, may have written it after a downgrade.
+                expected.hard_state.committed = Index(0);
+            }
+            let agrees = self.last.is_none() || *checkpoint == expected;
             if !opens || !agrees {
                 return Err("the checkpoint contradicts the log before it");
             }
@@ -479,6 +484,25 @@ mod tests {
             vec![],
         ];
         assert_eq!(recovered(&log(&sound)).expect("sound").len(), 2);
+    }
+
+    #[test]
+    fn a_checkpoint_of_an_earlier_build_may_lack_the_commit_index_and_nothing_else() {
+        let state = |term, committed| HardState {
+            committed: Index(committed),
+            ..HardState::new(Term(term), None)
+        };
+        let opens_with = |hard_state| {
+            let first = vec![checkpoint(0), entries(1, 3), Record::HardState(state(2, 3))];
+            let next = Record::Checkpoint(Checkpoint {
+                hard_state,
+                snapshot: None,
+                last_index: Index(3),
+            });
+            recovered(&log(&[vec![(1, first)], vec![(2, vec![next])]])).is_ok()
+        };
+        assert!(opens_with(state(2, 3)) && opens_with(state(2, 0)));
+        assert!(!opens_with(state(2, 2)) && !opens_with(state(1, 0)));
     }
 
     /// A batch that starts with a sector and lost it looks as if it had never been written, were
