@@ -23,9 +23,6 @@ MQRAFT_SKIPPED=$(mktemp)
 export MQRAFT_SKIPPED
 trap 'rm -f "$MQRAFT_SKIPPED"' EXIT
 
-# Erlang waits by yielding the processor, so beside busy tests RabbitMQ would take minutes to start.
-export ERL_FLAGS="+sbwt none +sbwtdcpu none +sbwtdio none"
-
 # nextest does not build the packages' native libraries, which a test loads.
 cargo build --locked --workspace --lib --bins --examples --tests
 
