@@ -24,7 +24,8 @@ for crate in raft replica store mqtt; do
     echo "$report"
     exit 1
   fi
-  findings=$(sed -n '/^Failed in:/,/^$/{s/[^ ]*\.rs:[0-9]*//;p}' <<<"$report")
+  # A variant counts by the name of its enum.
+  findings=$(sed -n '/^Failed in:/,/^$/{s/[^ ]*\.rs:[0-9]*//;s/\(variant \w*\)::\w*/\1/;p}' <<<"$report")
   if grep -wF "$exported" <<<"$findings"; then
     echo "mqraft-$crate: the lines above break what the library exports"
     result=1

@@ -37,7 +37,7 @@ mod token;
 mod view;
 
 pub use frame::{Origin, OriginError};
-pub use server::{Door, open};
-pub use settings::Settings;
+pub use server::{Door, open, open_with};
+pub use settings::{ServerSettings, Settings};
 pub use source::{Connect, Keys, Source};
 pub use token::{Token, TokenError};

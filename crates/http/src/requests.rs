@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::guard::Access;
 use crate::reply::{KEEP_ALIVE, Reply, events, json, refusal, status};
-use crate::settings::Settings;
+use crate::settings::ServerSettings;
 use crate::source::Source;
 use crate::view::Views;
 
@@ -54,7 +54,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn new(settings: &Settings, source: &Source) -> Requests {
+    pub(crate) fn new(settings: &ServerSettings, source: &Source) -> Requests {
         Requests {
             api: JsonApi::new(source.cluster()),
             access: settings.access.clone(),

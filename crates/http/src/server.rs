@@ -24,7 +24,7 @@ use crate::metrics::Sampler;
 use crate::page;
 use crate::reply::{Reply, refusal, until};
 use crate::requests::Requests;
-use crate::settings::Settings;
+use crate::settings::{ServerSettings, Settings};
 use crate::source::Source;
 use crate::token::Token;
 
@@ -66,6 +66,14 @@ impl Drop for Door {
 /// # Errors
 /// When it cannot listen there.
 pub fn open(settings: Settings, source: Source) -> io::Result<Door> {
+    open_with(settings.into(), source)
+}
+
+/// As [`open`], with all settings.
+///
+/// # Errors
+/// As [`open`].
+pub fn open_with(settings: ServerSettings, source: Source) -> io::Result<Door> {
     let listener = TcpListener::bind(settings.address)?;
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
@@ -92,7 +100,7 @@ pub fn open(settings: Settings, source: Source) -> io::Result<Door> {
     })
 }
 
-async fn serve(listener: TcpListener, settings: Settings, source: Source) {
+async fn serve(listener: TcpListener, settings: ServerSettings, source: Source) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!("the HTTP server cannot start: {error}"),
@@ -160,7 +168,7 @@ struct Service {
 }
 
 impl Service {
-    fn new(settings: Settings, source: Source) -> Service {
+    fn new(settings: ServerSettings, source: Source) -> Service {
         Service {
             requests: Requests::new(&settings, &source),
             policy: frame::policy(&settings.allow_frame),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqraft_http::{Connect, Door, Origin, Settings, Source, Token};
+use mqraft_http::{Connect, Door, Origin, ServerSettings, Source, Token};
 use raft_over_mqtt::{RaftNode, Timeout, WriteAccess, input};
 use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
@@ -23,13 +23,13 @@ const RETRY: Duration = Duration::from_millis(500);
 
 impl HttpSettings {
     /// The settings of a server that lets requests without the operators' token write nothing.
-    pub(crate) fn for_server(&self, connection: &Connection) -> Result<Settings, Failure> {
+    pub(crate) fn for_server(&self, connection: &Connection) -> Result<ServerSettings, Failure> {
         let origin = |text: &String| {
             let origin = Origin::new(text);
             origin.map_err(|error| Failure::usage(format!("--http-allow-frame {text:?}: {error}")))
         };
         let [token, read_token] = self.tokens()?;
-        Ok(Settings {
+        Ok(ServerSettings {
             address: self.address,
             token,
             read_token,
@@ -77,7 +77,7 @@ impl HttpSettings {
     /// Reads the token files again at each SIGHUP, for the server with these settings.
     pub(crate) fn reload_tokens(
         &self,
-        server: &Settings,
+        server: &ServerSettings,
     ) -> Result<impl Future<Output = ()> + use<>, Failure> {
         let listening = self.has_token_files().then(|| listen(SignalKind::hangup()));
         let (mut hangup, files) = (listening.transpose()?, self.clone());
@@ -127,7 +127,7 @@ pub(crate) struct Server {
 /// The settings that a node's server needs.
 pub(crate) struct ForNode {
     http: HttpSettings,
-    server: Settings,
+    server: ServerSettings,
     connection: Connection,
     key_file: Option<PathBuf>,
     one_session: bool,
@@ -176,7 +176,7 @@ impl ForNode {
         let open = {
             let name = name.clone();
             move || {
-                let door = mqraft_http::open(settings.clone(), source.clone())?;
+                let door = mqraft_http::open_with(settings.clone(), source.clone())?;
                 tracing::info!(node = name, "HTTP on http://{}", door.address());
                 Ok::<_, io::Error>(door)
             }

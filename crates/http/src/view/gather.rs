@@ -21,7 +21,7 @@ use super::problems::{problems, verdict};
 use super::queues::{PREFIXES, Queues};
 use super::services::Services;
 use super::timeline::{STOPPED, Timeline};
-use crate::settings::Settings;
+use crate::settings::ServerSettings;
 use crate::source::Source;
 
 /// Changes within this time are shown together.
@@ -91,7 +91,7 @@ pub(super) struct Gatherer {
 }
 
 impl Gatherer {
-    pub(super) fn new(source: Source, settings: &Settings) -> Gatherer {
+    pub(super) fn new(source: Source, settings: &ServerSettings) -> Gatherer {
         Gatherer {
             nodes: Nodes {
                 own: source.name(),

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 
 use crate::reply::KEEP_ALIVE;
 use crate::reply::{Reply, events};
-use crate::settings::Settings;
+use crate::settings::ServerSettings;
 use crate::source::Source;
 use gather::Gatherer;
 
@@ -64,7 +64,7 @@ pub(crate) struct Views {
 }
 
 impl Views {
-    pub(crate) fn new(source: Source, settings: &Settings) -> Views {
+    pub(crate) fn new(source: Source, settings: &ServerSettings) -> Views {
         let newest = Arc::new(watch::Sender::new(Arc::default()));
         let gatherer = Gatherer::new(source, settings);
         let looked = Arc::new(Notify::new());

@@ -52,10 +52,10 @@ impl Ui {
             .client(Timeout::each(TIMEOUT).or_longer())
             .await?;
         let source = Source::Client(client.clone());
-        let opened = match mqraft_http::open(settings.clone(), source.clone()) {
+        let opened = match mqraft_http::open_with(settings.clone(), source.clone()) {
             Err(error) if address.is_none() && error.kind() == ErrorKind::AddrInUse => {
                 settings.address.set_port(0);
-                mqraft_http::open(settings, source)
+                mqraft_http::open_with(settings, source)
             }
             opened => opened,
         };

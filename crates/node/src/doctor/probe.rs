@@ -37,6 +37,10 @@ pub struct Probe {
     events: Events,
 }
 
+// A publisher can hold a closure, but that of a probe holds none.
+impl std::panic::UnwindSafe for Probe {}
+impl std::panic::RefUnwindSafe for Probe {}
+
 /// A message that a [`Probe`] received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probed {
