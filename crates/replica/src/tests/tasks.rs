@@ -269,9 +269,10 @@ fn what_was_confirmed_in_one_term_is_not_proposed_in_the_next() {
     begin_alone(&mut world, former, vec![put("1", write_id(1, 1), None)]);
     assert!(world.node(former).ended.is_empty());
     world.run(3 * SECOND / 2);
+    // Confirmed by its lease alone, it cannot tell whether a successor has taken the same request.
     assert_eq!(
         world.node(former).ended.get(&Token(1)),
-        Some(&TaskEnd::Busy)
+        Some(&TaskEnd::Unknown)
     );
     // One of the others is back, and cannot lead: its log is shorter.
     let other = VOTERS.into_iter().find(|who| *who != former);
