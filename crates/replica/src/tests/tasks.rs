@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft::{Settings, Time};
 
 use super::plant::Plant;
-use super::world::{World, name};
+use super::world::{HOP, World, name};
 use crate::client::requests::Token;
 use crate::outside::json_api::{ApiRequest, WriteAccess};
 use crate::replica::{Config, Input, LeaderTask, TaskEnd, Work, WriteId};
@@ -301,6 +301,55 @@ fn a_copy_of_what_is_in_the_log_is_not_called_undone() {
     let ended = &world.node(first).ended;
     for token in 1..=3 {
         assert_eq!(ended.get(&Token(token)), Some(&TaskEnd::Unknown), "{token}");
+    }
+}
+
+/// The time of both copies ends at each moment of the write in turn.
+#[test]
+fn no_copy_is_busy_if_its_time_ends_while_the_write_is_in_the_log() {
+    let mut is_done_unanswered = false;
+    for hops in 1..12 {
+        let mut world = World::formed(&VOTERS);
+        let leader = leader(&mut world);
+        written(&end(&mut world, leader, put("0", write_id(9, 9), None)));
+        let copies = [Token(1), Token(2)];
+        let tasks = copies.map(|token| {
+            Input::Task(LeaderTask {
+                token,
+                work: put("1", write_id(1, 1), None),
+                since: world.now,
+                until: world.now + hops * HOP,
+            })
+        });
+        world.step(&name(leader), tasks.into());
+        world.run(SECOND);
+        let ends = copies.map(|token| world.node(leader).ended[&token].clone());
+        if value(&mut world, leader) == Some("1".into()) {
+            assert!(!ends.contains(&TaskEnd::Busy), "after {hops} hops");
+            is_done_unanswered |= ends == [TaskEnd::Unknown, TaskEnd::Unknown];
+        }
+    }
+    assert!(is_done_unanswered);
+}
+
+/// The leader is cut off at each moment of the write in turn, and the client's second copy reaches its successor.
+#[test]
+fn a_replaced_leader_does_not_call_undone_what_its_successor_does() {
+    for hops in 0..12 {
+        let mut world = World::formed(&VOTERS);
+        let former = leader(&mut world);
+        let request = || put("1", write_id(1, 1), None);
+        let times = [world.now, world.now + 5 * SECOND];
+        let token = begin(&mut world, former, request(), times);
+        world.run(hops * HOP);
+        for other in VOTERS.into_iter().filter(|who| *who != former) {
+            world.deaf_to.extend([(former, other), (other, former)]);
+        }
+        world.run(6 * SECOND);
+        let next = leader(&mut world);
+        assert!(written(&end(&mut world, next, request())).0);
+        let said = &world.node(former).ended[&token];
+        assert_ne!(*said, TaskEnd::Busy, "after {hops} hops");
     }
 }
 

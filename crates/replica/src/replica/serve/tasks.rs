@@ -226,13 +226,17 @@ impl Replica {
             },
             _ => None,
         };
-        self.end_task(token, end.unwrap_or(self.end_of_unproposed()));
+        self.end_task(token, end.unwrap_or(self.end_of_unproposed(token)));
     }
 
-    /// With lease reads a node is confirmed while its successor waits for the lease, and has taken the same request.
-    fn end_of_unproposed(&self) -> TaskEnd {
+    /// Only a leader without a successor can tell that nothing was done: a late copy of the request goes to the next
+    /// one. With lease reads a node is confirmed even while its successor waits for the lease.
+    fn end_of_unproposed(&self, token: Token) -> TaskEnd {
+        let task = self.tasks.tasks.get(&token);
+        let is_same_term = task.is_some_and(|task| task.confirmed_in == Some(self.term()));
         let raft = self.raft.as_ref();
-        match raft.is_some_and(|raft| raft.configuration().settings.lease_reads) {
+        let has_lease_reads = raft.is_some_and(|raft| raft.configuration().settings.lease_reads);
+        match has_lease_reads || !(self.leads() && is_same_term) {
             true => TaskEnd::Unknown,
             false => TaskEnd::Busy,
         }
