@@ -10,9 +10,10 @@ impl Raft {
     // While settings change, the leader does not know which of them its successor will use. So it claims the
     // shortest lease of them, and waits out the longest.
 
+    /// Settings that were known to be replaced before a restart are not among them.
     pub(crate) fn possible_settings(&self) -> impl Iterator<Item = Settings> {
-        self.possible_configurations()
-            .map(|configuration| configuration.settings)
+        let configurations = self.log.configurations_from(self.known_committed());
+        configurations.map(|configuration| configuration.settings)
     }
 
     pub(crate) fn lease_claim(&self) -> Duration {

@@ -1,7 +1,7 @@
 //! The quiet phase of a run: all heals, and a leader, answers, the same state and the same presence everywhere are
 //! due, each within its bound.
 
-use raft::{NodeKey, Raft, Role};
+use raft::{Durable, NodeKey, Payload, Raft, Role};
 use replica::{Holds, Input, Name, Operation, Replica, StopReason, Token};
 
 use crate::broker::Retained;
@@ -68,6 +68,17 @@ const MAX_HEADWAYS: u32 = 20;
 /// Within this a leader of quiet times is the only one again, should it have been elected a moment
 /// ago or be about to hand over in vain.
 const LEAVE_PATIENCE: Micros = 20 * SECOND;
+
+fn has_lease_of_slow_link(durable: &Durable) -> bool {
+    let mut entries = durable.entries.iter().rev();
+    let logged = entries.find_map(|entry| match &entry.payload {
+        Payload::Configuration(configuration) => Some(configuration.settings),
+        _ => None,
+    });
+    let snapshot = durable.snapshot.as_ref();
+    let newest = logged.or(snapshot.map(|snapshot| snapshot.meta.configuration.settings));
+    newest.is_some_and(|settings| !settings.round_trip().is_zero())
+}
 
 impl World {
     pub(crate) fn quiet(&mut self) {
@@ -166,9 +177,14 @@ impl World {
             let is_member = raft.configuration().is_member(raft.me());
             is_member && raft.campaign_timeout() > raft.options().election_timeout
         };
-        let mut replicas = self.hosts.iter().filter_map(Host::replica);
-        let slow = replicas.find(|replica| replica.raft().is_some_and(is_slow));
-        slow.map(|replica| replica.name().clone())
+        let has_longer_limits = |host: &&Host| match host.replica().map(Replica::raft) {
+            Some(Some(raft)) => is_slow(raft),
+            // A node that is starting will go on with the lease on its disk.
+            Some(None) => has_lease_of_slow_link(&host.disk.durable),
+            None => false,
+        };
+        let slow = self.hosts.iter().find(has_longer_limits);
+        slow.map(|host| host.name.clone())
     }
 
     fn probe(&mut self, host: usize) -> [replica::Token; 2] {

@@ -290,6 +290,8 @@ pub(crate) struct Seen {
     progress: Progress,
     leads: bool,
     stored: HardState,
+    /// The commit index on the disk that the process started from.
+    commit_at_start: Index,
     lease: Option<raft::Lease>,
     log: Mirror,
     leading: Leading,
@@ -305,11 +307,17 @@ impl Seen {
         self.leads
     }
 
+    /// How far the node knows its log to be committed, also from before its restart.
+    fn known_commit(&self) -> Index {
+        self.progress.commit.max(self.commit_at_start)
+    }
+
     /// Nothing yet of a process that starts from this.
     pub(crate) fn of(durable: &Durable) -> Seen {
         let snapshot = durable.snapshot.as_ref().map(|s| &s.meta);
         Seen {
             log: Mirror::of(snapshot, &durable.entries),
+            commit_at_start: durable.hard_state.committed,
             ..Seen::default()
         }
     }

@@ -34,7 +34,7 @@ fn elected(raft: &Raft, log: &Mirror, through: Index, now: Time) -> Fact {
         held: earlier.iter().find(|p| p.index == through).copied(),
         last: earlier.last().copied().unwrap_or_default(),
         configuration: log.configuration().1,
-        won: Won::by(log, raft.commit_index(), now),
+        won: Won::by(log, raft.known_committed(), now),
     }
 }
 
@@ -314,7 +314,8 @@ impl World {
             let at = At::new(self.now, host, &h.name);
             let commit = h.seen.progress.commit;
             let key = h.disk.key;
-            let leases = h.seen.log.possible(commit).map(|c| c.settings.lease());
+            let possible = h.seen.log.possible(h.seen.known_commit());
+            let leases = possible.map(|c| c.settings.lease());
             let fact = Fact::Claims(Promise {
                 key,
                 epoch,

@@ -19,6 +19,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const LENGTHEN_AFTER: Duration = Duration::from_secs(3);
 const SHORTEN_AFTER: Duration = Duration::from_secs(30);
 
+/// A round trip that is so many times longer than those around it has measured an outage, and not the link.
+const OUTAGE_FACTOR: u32 = 3;
+
 #[derive(Default)]
 pub(crate) struct Pace {
     /// The last round trip to the broker.
@@ -106,8 +109,12 @@ impl Replica {
     }
 
     fn fit_lease(&mut self, settings: Settings, measured: Measured) {
-        let fitted = settings.fitted_to(measured.longest_round_trip);
         let is_short = settings.lease() < 3 * measured.round_trip;
+        let round_trip = match is_short {
+            true => longest_without_outages(measured),
+            false => measured.longest_round_trip,
+        };
+        let fitted = settings.fitted_to(round_trip);
         let is_long = settings.lease() > fitted.lease() * 3 / 2;
         let now = self.now;
         let lasts = |since: &mut Option<Time>, is_so: bool, least: Duration| {
@@ -117,7 +124,7 @@ impl Replica {
         let lengthens = lasts(&mut self.pace.lease_short_since, is_short, LENGTHEN_AFTER);
         let shortens = lasts(&mut self.pace.lease_long_since, is_long, SHORTEN_AFTER);
         if (lengthens || shortens) && fitted != settings {
-            self.propose_lease(fitted, measured.longest_round_trip);
+            self.propose_lease(fitted, round_trip);
         }
     }
 
@@ -149,7 +156,7 @@ impl Replica {
         if least <= set.max(recommended.unwrap_or_default()) {
             return;
         }
-        let needed = rounded_up(3 * (measured.longest_round_trip + sync));
+        let needed = rounded_up(3 * (longest_without_outages(measured) + sync));
         self.pace.recommended.insert(limit, needed);
         let (set, needed) = match self.pace.failover.filter(|_| limit == Limit::Failover) {
             Some(failover) => (
@@ -165,6 +172,11 @@ impl Replica {
             measured,
         }));
     }
+}
+
+fn longest_without_outages(measured: Measured) -> Duration {
+    let most = OUTAGE_FACTOR * measured.round_trip;
+    measured.longest_round_trip.min(most)
 }
 
 /// Whole seconds, or tenths below one.
