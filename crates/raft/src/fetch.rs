@@ -232,6 +232,8 @@ impl Raft {
             self.fetching.sources = sources;
             self.fetching.silent = 0;
             self.fetching.behind = 0;
+            // The answer may have been lost with a session that has ended.
+            self.fetching.ask_at = self.fetching.ask_at.min(self.soonest());
         }
     }
 
