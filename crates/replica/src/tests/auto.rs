@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raft::{Durable, NodeKey};
 
+use super::plant::Plant;
 use super::world::{World, cluster_key, name};
 use crate::channel::keys::KeyRing;
 use crate::channel::link::Link;
@@ -395,6 +396,55 @@ fn an_empty_newcomer_takes_the_place_of_the_voter_of_its_name() {
         assert!(!is_told(&world, lost, wiped), "there is nothing to do");
     }
     put(&mut world, "a");
+}
+
+fn change(members: Vec<MemberOperation>) -> Operation {
+    let settings = None;
+    Operation::Change(Change { members, settings })
+}
+
+#[test]
+fn the_old_vote_of_a_wiped_node_ends_though_it_has_got_the_vote_of_another() {
+    let mut world = World::empty();
+    start(&mut world, &["a", "b", "c"], 1);
+    world.run(15 * SECOND);
+    assert_eq!(world.leader(), Some(name("a")));
+    let (old, new) = (NodeKey(3 << 100), NodeKey(11 << 100));
+    let members = |world: &World| {
+        let raft = world.node("a").replica.raft();
+        raft.expect("in the cluster").configuration().clone()
+    };
+    world.kill("c");
+    start(&mut world, &["c"], 11);
+    let has_joined = (0..1_000).any(|_| {
+        world.run(SECOND / 100);
+        members(&world).is_member(new)
+    });
+    assert!(has_joined);
+    let swap = vec![
+        MemberOperation::Promote("c".into()),
+        MemberOperation::Demote("b".into()),
+    ];
+    world.ask("a", change(swap), 2 * SECOND).expect("swapped");
+    assert!(members(&world).is_voter(old) && members(&world).is_voter(new));
+    world.run(15 * SECOND);
+    assert!(!members(&world).is_member(old));
+}
+
+#[test]
+fn a_dead_node_of_a_recovered_state_is_not_added() {
+    let mut plant = Plant::of(&["a", "b", "c"]);
+    plant.cut_power();
+    plant.world.forget_retained();
+    let recovered = plant.recovered(&plant.disk("a"));
+    plant.boot_from(recovered);
+    let (who, witness) = ("b".to_owned(), false);
+    let add = change(vec![MemberOperation::Add { who, witness }]);
+    let answer = plant.world.ask("a", add, 10 * SECOND);
+    assert!(
+        format!("{answer:?}").contains("b is not there"),
+        "{answer:?}"
+    );
 }
 
 /// A cluster that was told its voters keeps them, whichever nodes come.

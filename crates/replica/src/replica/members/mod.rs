@@ -18,7 +18,7 @@ use raft::{
     ChangeError, ChangeId, ChangeRefusal, ClientId, MemberChange, NodeKey, Refusal, RequestNumber,
 };
 
-use crate::presence::{ActiveNode, OBSERVER};
+use crate::presence::{ActiveNode, OBSERVER, Standing};
 use crate::replica::serve::asked::Asked;
 use crate::replica::status::WITNESS;
 use crate::replica::{Phase, Replica, StopReason, TransferReason};
@@ -201,12 +201,18 @@ impl Replica {
 
     /// A node that is there, whether or not it is a member.
     fn present(&self, who: &str) -> Result<Option<(NodeKey, String)>, String> {
+        let has_proved_alive = |node: &ActiveNode| match self.presence.standing(&node.name) {
+            Standing::There(proved, _) => proved.key == node.key,
+            Standing::Doubtful | Standing::Gone => false,
+        };
         let nodes = self.active_nodes();
         let found: Vec<&ActiveNode> = nodes
             .iter()
             .filter(|node| is_called(who, node.name.as_str(), node.key))
             // An observer without a disk holds no log.
             .filter(|node| node.role != OBSERVER)
+            // The agreed list may be that of a restored snapshot, or of a former leader.
+            .filter(|node| self.is_member(node.key) || has_proved_alive(node))
             .collect();
         match found.as_slice() {
             [] => Ok(None),
