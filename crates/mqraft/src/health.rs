@@ -239,6 +239,12 @@ impl Health<'_> {
             let reason = format!("nodes report problems; {leader} is leader, {count}");
             return (Condition::Degraded, reason);
         }
+        if self.has_tiebreaker && voters == 1 {
+            let reason = format!(
+                "{leader} is leader without the other machine of its pair; if it fails, writes stop"
+            );
+            return (Condition::Degraded, reason);
+        }
         if !self.is_exclusive {
             let reason =
                 format!("{leader} is leader, but not yet exclusively (is_leader); {count}");
@@ -349,6 +355,15 @@ mod tests {
             (
                 Health { voters: 1, ..well },
                 "ok: a is leader, 1 of 1 voters online; if it fails, writes stop: two more nodes need a vote (`mqraft member add NODE`; in a cluster that was founded with --auto they get it by themselves)",
+            ),
+            (
+                Health {
+                    voters: 1,
+                    nodes: 1,
+                    has_tiebreaker: true,
+                    ..well
+                },
+                "degraded: a is leader without the other machine of its pair; if it fails, writes stop",
             ),
             (
                 Health { voters: 2, ..well },
