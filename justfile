@@ -42,7 +42,7 @@ sim seed:
 
 # A campaign of the simulator, ten virtual minutes a seed; `--minutes M` ends it sooner.
 campaign seeds="0..2000" *args="":
-    cargo run --release -p sim --features porcupine -- --seeds {{seeds}} --jobs 2 --shrink {{args}}
+    cargo run --profile bench -p sim --features porcupine -- --seeds {{seeds}} --jobs 2 --shrink {{args}}
 
 # How much faster than real time the simulator is, on one core.
 bench-sim:

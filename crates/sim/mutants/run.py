@@ -94,10 +94,7 @@ def git(*words, tree=ROOT, check=True):
 
 
 # Most mutants are killed by their first test, so building takes longest.
-QUICKLY_BUILT = ["--config=profile.release.opt-level=1"] + [
-    f"--config=profile.release.package.{crate}.codegen-units=256"
-    for crate in ("mqraft-raft", "mqraft-replica", "mqraft-mqtt", "raft-over-mqtt")
-]
+QUICKLY_BUILT = ["--config=profile.release.opt-level=1", "--config=profile.release.codegen-units=256"]
 
 
 class Scratch:
