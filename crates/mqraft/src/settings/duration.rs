@@ -80,7 +80,10 @@ fn split_where(text: &str, ends: fn(char) -> bool) -> (&str, &str) {
 /// In a form that `from_str` accepts.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}ms", self.0.as_millis())
+        match self.0.subsec_millis() {
+            0 => write!(f, "{}s", self.0.as_secs()),
+            _ => write!(f, "{}ms", self.0.as_millis()),
+        }
     }
 }
 

@@ -64,7 +64,7 @@ struct File {
     settled: Option<Stamp>,
 }
 
-/// What becomes of a file that cannot be read, or lies beyond the limit.
+/// The treatment of a file that cannot be read, or lies beyond the limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unread {
     Fails,

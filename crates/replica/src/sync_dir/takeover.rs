@@ -24,7 +24,7 @@ pub struct Local {
     pub is_unsaved: bool,
 }
 
-/// What happens to the directory before the program starts.
+/// The change to the directory before the program starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takeover {
     /// Its files count.

@@ -24,7 +24,7 @@ const STOPPING: Duration = Duration::from_millis(10);
 pub(crate) enum Activity {
     /// No process of it is left, and no demotion is owed.
     Over,
-    /// It may run, below this watchdog.
+    /// The program may be running, below this watchdog.
     Promoted(Option<Pid>),
 }
 
