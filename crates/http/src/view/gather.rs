@@ -65,8 +65,6 @@ enum News {
     Statuses(Vec<NodeStatus>, bool),
     /// The voters that were stopped, and why no node answers: it precedes the statuses that lack them.
     Surveyed(BTreeSet<String>, Option<String>),
-    /// The other machine of the leader's pair.
-    LeadersPeer(Option<String>),
     Metrics(Box<Metrics>),
     /// The node's own status or log has changed.
     Node,
@@ -222,7 +220,6 @@ impl Gatherer {
             News::Surveyed(stopped, silence) => {
                 (self.nodes.stopped, self.nodes.silence) = (stopped, silence)
             }
-            News::LeadersPeer(peer) => self.nodes.leaders_peer = peer,
             News::Metrics(metrics) => self.metrics = Some(metrics),
             News::Node => {}
         }
@@ -509,9 +506,6 @@ async fn status_feed(source: Source, news: mpsc::Sender<News>) -> Result<()> {
             }
             answered = now;
         }
-        let leader = statuses.iter().find(|status| status.is_leader);
-        let peer = leader.and_then(|leader| client.pair_status(&leader.node)?.peer);
-        say(&news, News::LeadersPeer(peer)).await?;
         say(&news, News::Statuses(statuses, connected)).await?;
         client
             .leader_changed(ASK + PER_NODE.saturating_mul(nodes))

@@ -28,8 +28,6 @@ pub(super) struct Nodes {
     pub(super) is_connected: bool,
     /// The voters that were stopped in good order.
     pub(super) stopped: BTreeSet<String>,
-    /// The other machine of the leader's pair, if they have a tiebreaker.
-    pub(super) leaders_peer: Option<String>,
     /// Why no node answers a client, if that is known.
     pub(super) silence: Option<String>,
     /// There was a leader a moment ago: an election or a transfer takes that long.

@@ -78,15 +78,6 @@ pub(super) fn problems(
             None => json!({ "text": text, "remedy": "start it again" }),
         }
     });
-    let peer = nodes.leaders_peer.iter();
-    let alone = peer
-        .filter(|peer| !nodes.voters.contains(*peer))
-        .map(|peer| {
-            json!({
-                "text": format!("the pair goes on without {peer}"),
-                "remedy": "start it again: it gets its vote back once it has caught up",
-            })
-        });
     let full = full.filter(|share| *share >= NEARLY_FULL).map(|share| {
         json!({
             "text": format!("the state is {:.0} % full", share * 100.0),
@@ -94,7 +85,7 @@ pub(super) fn problems(
             "command": "mqraft delete --all PREFIX",
         })
     });
-    told.chain(offline).chain(alone).chain(full).collect()
+    told.chain(offline).chain(full).collect()
 }
 
 /// What nodes report, each with the names of those that do.
@@ -127,18 +118,6 @@ mod tests {
         };
         nodes.seen = online.iter().map(|name| (*name).to_owned()).collect();
         nodes
-    }
-
-    #[test]
-    fn a_pair_without_its_second_machine_is_a_problem() {
-        let pair = |voters: &[&str]| Nodes {
-            voters: voters.iter().map(|name| (*name).to_owned()).collect(),
-            leaders_peer: Some("b".to_owned()),
-            ..nodes(voters, Some("a"))
-        };
-        assert!(problems(&pair(&["a", "b"]), None, None, "").is_empty());
-        let found = problems(&pair(&["a"]), None, None, "");
-        assert_eq!(found[0]["text"], "the pair goes on without b");
     }
 
     #[test]
