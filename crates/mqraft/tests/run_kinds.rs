@@ -134,6 +134,22 @@ fn a_container_is_stopped_at_the_start_restarted_and_ended_with_or_without_mqraf
     expect_notes(&bench, &run, &notes);
 }
 
+/// As with Podman, the container is the child of a monitor, and only that records its end.
+#[test]
+fn a_kill_lets_podmans_monitor_record_the_end_of_its_container() {
+    let bench = bench_or_skip!();
+    let _node = bench.lone_voter();
+    let monitor = "#!/bin/sh\nsleep 600 &\necho start >> notes\nwait\necho recorded >> notes\n";
+    install(&bench, "conmon", monitor);
+    let detached = "setsid -f conmon --exit-dir . >/dev/null 2>&1";
+    let engine = ENGINE.replace("echo start >> notes", detached);
+    install(&bench, "podman", &engine);
+    let mut run = start(&bench, "one", &["--container=podman:door"]);
+    expect_notes(&bench, &run, &["start"]);
+    run.kill();
+    expect_notes(&bench, &run, &["start", "recorded"]);
+}
+
 /// The container may go on, so no other machine may start its own.
 #[test]
 fn an_engine_that_does_not_answer_blocks_the_move() {

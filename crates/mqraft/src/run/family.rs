@@ -16,6 +16,8 @@ use rustix::process::{
     pidfd_send_signal, set_child_subreaper, waitid,
 };
 
+use super::conmon;
+
 /// How often a kill looks for processes that were forked meanwhile. Limited, because a parent that may not
 /// be signalled can fork for ever.
 const KILL_ROUNDS: usize = 4;
@@ -152,20 +154,32 @@ pub(crate) fn signal(process: Process, signal: Signal) {
 /// Sends SIGKILL to these children and to all below them. Waiting for orphans is not enough: a process that
 /// hangs in the kernel, or runs as another user, leaves none.
 pub(crate) fn kill_with_descendants(children: &[Process]) {
+    let monitors = kill_all_but(children, conmon::is_monitor);
+    conmon::await_end(&monitors);
+    kill_all_but(&monitors, |_| false);
+}
+
+/// Returns the processes that were spared.
+fn kill_all_but(children: &[Process], is_spared: fn(Pid) -> bool) -> Vec<Process> {
+    let mut spared = Vec::new();
     if children.is_empty() {
-        return;
+        return spared;
     }
     let mut killed = HashSet::new();
     for _ in 0..KILL_ROUNDS {
         let mut found = with_descendants(children).unwrap_or_else(|_| children.to_vec());
         found.retain(|process| killed.insert(process.pid));
         if found.is_empty() {
-            return;
+            break;
         }
         for process in found {
-            signal(process, Signal::KILL);
+            match is_spared(process.pid) {
+                true => spared.push(process),
+                false => signal(process, Signal::KILL),
+            }
         }
     }
+    spared
 }
 
 /// How a child ended, once it has; it is not reaped.

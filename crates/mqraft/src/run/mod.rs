@@ -19,6 +19,7 @@ mod address;
 mod attachment;
 pub(crate) mod check;
 mod claim;
+mod conmon;
 mod contact;
 mod family;
 mod guarded;
