@@ -269,6 +269,18 @@ fn an_outage_is_not_taken_for_the_round_trip_of_a_slow_link() {
 }
 
 #[test]
+fn an_observer_that_started_on_a_slow_link_notices_that_it_has_become_fast() {
+    let mut world = World::formed(&ABC);
+    world.set_round_trip(&["o"], ms(1_500));
+    world.start_unlisted("o");
+    world.run(secs(60));
+    assert!(world.node("o").replica.commit_time() > secs(2));
+    world.set_round_trip(&["o"], Duration::ZERO);
+    world.run(secs(45));
+    assert!(world.node("o").replica.commit_time() < ms(100));
+}
+
+#[test]
 fn one_slow_moment_changes_no_limit() {
     let mut world = World::formed(&ABC);
     world.set_round_trip(&ABC, ms(900));

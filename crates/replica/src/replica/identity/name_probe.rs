@@ -131,11 +131,10 @@ impl Replica {
 
     fn measures(&self) -> bool {
         let running = self.phase == Phase::Running && !self.live.is_empty();
-        // A member without a vote has to notice only that a slow link has become fast again.
-        let is_slow = 6 * self.pace.broker > self.options.election_timeout;
-        let is_member = |raft: &Raft| raft.configuration().is_member(self.endpoint.key);
-        let is_slow_member = is_slow && self.raft.as_ref().is_some_and(is_member);
-        running && (self.is_voter(self.endpoint.key) || is_slow_member)
+        // A node without a vote has to notice only that a slow link has become fast again.
+        let timeout = self.options.election_timeout;
+        let is_slow = |raft: &Raft| 3 * raft.measured().longest_round_trip > timeout;
+        running && (self.is_voter(self.endpoint.key) || self.raft.as_ref().is_some_and(is_slow))
     }
 
     /// If this frame is one of our probes, it has made a round trip to the quickest broker. The first copy tells; a
