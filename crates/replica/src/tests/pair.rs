@@ -193,6 +193,36 @@ fn in_a_cut_one_machine_fences_a_second_before_the_other() {
     assert_eq!(fences(&plant, "b"), 0);
 }
 
+/// With a snapshot on their disks they can agree on an epoch before they have elected a leader.
+#[test]
+fn machines_that_boot_one_after_the_other_stay_together() {
+    for kind in [Tiebreaker::Broker, Tiebreaker::Fence] {
+        for tenths in 200..210 {
+            let mut plant = Plant::empty();
+            for who in ["a", "b"] {
+                boot_with(&mut plant, who, |config| {
+                    config.tiebreaker = Some(kind);
+                    config.bounds.log_bytes = 500;
+                });
+            }
+            plant.run(10 * SECOND);
+            (0..50).for_each(|_| plant.put("a", "door"));
+            assert!(plant.disk("a").durable.snapshot.is_some());
+            plant.cut_power();
+            plant.boot("a");
+            plant.run(tenths * SECOND / 10);
+            plant.boot("b");
+            plant.run(10 * SECOND);
+            for who in ["a", "b"] {
+                let goes_alone = |event| matches!(event, &Event::Pair(PairEvent::GoesAlone { .. }));
+                let went_alone = plant.world.node(who).events.iter().any(goes_alone);
+                assert_eq!((went_alone, fences(&plant, who)), (false, 0), "{kind:?}");
+            }
+            assert_ready(&plant);
+        }
+    }
+}
+
 #[test]
 fn a_machine_that_has_booted_waits_for_its_peer_or_an_operator() {
     for kind in [Tiebreaker::Broker, Tiebreaker::Fence] {

@@ -23,8 +23,14 @@ use crate::world::World;
 /// What is to be said of a leader and its log, where `through` was committed before.
 fn elected(raft: &Raft, log: &Mirror, through: Index, now: Time) -> Fact {
     let (term, index) = (raft.term(), raft.first_index());
-    let base = log.term_at(index).map(|term| LogPosition { index, term });
-    let through = through.max(index);
+    // A sole voter may commit and compact entries of its own term in the step in which it is elected.
+    let mut start = index;
+    while log.term_at(start) == Some(term) {
+        start = start.previous();
+    }
+    let base = log.term_at(start);
+    let base = base.map(|term| LogPosition { index: start, term });
+    let through = through.max(start);
     let tail = raft.entries(through.max(index + 1));
     let tail = base.into_iter().chain(tail.iter().map(Entry::position));
     let earlier: Vec<LogPosition> = tail.filter(|p| p.term < term).collect();

@@ -215,6 +215,11 @@ impl Replica {
     }
 
     pub(crate) fn on_pairing(&mut self, from: NodeKey, pairing: Pairing) {
+        // After a power cut the peer may be heard before any election. It is not missing.
+        let pair = self.pair.as_mut().filter(|pair| pair.is_peer(from));
+        if let Some(pair) = pair.filter(|pair| pair.contact_at == Time(0)) {
+            (pair.contact_at, pair.heard_at, pair.is_gone) = (self.now, self.now, false);
+        }
         self.with_tiebreak(|pair, at, endpoint| {
             if pair.is_peer(from) {
                 pair.tiebreak.on_pairing(pairing, at, &mut endpoint.nonces);
