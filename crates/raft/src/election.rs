@@ -109,6 +109,13 @@ impl Raft {
         self.election.campaign_at = self.now + wait;
     }
 
+    /// A pre-vote was refused for its old term. That is no sign of a leader, and on a slow link T is long.
+    pub(crate) fn ask_for_pre_votes_soon(&mut self) {
+        if !self.slow_commit_time().is_zero() {
+            self.election.campaign_at = self.now + self.ranked_delay();
+        }
+    }
+
     /// A leader was heard: earlier failures no longer count.
     pub(crate) fn election_succeeded(&mut self) {
         self.election.failed = 0;

@@ -558,7 +558,11 @@ impl Raft {
             {
                 return self.hold_vote_request(from, term, request);
             }
+            let asked_in_old_term = self.role() == Role::PreCandidate;
             self.become_follower_in(term);
+            if asked_in_old_term && matches!(body, Body::PreVote(_)) {
+                self.ask_for_pre_votes_soon();
+            }
         }
         self.on_message_of_this_term(from, body);
     }
