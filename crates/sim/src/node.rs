@@ -635,6 +635,10 @@ impl World {
             }
             Told::Presence(event) => self.trace(host, || format!("{event:?}")),
             Told::Joined { .. } | Told::Agreed | Told::Waiting { .. } => {}
+            Told::Transfer {
+                reason: replica::TransferReason::Metric,
+                ..
+            } => self.hands_over_for_metric(host),
             // Relinquish follows.
             Told::Transfer { .. } | Told::TransferFailed { .. } | Told::NoSuccessor => {}
             Told::Voter { .. } | Told::Members { .. } => {}

@@ -425,15 +425,6 @@ impl World {
             self.hosts[host].owner = Owner::Prompt;
         }
         self.trace(host, || format!("its owner lets go after {wait:?} us"));
-        // In a plant, machines that stop ask for changes of the voters, the leader's vote included.
-        let is_asked = self.transfer_may_be_asked() || self.plan.profile.is_plant();
-        if !self.hosts[host].leaves && !is_asked {
-            self.observe_hand_over(host);
-            self.happened("hand-over for a metric");
-            if self.tally.contains_key(Fault::Swing.name()) {
-                self.mattered(Fault::Swing.name());
-            }
-        }
         let life = self.hosts[host].life;
         if let Some(wait) = wait {
             self.queue
@@ -441,16 +432,12 @@ impl World {
         }
     }
 
-    /// Whether a leader may hand over because the operator asked for that, or for its removal.
-    fn transfer_may_be_asked(&self) -> bool {
-        let mut pending = self.operator.pending.iter();
-        pending.any(|pending| {
-            let goes = |change: &MemberChange| {
-                matches!(change, MemberChange::Demote(_) | MemberChange::Remove(_))
-            };
-            let lasts = pending.until > self.now;
-            lasts && (pending.fault == Fault::Transfer || pending.changes.iter().any(goes))
-        })
+    pub(crate) fn hands_over_for_metric(&mut self, host: usize) {
+        self.observe_hand_over(host);
+        self.happened("hand-over for a metric");
+        if self.tally.contains_key(Fault::Swing.name()) {
+            self.mattered(Fault::Swing.name());
+        }
     }
 
     pub(crate) fn lets_go(&mut self, host: usize, life: u64) {

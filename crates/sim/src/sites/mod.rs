@@ -59,8 +59,8 @@ pub(crate) enum SiteEvent {
     Renew { holder: usize },
     /// A host's program asks for what it needs next.
     ProgramTurn { host: usize },
-    /// A machine is shut down in good order.
-    ShutDown { host: usize },
+    /// A machine is shut down in good order, and its node may learn that from systemd.
+    ShutDown { host: usize, is_told: bool },
     /// The program has to run, if only so many faults have struck.
     ProgramIsDue { faults: u64 },
 }
@@ -99,7 +99,7 @@ impl World {
             SiteEvent::Write { host } => self.user_writes(host),
             SiteEvent::Renew { holder } => self.renew(holder),
             SiteEvent::ProgramTurn { host } => self.program_turn(host),
-            SiteEvent::ShutDown { host } => self.shut_down_machine(host),
+            SiteEvent::ShutDown { host, is_told } => self.shut_down_machine(host, is_told),
             SiteEvent::ProgramIsDue { faults } => self.program_is_due(faults),
         }
     }

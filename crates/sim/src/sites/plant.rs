@@ -14,7 +14,7 @@ use crate::check::Checker;
 use crate::disk::Disk;
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
-use crate::node::Death;
+use crate::node::{Death, Process};
 use crate::quiet::SERVICE_BOUND;
 use crate::world::World;
 
@@ -116,6 +116,8 @@ impl World {
             self.rng.spread(MS, 2 * SECOND),
             self.rng.below(nodes.len() as u64) as usize,
         );
+        // With a machine off already, only systemd can tell a node that the last one stops too.
+        let is_told = nodes.iter().any(|host| self.hosts[*host].process.is_none());
         let back_at = self.now + 40 * SECOND;
         for (n, host) in nodes
             .iter()
@@ -125,7 +127,10 @@ impl World {
             .enumerate()
         {
             let host = *host;
-            self.expect(self.now + n as u64 * gap, SiteEvent::ShutDown { host });
+            self.expect(
+                self.now + n as u64 * gap,
+                SiteEvent::ShutDown { host, is_told },
+            );
             self.switch_on_at(host, back_at + if host == broken { BROKEN_FOR } else { 0 });
         }
         if is_sound {
@@ -137,11 +142,17 @@ impl World {
         }
     }
 
-    pub(super) fn shut_down_machine(&mut self, host: usize) {
+    pub(super) fn shut_down_machine(&mut self, host: usize, is_told: bool) {
         if self.faults_end || self.hosts[host].process.is_none() {
             return;
         }
         self.stop_program(host);
+        if let Some(Process::Node(replica, _)) = &mut self.hosts[host].process
+            && is_told
+            && replica.misses_voter()
+        {
+            replica.set_system_stopping();
+        }
         self.hosts[host].leaves = true;
         self.arrive(host, Input::Leave);
     }
