@@ -132,7 +132,10 @@ impl Lobby {
                 Some(known) if known.voters == report.awaited => {
                     (known.heard_at, known.committed) = (now, known.committed.max(committed));
                 }
-                Some(known) if known.committed >= committed => {}
+                // Of two that are equally far, the one that names fewer knows that the others do not matter.
+                Some(known)
+                    if (known.committed, report.awaited.len())
+                        >= (committed, known.voters.len()) => {}
                 _ => {
                     signs.awaited = Some(Awaited {
                         voters: report.awaited.clone(),

@@ -77,8 +77,14 @@ impl Replica {
         let was_leader = self.leader().as_ref() == Some(asker) && leader != Some(key);
         let is_led = self.leads() || (self.is_led() && !was_leader);
         let is_auto = self.lobby.formation().is_some_and(Formation::is_auto);
+        let mut voters = self.voters();
+        // The asker may not hear every voter that has begun anew, and cannot tell a joint configuration. It needs to
+        // wait for no other voter than its former self.
+        if self.has_lost_majority() && voters.values().any(|voter| voter == asker.as_str()) {
+            voters.retain(|_, voter| voter == asker.as_str());
+        }
         match !is_led && is_auto && self.is_log_free_of_keys() {
-            true => self.voters(),
+            true => voters,
             false => BTreeMap::new(),
         }
     }

@@ -433,6 +433,11 @@ impl Replica {
         floor > 0 && floor > self.store.token_floor() && self.all_speak(Write::RAISE_VERSION)
     }
 
+    /// Whether this leader is yet to raise its tokens above those of a cluster that new voters may never hear.
+    pub(crate) fn owes_token_floor(&self) -> bool {
+        self.lacks_token_floor() && !self.yields()
+    }
+
     /// Bids or yields, as the ranks are now.
     pub(crate) fn take_stance(&mut self) {
         let term = self.term();

@@ -240,14 +240,23 @@ impl Replica {
     /// Whether this node's cluster has no leader, and does not need the node: it has no vote, or too many
     /// voters have begun anew under their names for the others ever to decide again.
     fn is_stranded(&self) -> bool {
-        let voters = self.voters();
-        let begun_anew = |(key, voter): (&NodeKey, &String)| {
-            let node = name(voter).and_then(|voter| self.presence.get(&voter));
-            node.is_some_and(|node| node.key != *key)
-        };
-        let gone = voters.iter().filter(|voter| begun_anew(*voter)).count();
-        let is_needed = voters.contains_key(&self.endpoint.key) && 2 * gone < voters.len();
+        let is_needed = self.voters().contains_key(&self.endpoint.key) && !self.has_lost_majority();
         !self.is_led() && !is_needed
+    }
+
+    /// Whether the voters that have not begun anew under their names are no quorum.
+    pub(super) fn has_lost_majority(&self) -> bool {
+        let voters = self.voters();
+        let is_intact = |key: NodeKey| {
+            let voter = voters.get(&key).and_then(|voter| name(voter));
+            let node = voter.and_then(|voter| self.presence.get(&voter));
+            node.is_none_or(|node| node.key == key)
+        };
+        let configuration = self.raft.as_ref().map(Raft::configuration);
+        match configuration.filter(|known| known.is_joint()) {
+            Some(joint) => !joint.has_quorum(is_intact),
+            None => 2 * voters.keys().filter(|key| is_intact(**key)).count() <= voters.len(),
+        }
     }
 
     /// A node of another formed cluster said how that stands.
