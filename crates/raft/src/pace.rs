@@ -212,7 +212,7 @@ impl Raft {
         *awaits_probe = false;
         // The lease is the first limit that a slower link changes.
         let matters = LEASE_ROUND_TRIPS * 2 * broker.longest() > self.options.election_timeout;
-        let differ = self.options.follows_link && broker.longest() > 2 * broker.steady();
+        let differ = broker.longest() > 2 * broker.steady();
         let is_unsure = matters && (differ || broker.steady().is_zero());
         if is_unsure && *repeated_probes < MAX_REPEATED_PROBES {
             *repeated_probes += 1;

@@ -281,6 +281,17 @@ fn an_observer_that_started_on_a_slow_link_notices_that_it_has_become_fast() {
 }
 
 #[test]
+fn an_outage_of_one_voter_is_no_reason_for_a_warning() {
+    let mut world = with_election_timeout(secs(1));
+    let away = [world.followers()[0]];
+    world.set_round_trip(&away, secs(12));
+    world.run(secs(1));
+    world.set_round_trip(&away, Duration::ZERO);
+    world.run(secs(30));
+    assert_eq!(world.warnings(Limit::ElectionTimeout), []);
+}
+
+#[test]
 fn one_slow_moment_changes_no_limit() {
     let mut world = World::formed(&ABC);
     world.set_round_trip(&ABC, ms(900));

@@ -15,7 +15,8 @@ use crate::replica::{Event, Limit, Phase, Replica, TooShort};
 /// How often the measurements are compared with the settings, at most.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a lease must have been too short before it is lengthened, and too long before it is shortened.
+/// How long a limit must have been too short before it is lengthened or reported, and a lease too long before it is
+/// shortened.
 const LENGTHEN_AFTER: Duration = Duration::from_secs(3);
 const SHORTEN_AFTER: Duration = Duration::from_secs(30);
 
@@ -29,6 +30,7 @@ pub(crate) struct Pace {
     look_at: Time,
     lease_short_since: Option<Time>,
     lease_long_since: Option<Time>,
+    short_since: BTreeMap<Limit, Time>,
     /// The value that was last recommended for each limit.
     recommended: BTreeMap<Limit, Duration>,
     pub(super) failover: Option<Failover>,
@@ -154,6 +156,12 @@ impl Replica {
         let least = 2 * measured.round_trip + sync;
         let recommended = self.pace.recommended.get(&limit).copied();
         if least <= set.max(recommended.unwrap_or_default()) {
+            self.pace.short_since.remove(&limit);
+            return;
+        }
+        // After an outage, the answers that it has held back come together, and look like a slow link for a moment.
+        let since = *self.pace.short_since.entry(limit).or_insert(self.now);
+        if self.now.since(since) < LENGTHEN_AFTER {
             return;
         }
         let needed = rounded_up(3 * (longest_without_outages(measured) + sync));
