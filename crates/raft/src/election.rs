@@ -116,6 +116,12 @@ impl Raft {
         }
     }
 
+    /// The link has turned out to be faster: the wait is no longer than any that would begin now.
+    pub(crate) fn shorten_wait_for_campaign(&mut self) {
+        let longest = 2 * self.campaign_timeout() + FIRST_ELECTION_SPREAD * self.ranked_delay();
+        self.election.campaign_at = self.election.campaign_at.min(self.now + longest);
+    }
+
     /// A leader was heard: earlier failures no longer count.
     pub(crate) fn election_succeeded(&mut self) {
         self.election.failed = 0;

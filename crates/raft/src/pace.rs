@@ -202,6 +202,7 @@ impl Raft {
     /// A probe has come back. A slow one is repeated at once until three agree, so a single slow moment is forgotten
     /// within three round trips.
     pub(crate) fn on_round_trip(&mut self, took: Duration) {
+        let timeout_before = self.campaign_timeout();
         let Pace {
             broker,
             awaits_probe,
@@ -219,6 +220,9 @@ impl Raft {
             self.emit(Effect::MeasureRoundTrip);
         } else {
             *repeated_probes = 0;
+        }
+        if 2 * self.campaign_timeout() < timeout_before {
+            self.shorten_wait_for_campaign();
         }
     }
 

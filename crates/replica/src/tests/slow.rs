@@ -292,6 +292,21 @@ fn an_outage_of_one_voter_is_no_reason_for_a_warning() {
 }
 
 #[test]
+fn a_slow_moment_at_the_start_does_not_put_off_the_first_election() {
+    let mut world = World::formed(&ABC);
+    world.set_round_trip(&ABC, ms(1_500));
+    ABC.into_iter().for_each(|node| world.restart(node));
+    world.run_until_so(secs(15), "all have started", |world| {
+        world
+            .nodes
+            .values()
+            .all(|node| node.replica.raft().is_some())
+    });
+    world.set_round_trip(&ABC, Duration::ZERO);
+    world.run_until_so(secs(5), "a leader", |world| world.leader().is_some());
+}
+
+#[test]
 fn one_slow_moment_changes_no_limit() {
     let mut world = World::formed(&ABC);
     world.set_round_trip(&ABC, ms(900));
