@@ -239,6 +239,8 @@ impl World {
             Event::Resume { host, life } => self.resume(host, life),
             // A second process of a name is not started again.
             Event::Start { host } if self.faults_end && host == self.spare() => {}
+            // The boot after an earlier fault must not bring back a node that is to stay away.
+            Event::Start { host } if self.departs == Some(host) => {}
             Event::Start { host } => self.start(host),
             Event::Fault { number } => {
                 self.expect_strike(number + 1);

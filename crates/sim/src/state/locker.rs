@@ -285,6 +285,10 @@ impl Locker {
                 }
             }
             (Phase::Taking | Phase::Looking, _) => return vec![self.leave(mark)],
+            // As the library does: the key would stand in the queue for as long as the session lives.
+            (Phase::Leaving, Err(RequestError::Unknown | RequestError::TimedOut)) => {
+                return vec![self.leave(mark)];
+            }
             (Phase::Leaving, _) => self.rest(now),
             (Phase::Idle(_) | Phase::Waiting { .. } | Phase::Held(_), _) => {}
         }
