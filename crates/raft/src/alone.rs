@@ -47,6 +47,13 @@ impl Raft {
         }
     }
 
+    /// Nothing is committed meanwhile: after a crash this node would not know that it has decided alone, and would let its
+    /// peer go on without those entries.
+    pub(crate) fn is_storing_sole_vote(&self) -> bool {
+        self.configuration_index() > self.log.persisted()
+            && self.configuration().all_voters().eq([self.me])
+    }
+
     /// The other voters may have led without this node, in terms up to `floor`.
     pub(crate) fn on_take_over(&mut self, floor: Term) {
         if self.configuration().is_member(self.me) && !self.is_witness() {

@@ -561,6 +561,9 @@ impl Raft {
     /// Commits what a quorum holds on disk, if it is of this term (Raft §5.4.2), and makes use
     /// of the room.
     pub(crate) fn advance_commit(&mut self) {
+        if self.is_storing_sole_vote() {
+            return;
+        }
         let (me, own) = (self.me, self.log.persisted());
         let State::Leader(leadership) = &self.state else {
             return;

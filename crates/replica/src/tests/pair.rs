@@ -119,6 +119,23 @@ fn a_leader_whose_peer_fails_keeps_its_claim_without_a_gap() {
 }
 
 #[test]
+fn a_leader_commits_nothing_alone_before_its_disk_says_that_it_is_alone() {
+    let mut plant = pair(Tiebreaker::Broker, true);
+    let leader = leader(&plant);
+    let commit_index = |plant: &Plant| plant.world.node(leader).replica.status().commit_index;
+    lose_power(&mut plant, other(leader));
+    let put = Operation::Write(Write::put("gate", "open"));
+    assert!(plant.world.ask(leader, put, SECOND / 10).is_err());
+    let before = commit_index(&plant);
+    plant.world.hang_disk(leader);
+    plant.world.run(SECOND);
+    assert_eq!(voters(&plant, leader), [leader]);
+    assert_eq!(commit_index(&plant), before);
+    plant.world.mend_disk(leader);
+    assert!(plant.holds(leader, "gate"));
+}
+
+#[test]
 fn a_pair_on_a_slow_link_with_slow_cards_stays_together_and_fails_over() {
     let mut plant = pair(Tiebreaker::Broker, true);
     for who in ["a", "b"] {

@@ -251,23 +251,6 @@ fn a_long_lease_of_the_past_is_not_waited_out_after_a_power_cut() {
     world.run_until_so(secs(5), "a claim", |world| world.claimant().is_some());
 }
 
-/// The outage holds back one of the probes of a sole voter, which goes on leading.
-#[test]
-fn an_outage_is_not_taken_for_the_round_trip_of_a_slow_link() {
-    for begins in (0..40).step_by(2) {
-        let mut world = World::formed(&["a"]);
-        world.set_round_trip(&["a"], ms(300));
-        world.run(secs(begins));
-        world.set_round_trip(&["a"], secs(8));
-        world.run(secs(2));
-        world.set_round_trip(&["a"], ms(300));
-        for _ in 0..60 {
-            world.run(secs(1));
-            assert!(world.lease_at("a") < secs(12), "after {begins} s");
-        }
-    }
-}
-
 #[test]
 fn an_observer_that_started_on_a_slow_link_notices_that_it_has_become_fast() {
     let mut world = World::formed(&ABC);

@@ -193,3 +193,21 @@ fn rounded_up(time: Duration) -> Duration {
     let step = if millis < 1_000 { 100 } else { 1_000 };
     Duration::from_millis(millis.next_multiple_of(step))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_is_not_taken_for_the_round_trip_of_a_slow_link() {
+        let ms = Duration::from_millis;
+        let counted = |longest| {
+            longest_without_outages(Measured {
+                round_trip: ms(400),
+                longest_round_trip: ms(longest),
+                sync: Duration::ZERO,
+            })
+        };
+        assert_eq!([700, 17_000].map(counted), [700, 1_200].map(ms));
+    }
+}
