@@ -6,8 +6,6 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 
-use super::family;
-
 /// How long a monitor has to end by itself, once its container is killed.
 const RECORDING_TIME: Duration = Duration::from_millis(500);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -19,13 +17,14 @@ pub(super) fn is_monitor(pid: Pid) -> bool {
         let mut words = words.split(|byte| *byte == 0);
         words.any(|word| word == b"--exit-dir")
     };
-    family::name(pid).as_deref() == Some("conmon") && records_exit()
+    let name = fs::read(format!("/proc/{pid}/comm")).unwrap_or_default();
+    name == b"conmon\n" && records_exit()
 }
 
 /// Blocks until these monitors have ended, or their time is over.
-pub(super) fn await_end(monitors: &[family::Process]) {
+pub(super) fn await_end(monitors: &[Pid]) {
     let end = Instant::now() + RECORDING_TIME;
-    while monitors.iter().any(|monitor| is_monitor(monitor.pid)) && Instant::now() < end {
+    while monitors.iter().copied().any(is_monitor) && Instant::now() < end {
         std::thread::sleep(LOOK_INTERVAL);
     }
 }

@@ -155,7 +155,8 @@ pub(crate) fn signal(process: Process, signal: Signal) {
 /// hangs in the kernel, or runs as another user, leaves none.
 pub(crate) fn kill_with_descendants(children: &[Process]) {
     let monitors = kill_all_but(children, conmon::is_monitor);
-    conmon::await_end(&monitors);
+    let pids: Vec<Pid> = monitors.iter().map(|monitor| monitor.pid).collect();
+    conmon::await_end(&pids);
     kill_all_but(&monitors, |_| false);
 }
 

@@ -180,8 +180,14 @@ impl Twin {
         repeats && append.entries.is_empty() && self.untold_since.is_some_and(due)
     }
 
-    /// The greatest index of this term that a quorum holds on disk; never less than before.
+    /// The greatest index of this term that a quorum holds on disk; never less than before. A sole voter first stores
+    /// that it is one.
     fn commit_index(&self) -> Index {
+        let mut unstored = self.entries.iter().filter(|e| e.index > self.persisted);
+        let is_sole_voter = self.configuration.all_voters().eq([ME]);
+        if is_sole_voter && unstored.any(|e| matches!(e.payload, Payload::Configuration(_))) {
+            return self.committed;
+        }
         let holds = |key: NodeKey, index: Index| match key == ME {
             true => self.persisted >= index,
             false => self
