@@ -716,3 +716,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_leader_that_becomes_the_sole_voter_stores_that_before_it_commits_alone() {
+    let mut pair = Pair::new(configuration(0, 1, 0), options(1, 50, 40));
+    let acts = [
+        Act::Propose { count: 1, size: 0 },
+        Act::Persisted { all: true },
+        Act::Acknowledge {
+            from: 2,
+            match_back: 0,
+            round_back: 0,
+        },
+    ];
+    for act in acts {
+        assert!(pair.act(act));
+    }
+    assert_eq!(pair.raft.commit_index(), Index(2));
+    assert!(pair.act(Act::Persisted { all: true }));
+    assert_eq!(pair.raft.commit_index(), Index(4));
+}
