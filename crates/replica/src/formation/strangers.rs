@@ -111,6 +111,7 @@ pub(crate) struct Announced {
     pub(crate) bid: Option<u64>,
     pub(crate) echo: Option<u64>,
     pub(crate) knows_founder: bool,
+    pub(crate) token_floor: u64,
 }
 
 impl Strangers {

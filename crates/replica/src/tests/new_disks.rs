@@ -184,6 +184,40 @@ fn a_running_program_with_an_outdated_token_is_started_again() {
 }
 
 #[test]
+fn tokens_outlast_a_power_cut_at_the_moment_when_their_last_node_retires() {
+    let mut plant = Plant::of(&["a", "b"]);
+    for _ in 0..4 {
+        plant.kill("b");
+        plant.run(20 * SECOND);
+        plant.boot("b");
+        plant.run(3 * SECOND);
+    }
+    let highest = plant.world.node("b").replica.store().highest_token();
+    plant.cut_power();
+    plant.boot_empty("a");
+    plant.run(3 * SECOND);
+    plant
+        .world
+        .delays
+        .round_trips
+        .insert("a".to_owned(), SECOND / 4);
+    plant.boot("b");
+    let (old_key, deadline) = (plant.disk("b").config.key, plant.world.now + 25 * SECOND);
+    while plant.world.node("b").config.key == old_key {
+        assert!(plant.world.now < deadline, "b does not retire");
+        plant.run(SECOND / 20);
+    }
+    plant.cut_power();
+    plant.boot("a");
+    plant.run(40 * SECOND);
+    assert!(
+        plant.starts.last().unwrap().1 > highest,
+        "{:?}",
+        plant.starts
+    );
+}
+
+#[test]
 fn a_pair_with_keys_waits_for_an_operator() {
     let mut plant = Plant::of(&["a", "b"]);
     plant.put("a", "door");

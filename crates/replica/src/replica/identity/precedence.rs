@@ -320,6 +320,7 @@ impl Replica {
                 .bid
                 .filter(|_| may_echo && self.have_claims_ended()),
             knows_founder: self.knows_founder(said.newcomer.clone(), key),
+            token_floor: self.store.token_floor(),
         }
     }
 

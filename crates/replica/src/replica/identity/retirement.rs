@@ -15,6 +15,9 @@
 //! is the same state on every node. No node applies what comes after it, so no write is acknowledged and
 //! lost. A cluster that holds keys of users stays, and its operator is told (`conflicts.rs`).
 //!
+//! It ends only once the other cluster has committed tokens as high as its own: until then the other leader knows
+//! them in memory alone.
+//!
 //! A node that finds no leader of its cluster, and has seen no key of users in it, leaves by itself where the
 //! cluster does not need it: it has no vote, or its cluster ended while it was offline, which shows by the
 //! new node keys of the others.
@@ -45,6 +48,9 @@ const MET_FOR: Duration = Duration::from_secs(8);
 /// For how long the comparison with one cluster stands against those with a third: it is asked twice meanwhile.
 const STANDS_FOR: Duration = Duration::from_secs(12);
 
+/// How long the other cluster gets to raise its tokens. It cannot while one of its members runs an older build.
+const TOKENS_AWAITED: Duration = Duration::from_secs(30);
+
 /// How soon to try again where something was written meanwhile.
 const AGAIN: Duration = Duration::from_secs(10);
 
@@ -61,6 +67,10 @@ pub(crate) struct Retirement {
     compared: Option<([u8; 32], Time)>,
     /// A node of the cluster that ours is to give way to, and since when that is so.
     other: Option<(Name, Time)>,
+    /// The highest token of that cluster; `None` if its build does not say it.
+    their_token: Option<u64>,
+    /// Since when nothing but that token has delayed the end.
+    awaits_tokens_since: Option<Time>,
     lineage: Lineage,
     propose_at: Time,
     /// The end is decided: the node of the other cluster, and when this node stops.
@@ -288,6 +298,14 @@ impl Replica {
         self.retirement
             .note_outcome(outcome, theirs.digest(), from, self.now);
         self.retirement.lineage = lineage;
+        if self
+            .retirement
+            .other
+            .as_ref()
+            .is_some_and(|(other, _)| other == from)
+        {
+            self.retirement.their_token = hello.report.as_ref().map(|said| said.highest_token);
+        }
     }
 
     /// The trouble to report about another cluster of our name.
@@ -326,6 +344,7 @@ impl Replica {
 
     /// The leader of a cluster that is to give way has it decided.
     pub(crate) fn propose_retirement(&mut self) {
+        let ready_since = self.retirement.awaits_tokens_since.take();
         if self.conflicts.strangers.first().is_none() {
             self.retirement.other = None;
             self.retirement.compared = None;
@@ -342,7 +361,9 @@ impl Replica {
             return;
         };
         if self.is_stranded() && self.have_leases_run_out() && self.have_claims_run_out() {
-            self.retirement.decided = Some((other, self.now));
+            if !self.awaits_tokens(ready_since) {
+                self.retire_now(other);
+            }
             return;
         }
         let leads = self.leads() && self.roll_call.applied_term == self.term();
@@ -351,12 +372,24 @@ impl Replica {
         if !leads || self.is_mixed() || !is_bare_but_for(&self.store, is_record) {
             return;
         }
+        if self.awaits_tokens(ready_since) {
+            return;
+        }
         let value = Bytes::copy_from_slice(other.as_str().as_bytes());
         self.retirement.propose_at = self.now + AGAIN;
         // The records of services outlast their leases, and the machines write them anew in the other cluster.
         let mut actions = Vec::from(records.map(Action::Delete));
         actions.push(Action::put(Bytes::from_static(RETIRED), value));
         self.propose_own(Write::Own(actions));
+    }
+
+    /// Whether the other cluster has yet to raise its tokens, and has time left for that.
+    fn awaits_tokens(&mut self, since: Option<Time>) -> bool {
+        let since = since.unwrap_or(self.now);
+        self.retirement.awaits_tokens_since = Some(since);
+        let theirs = self.retirement.their_token;
+        theirs.is_some_and(|theirs| theirs < self.highest_token())
+            && self.now.since(since) < TOKENS_AWAITED
     }
 
     /// Whether there has been no leader for so long that every lease has run out.
