@@ -29,6 +29,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(60);
 /// How often the pause doubles.
 const DOUBLINGS: u32 = 5;
 
+/// After so many tries in vain an outage is a long one, which only a program that has started well ends.
+const LONG_OUTAGE: u32 = 4;
+
 /// One machine's record of failures.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failures {
@@ -113,6 +116,10 @@ impl Failures {
         if self.fit_at.is_some_and(|at| now >= at) {
             self.forgive();
         }
+        let started_well = works_since.map(|since| since + STARTED_WELL);
+        if started_well.is_some_and(|at| now >= at) {
+            self.in_vain = 0;
+        }
         let retry_at = self.retry_at.filter(|_| self.fitness == Fitness::Failed);
         if retry_at.is_some_and(|at| now >= at) {
             self.fitness = Fitness::Doubtful;
@@ -126,7 +133,11 @@ impl Failures {
         }
         let proved = proved.filter(|_| self.fitness == Fitness::Failed);
         let retry_at = retry_at.filter(|_| self.fitness == Fitness::Failed);
-        proved.into_iter().chain(self.fit_at).chain(retry_at).min()
+        let started_well = started_well.filter(|_| self.in_vain > 0);
+        [proved, started_well, self.fit_at, retry_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Makes the machine fit. The length of its next pause stays.
@@ -146,6 +157,9 @@ impl Failures {
     }
 
     fn proof(&self) -> Duration {
+        if self.in_vain >= LONG_OUTAGE {
+            return STARTED_WELL;
+        }
         (self.longest_run * PROOF_FACTOR).clamp(LEAST_PROOF, STARTED_WELL)
     }
 }

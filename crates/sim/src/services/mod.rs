@@ -199,6 +199,12 @@ impl Plant {
     }
 }
 
+/// The program fails on three machines, and on one of them only after 11 s.
+#[test]
+fn a_short_run_does_not_end_a_long_outage() {
+    assert_eq!(run(13_691..13_692, false), [0; 0]);
+}
+
 #[test]
 fn fifty_seeds_hold() {
     assert_eq!(run(0..50, false), [0; 0]);
