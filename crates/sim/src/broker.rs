@@ -698,7 +698,8 @@ impl World {
             retained.insert(topic.clone(), payload.clone());
         }
         let (topic, takers) = self.brokers.route(broker, topic);
-        let echoes = self.plan.profile.echoes || *retain;
+        // Nodes subscribe with No Local to broadcasts alone: their probes come back.
+        let echoes = self.plan.profile.echoes || *retain || !topic.contains("/rpc/all/");
         for session in takers.iter() {
             if echoes || from != Some(*session) {
                 self.deliver(*session, &topic, publish);

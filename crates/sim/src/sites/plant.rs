@@ -77,6 +77,9 @@ impl World {
                 self.blackout(Some(node));
                 self.sites.wiped.insert(self.hosts[node].disk.key);
                 self.bury(node);
+                if self.sites.plant.is_image_restored {
+                    self.forget_lost_tokens();
+                }
             }
             Fault::BlackoutAndOldImage => self.restore_image()?,
             _ => unreachable!("{fault:?} is no fault of a plant"),

@@ -212,7 +212,7 @@ impl World {
         on_disks.max(retired.copied()) >= Some(start.token)
     }
 
-    /// An image has replaced a disk. Tokens that only that disk knew stay lost, however far the other disks' revisions
+    /// A disk was replaced. Tokens that only that disk knew stay lost, however far the other disks' revisions
     /// grow afterwards.
     pub(super) fn forget_lost_tokens(&mut self) {
         let mut starts = std::mem::take(&mut self.sites.programs.starts);
