@@ -340,7 +340,7 @@ fn a_lead_does_not_go_to_and_fro_between_builds() {
         let quick = format!("--hand-over-after 500ms --hand-over-tenure 100ms {metric}");
         site.process(build, site.bench.node(id, &quick).trim_end())
     };
-    let _worst = start(&site, Released, "gw-3", "--metric 20");
+    let mut worst = start(&site, Released, "gw-3", "--metric 20");
     let without = start(&site, Todays, "gw-2", "");
     let mut best = start(&site, Released, "gw-1", "--metric 10");
     let leads = |site: &Site, id: &str| site.bench.await_leader() == id;
@@ -354,6 +354,10 @@ fn a_lead_does_not_go_to_and_fro_between_builds() {
         "{}",
         without.log()
     );
+    // A released gw-3 could get the lead while gw-1 restarts, and give it to gw-2 for good.
+    worst.expect_exit_on(Signal::TERM, 0);
+    let worst = start(&site, Todays, "gw-3", "--metric 20");
+    eventually!(|| worst.log().contains("gw-2"));
     best.expect_exit_on(Signal::TERM, 0);
     let _best = start(&site, Todays, "gw-1", "--metric 10");
     eventually!(|| leads(&site, "gw-1"));

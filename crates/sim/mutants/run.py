@@ -248,6 +248,7 @@ def scripts(scratch, files, options):
 
     suites = [
         (of("raft"), "raft", ["--test", "cluster"], ["cluster", "raft"]),
+        (of("raft"), "raft", ["--test", "bookkeeping"], ["bookkeeping"]),
         (of("raft") or of("replica"), "replica", [], ["replica"]),
         (of("store"), "store", ["--tests"], ["store", "stories", "crashes", "rot"]),
         (of("mqtt"), "mqtt", [], ["mqtt"]),

@@ -1,7 +1,13 @@
 //! `mqraft run` and `mqraft lock`. The module `crate::run` does the work.
 
-// Elsewhere the commands only refuse: they need subreapers, the parent-death signal and timers that count suspend.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "without subreapers, the parent-death signal and timers that count suspend, the commands only refuse"
+    )
+)]
 
 use std::ffi::OsString;
 use std::process::ExitCode;
