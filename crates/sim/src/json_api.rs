@@ -32,11 +32,15 @@ pub(crate) struct JsonApi {
     /// By link; kept while the process leads, and until every request is answered.
     endpoints: BTreeMap<usize, Endpoint>,
     copies: Copies,
+    /// As in the real driver, a process gives no token twice: a write can be applied long after its task has ended.
+    last_token: u64,
 }
 
 /// Serves the requests that come by one broker.
 struct Endpoint {
     server: ApiServer,
+    /// The server's token of each task, by the token that the node knows.
+    tasks: BTreeMap<Token, Token>,
     leads: bool,
     session: Option<Session>,
     /// Replaces `session` as soon as it is up.
@@ -81,16 +85,6 @@ impl Session {
         self.queue.push_back((last.max(now + way), input));
         true
     }
-}
-
-/// A token that is unique among all endpoints of a node.
-fn token_of(link: usize, token: Token) -> Token {
-    Token(token.0 * Link::MAX as u64 + link as u64)
-}
-
-fn link_of(token: Token) -> (usize, Token) {
-    let links = Link::MAX as u64;
-    ((token.0 % links) as usize, Token(token.0 / links))
 }
 
 impl World {
@@ -179,6 +173,7 @@ impl World {
         let access = WriteAccess::below(["k"]);
         Endpoint {
             server: ApiServer::new(ROOT, &self.hosts[host].name, access, tag),
+            tasks: BTreeMap::new(),
             leads: true,
             session: None,
             next: None,
@@ -308,7 +303,10 @@ impl World {
                     if let Some(since) = clock.read_at(task.since) {
                         self.outsiders.check_age(&task.work, broker, since, now);
                     }
-                    task.token = token_of(link, task.token);
+                    self.hosts[host].json_api.last_token += 1;
+                    let token = Token(self.hosts[host].json_api.last_token);
+                    endpoint.tasks.insert(token, task.token);
+                    task.token = token;
                     tasks.push(Input::Task(task));
                 }
                 _ => {}
@@ -330,10 +328,12 @@ impl World {
     }
 
     pub(crate) fn task_done(&mut self, host: usize, token: Token, end: TaskEnd) {
-        let (link, token) = link_of(token);
-        let Some(mut endpoint) = self.hosts[host].json_api.endpoints.remove(&link) else {
-            return;
-        };
+        let endpoints = &mut self.hosts[host].json_api.endpoints;
+        let asked = endpoints
+            .iter_mut()
+            .find_map(|(link, endpoint)| Some((*link, endpoint.tasks.remove(&token)?)));
+        let Some((link, token)) = asked else { return };
+        let mut endpoint = endpoints.remove(&link).expect("just found");
         let done = vec![ApiInput::Done { token, end }];
         let tasks = self.step_endpoint(host, link, &mut endpoint, done);
         assert!(tasks.is_empty(), "an answer asks for nothing");
