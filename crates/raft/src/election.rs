@@ -66,6 +66,8 @@ pub(crate) struct Candidacy {
     /// Still asking, not yet voting.
     pub(crate) pre_vote: bool,
     granted: BTreeSet<NodeKey>,
+    /// Another voter asks for pre-votes at the same time, and goes first.
+    defers: bool,
     /// How often the request has gone out: for votes, only once our own is on disk.
     asked: u32,
     ask_again_at: Time,
@@ -153,8 +155,12 @@ impl Raft {
     fn campaign_duration(&mut self) -> Duration {
         let (timeout, least) = (self.campaign_timeout(), 2 * self.slow_commit_time());
         let Some(unranked) = self.election.failed.checked_sub(RANKED_ATTEMPTS) else {
-            let attempt = 4 * self.rank_delay() + self.ranked_delay();
-            return attempt.max(least).min(timeout);
+            let (answered, ranked) = (4 * self.rank_delay(), self.ranked_delay());
+            return match least.is_zero() {
+                true => (answered + ranked).min(timeout),
+                // On a slow link the answers take all of the time limit, which would make all ranks equal.
+                false => answered.max(least).min(timeout) + ranked.min(timeout),
+            };
         };
         let answered = self.answer_time().saturating_mul(1 << unranked.min(16));
         let wait = answered.max(least).min(timeout);
@@ -297,6 +303,7 @@ impl Raft {
         self.state = State::Candidate(Candidacy {
             pre_vote: true,
             granted: BTreeSet::from([self.me]),
+            defers: false,
             asked: 0,
             ask_again_at: self.now,
             transfer: false,
@@ -348,6 +355,7 @@ impl Raft {
         self.state = State::Candidate(Candidacy {
             pre_vote: false,
             granted: BTreeSet::new(),
+            defers: false,
             asked: 0,
             ask_again_at: self.now,
             transfer,
@@ -444,6 +452,7 @@ impl Raft {
         }
         let released = candidacy.released;
         match candidacy.pre_vote {
+            true if candidacy.defers => {}
             true => self.campaign(false, None),
             false => self.become_leader(released),
         }
@@ -471,6 +480,22 @@ impl Raft {
         };
         // The refusal carries our term; it must be one that we could not forget.
         self.send_when_durable(from, Body::PreVote(reply));
+        if granted {
+            self.defer_to_rival(from, request);
+        }
+    }
+
+    /// On a slow link pre-votes cross, and a split vote costs many seconds: so only the voter with the longer log, or
+    /// else the lower id, goes on. That one may be unable to win, so this ends with the ranked attempts.
+    fn defer_to_rival(&mut self, rival: NodeKey, request: VoteRequest) {
+        let configuration = self.configuration();
+        let order = |key| (configuration.is_witness(key), key);
+        let goes_first = configuration.is_voter(rival)
+            && (request.last != self.log.last() || order(rival) < order(self.me));
+        let is_slow = !self.slow_commit_time().is_zero();
+        if let State::Candidate(candidacy) = &mut self.state {
+            candidacy.defers |= goes_first && is_slow && self.election.failed < RANKED_ATTEMPTS;
+        }
     }
 
     pub(crate) fn on_request_vote(&mut self, from: NodeKey, request: VoteRequest) {
@@ -745,6 +770,46 @@ mod tests {
         );
         assert!(durations.iter().any(|d| *d < t * 5 / 4));
         assert!(durations.iter().any(|d| *d > t * 7 / 4));
+    }
+
+    /// One of five voters, at a round trip of 1.5 s, which asks for pre-votes.
+    fn far_pre_candidate(me: NodeKey) -> Raft {
+        let options = Options {
+            follows_link: true,
+            ..Options::default()
+        };
+        let mut raft = Raft::new(me, options, 7, formed(5), Time(1_000));
+        raft.step(Input::Sessions(Sessions::of(SessionId(1))), raft.now);
+        raft.step(Input::RoundTrip(1_500 * MS), raft.now);
+        raft.step(Input::Tick, raft.election.campaign_at);
+        assert_eq!(raft.role(), Role::PreCandidate);
+        raft
+    }
+
+    #[test]
+    fn of_pre_votes_that_cross_on_a_slow_link_one_goes_on() {
+        for (me, rival, failed, role) in [
+            (ME, PEER, 0, Role::Candidate),
+            (PEER, ME, 0, Role::PreCandidate),
+            (PEER, ME, RANKED_ATTEMPTS, Role::Candidate),
+        ] {
+            let mut raft = far_pre_candidate(me);
+            raft.election.failed = failed;
+            hear(&mut raft, rival, 1, Body::RequestPreVote(request()));
+            hear(&mut raft, rival, 1, grant(2));
+            hear(&mut raft, NodeKey(3), 1, grant(2));
+            assert_eq!(raft.role(), role, "{me} after {failed} attempts");
+        }
+    }
+
+    #[test]
+    fn ranks_separate_second_attempts_on_a_slow_link() {
+        let mut raft = far_pre_candidate(ME);
+        let [first, second] = [0, 1].map(|rank| {
+            raft.rank = Some(rank);
+            raft.campaign_duration()
+        });
+        assert!(second > first + 1_500 * MS, "{first:?} {second:?}");
     }
 
     /// Where heartbeats are rare, a start and a lost vote cost no election timeout; a cluster that lost
