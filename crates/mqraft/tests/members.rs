@@ -31,7 +31,7 @@ fn change(bench: &Bench, words: &str) -> Answer {
 }
 
 /// All three voters are replaced one by one under load. No write fails, and none takes longer than
-/// the pause that docs/operations.md states.
+/// the pause that docs/internals/measuring.md states.
 #[test]
 fn all_voters_are_replaced_under_load() {
     let bench = bench_or_skip!();

@@ -156,7 +156,7 @@ fn fill(bench: &Bench, count: usize, keys: usize, bytes: usize) {
     });
 }
 
-/// What docs/operations.md says of a witness's memory:
+/// What docs/bench.md says of a witness's memory:
 /// `cargo test --release -p mqraft witness::memory -- --ignored --nocapture`.
 #[test]
 #[ignore = "it measures, and takes a minute"]
