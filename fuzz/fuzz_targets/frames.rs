@@ -160,6 +160,8 @@ impl World {
             Effect::Done { .. }
             | Effect::TaskDone { .. }
             | Effect::Watched { .. }
+            | Effect::Read(_)
+            | Effect::Fence(_)
             | Effect::Event(_) => {}
         }
     }
