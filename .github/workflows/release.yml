@@ -21,7 +21,7 @@ jobs:
       matrix:
         target:
           - x86_64-unknown-linux-gnu # run
-          - aarch64-unknown-linux-gnu # not run
+          - aarch64-unknown-linux-gnu
           - armv7-unknown-linux-gnueabihf # not run
           - x86_64-unknown-linux-musl # not run
           - aarch64-unknown-linux-musl # not run
