@@ -220,3 +220,63 @@ fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
     assert_eq!(plant.disk("b").durable.entries, kept);
     assert!(plant.trouble("b").contains("put back from an old copy"));
 }
+
+/// The image of `a` helps to elect two leaders of one term. `c` keeps entries of the first, not known to be committed,
+/// and the second has written so many others.
+fn with_two_leaders_in_a_term(writes: usize) -> Plant {
+    let mut plant = Plant::of(&["a", "b", "c"]);
+    plant.put("a", "common");
+    plant.cut_power();
+    let image = plant.disk("a");
+    let committed = plant.disk("c").durable.hard_state.committed;
+    let terms = [("c", "lost", 1), ("b", "door", writes)].map(|(partner, key, writes)| {
+        plant.cut_power();
+        plant.boot_from(image.clone());
+        plant.boot(partner);
+        plant.stop_programs();
+        plant.run(10 * SECOND);
+        for _ in 0..writes {
+            let put = Operation::Write(Write::put(key, "v"));
+            plant.world.ask("a", put, SECOND).expect("a majority");
+        }
+        plant.world.node("a").replica.term()
+    });
+    assert_eq!(terms[0], terms[1]);
+    let mut disk = plant.disk("c");
+    disk.durable.hard_state.committed = committed;
+    plant.boot_from(disk);
+    plant.stop_programs();
+    plant.run(5 * SECOND);
+    plant
+}
+
+#[test]
+fn an_uncommitted_entry_of_a_second_leader_is_noticed() {
+    for writes in [3, 200] {
+        let mut plant = with_two_leaders_in_a_term(writes);
+        let trouble = plant.trouble("c");
+        assert!(
+            trouble.contains("put back from an old copy"),
+            "{writes}: {trouble}"
+        );
+        plant.put("a", "after");
+        assert!(plant.holds("b", "after") && !plant.holds("c", "after"));
+    }
+}
+
+#[test]
+fn no_new_node_fetches_the_entry_of_a_second_leader() {
+    let mut plant = with_two_leaders_in_a_term(3);
+    for who in ["d", "e", "f", "g"] {
+        let disk = plant.empty_disk(who, |_| ());
+        plant.boot_from(disk);
+    }
+    plant.stop_programs();
+    plant.run(20 * SECOND);
+    for who in ["d", "e", "f", "g"] {
+        assert!(
+            plant.holds(who, "door") && !plant.holds(who, "lost"),
+            "{who}"
+        );
+    }
+}

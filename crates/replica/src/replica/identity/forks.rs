@@ -15,6 +15,9 @@
 //! From then on the two ignore each other in consensus, and are two clusters to each other (`precedence.rs`). The
 //! question delays no failover: a node waits for the answer only after a restart, its own or the leader's, and
 //! before it takes a snapshot.
+//!
+//! An image of one voter among several can vote twice, so that a term has two leaders. An uncommitted entry of one of them
+//! then passes for the other's. Therefore a node that had uncommitted entries asks again once they are committed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,6 +43,14 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Forks {
     leaders: BTreeMap<NodeKey, (Incarnation, Check)>,
+    tail: Option<Tail>,
+}
+
+/// The entries that were uncommitted in our log when a leader was first heard, until it has compared them.
+struct Tail {
+    leader: NodeKey,
+    end: Index,
+    asked_at: Option<Time>,
 }
 
 impl Forks {
@@ -88,6 +99,11 @@ impl Replica {
         if self.conflicts.strangers.is_fork(key, incarnation) {
             return;
         }
+        self.forks.tail = self.forks.tail.take().filter(|_| !self.leads());
+        // An observer compares nothing that it fetches. It asks another node instead.
+        if self.forks.tail.is_some() && matches!(message.body, RaftBody::Fetch(_)) {
+            return;
+        }
         let is_snapshot = matches!(message.body, RaftBody::SnapshotChunk(_));
         if !is_snapshot && !matches!(message.body, RaftBody::Append(_)) {
             return self.consensus(raft::Input::Message { from: key, message });
@@ -111,7 +127,8 @@ impl Replica {
             },
         )) = self.forks.leaders.get_mut(&key)
         else {
-            return self.consensus(raft::Input::Message { from: key, message });
+            self.consensus(raft::Input::Message { from: key, message });
+            return self.ask_about_tail(from, key);
         };
         let asks = self.now >= *ask_at;
         if asks {
@@ -123,6 +140,18 @@ impl Replica {
         }
         if asks {
             self.say_hello(from, key, true);
+        }
+    }
+
+    fn ask_about_tail(&mut self, name: &Name, key: NodeKey) {
+        let (Some(raft), Some(tail)) = (&self.raft, &mut self.forks.tail) else {
+            return;
+        };
+        let is_committed = raft.known_committed() >= tail.end.min(raft.last_index());
+        let is_due = tail.asked_at.is_none_or(|at| self.now >= at + ASK_INTERVAL);
+        if raft.leader() == Some(key) && is_committed && is_due {
+            (tail.leader, tail.asked_at) = (key, Some(self.now));
+            self.say_hello(name, key, true);
         }
     }
 
@@ -146,6 +175,14 @@ impl Replica {
             },
             false => Check::Passed,
         };
+        if term >= raft.term() {
+            let has_tail = may_ask && raft.last_index() > raft.known_committed().max(Index(1));
+            self.forks.tail = has_tail.then(|| Tail {
+                leader: key,
+                end: raft.last_index(),
+                asked_at: None,
+            });
+        }
         if term < raft.term() && matches!(check, Check::Open { .. }) {
             let suspects = &mut self.conflicts.suspects;
             suspects.note(name, key, Sign::Frame, self.now);
@@ -160,10 +197,13 @@ impl Replica {
         leaders.insert(key, (incarnation, check));
     }
 
-    /// Our last entry that is known to be committed, for the node with this key.
+    /// Our last entry that is known to be committed, or the end of the tail that the node with this key is to compare.
     pub(super) fn committed_mark(&self, to: NodeKey) -> Option<Committed> {
         let raft = self.raft.as_ref()?;
-        let index = raft.known_committed();
+        let tail = self.forks.tail.as_ref();
+        let tail = tail.filter(|tail| tail.leader == to && tail.end > raft.first_index());
+        let committed = raft.known_committed();
+        let index = tail.map_or(committed, |tail| tail.end.min(committed));
         let entries = (index - raft.first_index()).min(CHECKED_ENTRIES);
         Some(Committed {
             position: raft.position_at(index)?,
@@ -232,6 +272,8 @@ impl Replica {
         (key, incarnation): (NodeKey, Incarnation),
         hello: &Hello,
     ) {
+        let was_asked = |tail: &mut Tail| tail.leader == key && tail.asked_at.is_some();
+        self.forks.tail.take_if(was_asked);
         let Some((known, Check::Open { last_writer, .. })) = self.forks.leaders.get(&key) else {
             return;
         };
