@@ -312,3 +312,18 @@ fn a_restored_cluster_does_not_yield_to_an_empty_one_that_knows_its_name() {
     plant.sole_runner();
     assert!(plant.holds("b", "door"));
 }
+
+/// Without a vote it would leave that cluster again, and wipe its disk every few seconds.
+#[test]
+fn a_new_disk_joins_no_leaderless_cluster_beside_one_that_has_a_leader() {
+    let mut plant = newcomer_first(&["a", "b", "c"], true, "z");
+    plant.boot("b");
+    plant.run(30 * SECOND);
+    plant.boot_empty("a");
+    let key = plant.disk("a").config.key;
+    plant.run(40 * SECOND);
+    let node = |who| plant.world.node(who);
+    assert_eq!(node("a").config.key, key, "it has begun anew");
+    assert_eq!(node("a").formation, node("z").formation);
+    assert!(plant.holds("b", "door"));
+}

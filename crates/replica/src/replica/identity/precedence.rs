@@ -286,7 +286,7 @@ impl Replica {
             term: self.term(),
             members: self.member_count(),
             committed: self.committed_mark(to),
-            is_yielding: self.senior().is_some(),
+            is_yielding: self.senior().is_some() || self.would_strand_newcomers(),
             ..Report::default()
         };
         if let Some(said) = self.conflicts.strangers.said(to) {

@@ -37,7 +37,7 @@ use crate::state::store::Store;
 use crate::state::store::claims::TOKEN_FLOOR;
 use crate::state::{Action, KeyRange, NODES};
 use crate::trouble::Trouble;
-use crate::wire::{Hello, Holds, Write, command, name};
+use crate::wire::{Formation, Hello, Holds, Write, command, name};
 
 /// The key that names a node of the cluster that this one gave way to.
 const RETIRED: &[u8] = b"_/retired";
@@ -252,6 +252,12 @@ impl Replica {
     fn is_stranded(&self) -> bool {
         let is_needed = self.voters().contains_key(&self.endpoint.key) && !self.has_lost_majority();
         !self.is_led() && !is_needed
+    }
+
+    /// Whether an empty node that joined this cluster would be stranded, and leave again for one that has a leader.
+    pub(super) fn would_strand_newcomers(&self) -> bool {
+        let is_auto = self.lobby.formation().is_some_and(Formation::is_auto);
+        is_auto && !self.is_led() && self.conflicts.strangers.leaders().next().is_some()
     }
 
     /// Whether the voters that have not begun anew under their names are no quorum.
