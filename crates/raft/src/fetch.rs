@@ -294,6 +294,9 @@ impl Raft {
             true => configuration.voters.keys().copied().collect(),
             false => self.fetching.sources.clone(),
         };
+        // The first configuration is all that a new node has, however much the cluster has grown since.
+        let is_sole_voter =
+            self.configuration_index() > Index(1) && configuration.all_voters().eq(leader);
         others.retain(|key| *key != self.me && Some(*key) != leader);
         // A voter that answered that it has nothing is asked less often than one that may not have heard.
         let passed = (self.fetching.behind / PATIENT_ANSWERS) as usize * TIMES;
@@ -305,7 +308,7 @@ impl Raft {
         let drawn = self.rng.below(Duration::from_micros(1 << 16)).as_micros() as usize;
         let offset = *self.fetching.offset.get_or_insert(drawn);
         // Without another voter to ask, as long is waited: the others may show themselves.
-        let count = others.len().max(1);
+        let count = others.len().max(usize::from(!is_sole_voter));
         let round = TIMES * count + 1;
         let source = match turn % round / TIMES {
             n if n == count => leader,

@@ -6,12 +6,13 @@ use std::time::Duration;
 use raft::message::Body as Raft;
 use raft::{Durable, NodeKey};
 
+use super::plant::{Plant, SECOND};
 use super::world::{World, name};
 use crate::channel::frame::{Destination, Header, Opener, VERSION};
 use crate::channel::keys::KeyRing;
 use crate::replica::Config;
 use crate::topic::{Topic, Topics};
-use crate::wire::{Body, from_slice};
+use crate::wire::{Body, Operation, Write, from_slice};
 use crate::{Name, Publish};
 
 const OBSERVERS: usize = 50;
@@ -124,4 +125,24 @@ fn observers_cost_the_leader_nothing() {
         topics.iter().all(|topic| !topic.contains("observer")),
         "{topics:?}"
     );
+}
+
+/// On a slow link the wait for other voters would take many seconds.
+#[test]
+fn an_observer_beside_a_sole_voter_asks_it_at_once() {
+    let mut plant = Plant::of(&["a", "b"]);
+    let disk = plant.empty_disk("o", |config| {
+        let listed = Config::new(name("o"), config.key, name("plant"), vec![name("a")]);
+        config.plan = listed.plan;
+    });
+    plant.boot_from(disk);
+    plant.stop_programs();
+    plant.run(5 * SECOND);
+    for (key, is_lost) in [("missed", true), ("heard", false)] {
+        plant.world.loses_broadcasts = is_lost;
+        let put = Operation::Write(Write::put(key, "v"));
+        plant.world.submit("a", put, SECOND);
+        plant.world.run(Duration::from_millis(20));
+        assert_eq!(plant.holds("o", "missed"), !is_lost);
+    }
 }
