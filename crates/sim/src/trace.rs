@@ -74,7 +74,7 @@ pub(crate) fn describe(publish: &Publish) -> String {
 
 pub(crate) fn describe_payload(topic: &str, payload: &Bytes) -> String {
     if !topic.contains("/rpc/") {
-        return String::from_utf8_lossy(payload).into_owned();
+        return String::from_utf8_lossy(payload).replace(char::is_control, ".");
     }
     if let Some(message) = consensus(payload) {
         return describe_message(&message);

@@ -231,7 +231,11 @@ impl World {
 
     /// Every voter without an entry, and those that would vote for it, as the disks are.
     fn rivals(&self, cluster: usize, index: Index, term: Term) -> Vec<Rival> {
-        let disks: Vec<&Disk> = self.disks_of(cluster).collect();
+        // A copied directory whose node has stopped as a twin is not started again.
+        let is_stopped_copy = |host| self.is_copy(host) && self.hosts[host].stopped.is_some();
+        let hosts = self.hosts.iter().enumerate();
+        let hosts = hosts.filter(|(host, h)| h.cluster == cluster && !is_stopped_copy(*host));
+        let disks: Vec<&Disk> = hosts.map(|(_, h)| &h.disk).collect();
         let without = disks.iter().filter(|disk| !disk.holds(index, term));
         let rivals = without.filter_map(|rival| {
             let configuration = rival.configuration()?;

@@ -50,6 +50,8 @@ enum Phase {
     /// Until it has had enough.
     Held(Time),
     Leaving,
+    /// Until it repeats a release that failed.
+    LeavesAgain(Time),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -190,13 +192,15 @@ impl Locker {
                 }
                 Exit::Silence => self.lose(now),
             },
+            Phase::LeavesAgain(at) if at <= now => wants.push(self.leave(mark)),
             Phase::Idle(_)
             | Phase::Granting
             | Phase::Taking
             | Phase::Looking
             | Phase::Waiting { asked: true }
             | Phase::Held(_)
-            | Phase::Leaving => {}
+            | Phase::Leaving
+            | Phase::LeavesAgain(_) => {}
         }
         wants
     }
@@ -286,11 +290,12 @@ impl Locker {
             }
             (Phase::Taking | Phase::Looking, _) => return vec![self.leave(mark)],
             // As the library does: the key would stand in the queue for as long as the session lives.
-            (Phase::Leaving, Err(RequestError::Unknown | RequestError::TimedOut)) => {
-                return vec![self.leave(mark)];
-            }
+            (Phase::Leaving, Err(_)) => self.phase = Phase::LeavesAgain(now + AGAIN),
             (Phase::Leaving, _) => self.rest(now),
-            (Phase::Idle(_) | Phase::Waiting { .. } | Phase::Held(_), _) => {}
+            (
+                Phase::Idle(_) | Phase::Waiting { .. } | Phase::Held(_) | Phase::LeavesAgain(_),
+                _,
+            ) => {}
         }
         Vec::new()
     }
