@@ -94,15 +94,17 @@ impl Replica {
         &mut self,
         from: &Name,
         (key, incarnation): (NodeKey, Incarnation),
-        message: Message,
+        mut message: Message,
     ) {
         if self.conflicts.strangers.is_fork(key, incarnation) {
             return;
         }
         self.forks.tail = self.forks.tail.take().filter(|_| !self.leads());
-        // An observer compares nothing that it fetches. It asks another node instead.
-        if self.forks.tail.is_some() && matches!(message.body, RaftBody::Fetch(_)) {
-            return;
+        // An observer compares nothing that it fetches. It is told that we have nothing new, so that it asks again soon.
+        if self.forks.tail.is_some()
+            && let (RaftBody::Fetch(fetch), Some(raft)) = (&mut message.body, &self.raft)
+        {
+            fetch.after = raft.last_index();
         }
         let is_snapshot = matches!(message.body, RaftBody::SnapshotChunk(_));
         if !is_snapshot && !matches!(message.body, RaftBody::Append(_)) {
