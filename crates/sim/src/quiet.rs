@@ -115,6 +115,7 @@ impl World {
         self.run_until(healed + AGREEMENT_BOUND);
         self.let_the_last_catch_up();
         self.let_hand_over_end();
+        self.let_pair_rejoin();
         self.check_agreement();
         self.check_members();
         self.check_acknowledged(healed);
@@ -251,6 +252,25 @@ impl World {
         while self.now < until && self.all_follow_one().is_err() {
             self.run_until(self.now + MS);
         }
+    }
+
+    /// If a broker has just hung up on one node of a pair, the other goes on alone. Under lease reads it commits that
+    /// change only when the old leader's lease has ended.
+    fn let_pair_rejoin(&mut self) {
+        let (Some(_), Some(hung_up)) = (self.plan.profile.tiebreaker(), self.brokers.hung_up_at)
+        else {
+            return;
+        };
+        while self.now < hung_up + HANG_UP_BOUND && self.is_changing_members() {
+            self.run_until(self.now + MS);
+        }
+    }
+
+    fn is_changing_members(&self) -> bool {
+        let rafts = || self.hosts.iter().filter_map(|host| host.replica()?.raft());
+        rafts().map(Raft::configuration).any(|newest| {
+            newest.is_joint() || rafts().any(|raft| raft.committed_configuration() != Some(newest))
+        })
     }
 
     /// One node leads, and every other follows it; or why not.
