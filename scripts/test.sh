@@ -2,15 +2,17 @@
 # usage: scripts/test.sh [--install] [ARGUMENTS OF cargo nextest run…]
 #
 # Runs all tests, or those that the arguments choose. The last line says which of them could not run here, and why.
-# `--install` first installs nextest and, from Debian's packages (needs root), the programs that the tests start.
+# `--install` also installs nextest and, from Debian's packages (needs root), the programs that the tests start.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+installer=
 if [ "${1:-}" = --install ]; then
   shift
   scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
     nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
-    node:nodejs python3:python3
+    node:nodejs python3:python3 &
+  installer=$!
   command -v cargo-nextest >/dev/null || cargo install --locked --debug cargo-nextest
 fi
 if ! command -v cargo-nextest >/dev/null; then
@@ -21,10 +23,11 @@ fi
 # Tests that need what is not here add a line: their name, a tab, and why.
 MQRAFT_SKIPPED=$(mktemp)
 export MQRAFT_SKIPPED
-trap 'rm -f "$MQRAFT_SKIPPED"' EXIT
+trap 'wait; rm -f "$MQRAFT_SKIPPED"' EXIT
 
 # nextest does not build the packages' native libraries, which a test loads.
 cargo build --locked --workspace --lib --bins --examples --tests
+[ -z "$installer" ] || wait "$installer"
 
 result=0
 cargo nextest run --workspace --locked "$@" || result=$?
