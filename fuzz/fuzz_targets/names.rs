@@ -68,7 +68,7 @@ fn check_topics(prefix: &str, cluster: &Name, me: &Name, other: &Name, arrived: 
             arrived,
             "each topic has one spelling, but for encoded dots"
         );
-        let for_another = matches!(&topic, Topic::Unicast { to, .. } if to != me);
+        let for_another = matches!(&topic, Topic::Unicast { to, .. } | Topic::Roll { to: Some(to), .. } if to != me);
         assert_eq!(subscribed(&arrived), !for_another, "{arrived}");
     }
 }
