@@ -92,16 +92,17 @@ def test_a_client_that_is_ended_gives_up_its_election_and_its_place(client_progr
     body = "import threading\nclient.while_elected('job', 'a', lambda _: threading.Event().wait(), ttl=60)"
 
     def leases():
-        return len(node.request({"op": "leases"})["leases"])
+        return node.request({"op": "leases"})["leases"]
 
     winner = start(body)
     until("it has won", lambda: node.elected("job"))
     standby = start(body)
-    until("the other stands", lambda: leases() == 2)
+    # Until a lease has its key, its client may not have heard of it, and cannot revoke it.
+    until("the other stands", lambda: [lease["keys"] for lease in leases()] == [1, 1])
     for process, left in [(standby, 1), (winner, 0)]:
         process.send_signal(number)
         assert process.wait(20) == -number
-        until("its lease has ended", lambda left=left: leases() == left, 5)
+        until("its lease has ended", lambda left=left: len(leases()) == left, 5)
 
 
 def test_sigterm_ends_a_program_that_hangs_in_an_extension(client_program):
