@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What .ci/run and .ci/campaign share: their environment, the one build, and the table of times.
+# The environment and the table of times of .ci/run and .ci/campaign, and the build that the campaign uses.
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 export CARGO_TERM_COLOR=never
 # A test that lacks a broker, root or anything else fails here instead of saying "skipped".
