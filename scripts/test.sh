@@ -26,7 +26,7 @@ export MQRAFT_SKIPPED
 trap 'wait; rm -f "$MQRAFT_SKIPPED"' EXIT
 
 # nextest does not build the packages' native libraries, which a test loads.
-cargo build --locked --workspace --lib --bins --examples --tests
+cargo build --locked --workspace --lib --examples --tests
 [ -z "$installer" ] || wait "$installer"
 
 result=0

@@ -251,6 +251,12 @@ mod tests {
         scenario: Scenario::Listed,
     };
 
+    const EVERY_SEED: How = How {
+        jobs: 2,
+        fail_fast: false,
+        at_most: Duration::MAX,
+    };
+
     /// A campaign without a seed would pass.
     #[test]
     fn arguments_that_would_simulate_nothing_are_refused() {
@@ -262,29 +268,32 @@ mod tests {
 
     #[test]
     fn twenty_short_seeds_hold() {
-        let how = How {
-            jobs: 2,
-            fail_fast: false,
-            at_most: Duration::MAX,
-        };
-        let campaign = campaign::run(0..20, SHORT, &how);
+        let campaign = campaign::run(0..20, SHORT, &EVERY_SEED);
         assert!(!campaign.has_failed(), "{campaign:?}");
         assert!(campaign.commits() > 0 && campaign.elections() > 0);
+    }
+
+    #[test]
+    fn ten_minutes_of_a_cluster_and_of_a_pair_hold() {
+        for (scenario, seeds) in [(Scenario::Listed, 0..4), (Scenario::Pair, 0..30)] {
+            let scale = Scale {
+                seconds: 600,
+                scenario,
+            };
+            let campaign = campaign::run(seeds, scale, &EVERY_SEED);
+            assert!(!campaign.has_failed(), "{campaign:?}");
+            assert!(campaign.commits() > 0 && campaign.elections() > 0);
+        }
     }
 
     /// They found a cluster by themselves, and it goes through what any other does.
     #[test]
     fn twenty_short_seeds_without_a_list_hold() {
-        let how = How {
-            jobs: 2,
-            fail_fast: false,
-            at_most: Duration::MAX,
-        };
         let scale = Scale {
             seconds: 55,
             scenario: Scenario::Auto,
         };
-        let campaign = campaign::run(0..20, scale, &how);
+        let campaign = campaign::run(0..20, scale, &EVERY_SEED);
         assert!(!campaign.has_failed(), "{campaign:?}");
     }
 
