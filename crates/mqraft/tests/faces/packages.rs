@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use testkit::{Bench, skip, todays_program};
 
@@ -50,8 +50,15 @@ pub(super) fn faces(bench: &Bench) -> Option<[Face<'static>; 2]> {
     ])
 }
 
-/// The script ends with its stdin.
-#[expect(clippy::zombie_processes, reason = "the test's process ends with it")]
+/// A script that ends with its stdin. Dropping it closes that and waits, so that it does not outlive the broker.
+struct Script(Child);
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        let _ = self.0.wait();
+    }
+}
+
 fn face(bench: &Bench, program: &str, script: &str) -> Face<'static> {
     let mut command = Command::new(program);
     command.arg(bench.path(script)).arg(bench.url());
@@ -60,9 +67,10 @@ fn face(bench: &Bench, program: &str, script: &str) -> Face<'static> {
         .stdout(Stdio::piped())
         .spawn()
         .expect(program);
-    let mut requests = child.stdin.take().expect("a pipe");
     let mut answers = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+    let mut script = Script(child);
     Box::new(move |request| {
+        let requests = script.0.stdin.as_mut().expect("a pipe");
         writeln!(requests, "{request}").expect("the script runs");
         let answer = answers.next().expect("an answer").expect("text");
         serde_json::from_str(&answer).expect("JSON")
