@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_minutes_of_a_cluster_and_of_a_pair_hold() {
+    fn full_length_seeds_of_clusters_and_pairs_hold() {
         for (scenario, seeds) in [(Scenario::Listed, 0..4), (Scenario::Pair, 0..30)] {
             let scale = Scale {
                 seconds: 600,
