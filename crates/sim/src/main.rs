@@ -273,17 +273,24 @@ mod tests {
         assert!(campaign.commits() > 0 && campaign.elections() > 0);
     }
 
+    fn assert_full_length_seeds_hold(scenario: Scenario, seeds: u64) {
+        let scale = Scale {
+            seconds: 600,
+            scenario,
+        };
+        let campaign = campaign::run(0..seeds, scale, &EVERY_SEED);
+        assert!(!campaign.has_failed(), "{campaign:?}");
+        assert!(campaign.commits() > 0 && campaign.elections() > 0);
+    }
+
     #[test]
-    fn full_length_seeds_of_clusters_and_pairs_hold() {
-        for (scenario, seeds) in [(Scenario::Listed, 0..4), (Scenario::Pair, 0..30)] {
-            let scale = Scale {
-                seconds: 600,
-                scenario,
-            };
-            let campaign = campaign::run(seeds, scale, &EVERY_SEED);
-            assert!(!campaign.has_failed(), "{campaign:?}");
-            assert!(campaign.commits() > 0 && campaign.elections() > 0);
-        }
+    fn full_length_seeds_of_clusters_hold() {
+        assert_full_length_seeds_hold(Scenario::Listed, 4);
+    }
+
+    #[test]
+    fn full_length_seeds_of_pairs_hold() {
+        assert_full_length_seeds_hold(Scenario::Pair, 30);
     }
 
     /// They found a cluster by themselves, and it goes through what any other does.
