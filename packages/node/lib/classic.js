@@ -119,6 +119,8 @@ class ClassicNode extends RaftNode {
       cluster: CLUSTER,
       // As in 1.2.1, the nodes that are left get a leader, whatever became of the others and of their disks.
       refound: true,
+      // As in 1.2.1, the best metric leads within seconds, however often it changes.
+      handOver: { hold: 3_500, tenure: 0 },
       // Of two nodes, either goes on at once, and with the keys.
       tiebreaker: 'broker',
       legacy: commonName,

@@ -52,7 +52,7 @@ async function mosquitto(...lines) {
   const isOpen = !lines.some((line) => line.startsWith('require_certificate'));
   // Started by root it would become a user that may not read our files.
   const user = process.getuid?.() === 0 ? ['user root'] : [];
-  const common = [...user, 'set_tcp_nodelay true', 'persistence false', `listener ${port} 127.0.0.1`];
+  const common = [...user, 'set_tcp_nodelay true', `listener ${port} 127.0.0.1`];
   fs.writeFileSync(file, [...common, `allow_anonymous ${isOpen}`, ...lines, ''].join('\n'));
   const program = fs.existsSync('/usr/sbin/mosquitto') ? '/usr/sbin/mosquitto' : 'mosquitto';
   let broker;
@@ -67,7 +67,7 @@ async function mosquitto(...lines) {
     await ended;
   };
   await start();
-  return { port, url: `mqtt://127.0.0.1:${port}`, start, stop };
+  return { port, url: `mqtt://127.0.0.1:${port}`, start, stop, save: () => broker.kill('SIGUSR1') };
 }
 
 /** A broker that lets in the clients of these {@link certificates}. */

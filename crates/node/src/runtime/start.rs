@@ -293,7 +293,8 @@ impl NodeBuilder {
             let Some(other) = end.successor else {
                 return end.result;
             };
-            handles.log.info(&match other.as_str() == self.id {
+            let has_lost_majority = other.as_str() == self.id;
+            handles.log.info(&match has_lost_majority {
                 true => "this cluster was empty and has lost its majority: founding or joining a new one, with a new node id".to_owned(),
                 false => format!(
                     "this cluster was empty and has ended: joining the cluster of {other}, with a new node id"
@@ -303,6 +304,9 @@ impl NodeBuilder {
             left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;
             begun = self.begin(handles.shared.changed()).await?;
+            if has_lost_majority {
+                begun.opened.replica.set_cluster_given_up();
+            }
         }
     }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 use raft::{Index, NodeKey, Time};
 
 use crate::channel::link::Link;
-use crate::formation::{Heard, LISTEN, Lobby, Step};
+use crate::formation::{Heard, LISTEN, Lobby, SILENT, Step};
 use crate::name::Name;
 use crate::trouble::Trouble;
 use crate::wire::{Formation, Hello, Holds, Origin};
@@ -56,6 +56,8 @@ pub(super) struct Signs {
     only_joins: bool,
     /// A cluster that is stopped holds it up only for a while.
     refounds: bool,
+    /// This process has already waited for the stopped cluster, as one of its nodes.
+    has_given_up: bool,
     awaited: Option<Awaited>,
     /// The record of the cluster that this node has decided to found, while the disk takes it.
     founds: Option<Formation>,
@@ -103,6 +105,21 @@ impl Lobby {
             signs.refounds = refounds;
         }
         self
+    }
+
+    pub(crate) fn set_cluster_given_up(&mut self) {
+        if let Some(signs) = &mut self.auto {
+            signs.has_given_up = true;
+        }
+    }
+
+    /// How long a formed cluster counts as there after it was heard. Its nodes answer each hello, so where they may
+    /// give it up, a few hellos without an answer show that they have.
+    fn sign_time(&self) -> Duration {
+        match self.auto.as_ref().is_some_and(|signs| signs.refounds) {
+            true => self.listening_time(SILENT),
+            false => SIGN,
+        }
     }
 
     /// Whether it would found a cluster if nothing spoke against that.
@@ -242,14 +259,15 @@ impl Lobby {
             Holds::Accepted(record) => return self.form(record),
             Holds::Formed(_) => return None,
         }
+        let sign_time = self.sign_time();
         let signs = self.auto.as_mut()?;
         signs
             .awaited
-            .take_if(|awaited| now.since(awaited.heard_at) >= SIGN);
+            .take_if(|awaited| now.since(awaited.heard_at) >= sign_time);
         let since = *signs.listens_since.get_or_insert(now);
         let listens = if signs.was_cut_off {
             LISTEN_LONG
-        } else if signs.refounds && signs.leader.is_some() {
+        } else if signs.refounds && signs.leader.is_some() && !signs.has_given_up {
             WAIT_FOR_STOPPED
         } else {
             LISTEN
@@ -333,7 +351,7 @@ impl Lobby {
     fn is_formed_nearby(&self, now: Time) -> bool {
         let signs = self.auto.as_ref().filter(|signs| !signs.is_cluster_lost());
         let heard = signs.and_then(|signs| signs.formed_at);
-        heard.is_some_and(|at| now.since(at) < SIGN)
+        heard.is_some_and(|at| now.since(at) < self.sign_time())
     }
 
     /// Whether a node is there that has decided to found, or may found and has a smaller name.

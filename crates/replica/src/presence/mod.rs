@@ -294,6 +294,11 @@ impl Presence {
         self.nodes.keys()
     }
 
+    /// The events that have not been taken yet.
+    pub(crate) fn pending_events(&self) -> &[PresenceEvent] {
+        &self.events
+    }
+
     pub(crate) fn take_events(&mut self) -> Vec<PresenceEvent> {
         std::mem::take(&mut self.events)
     }
@@ -765,7 +770,10 @@ impl Presence {
         }
         let asked = check.asked;
         if asked >= MAX_CHECKS {
+            // Without a leader the agreed list still has it, and would bring it back.
+            let forgotten = self.nodes.get(name).map(|known| known.said.claim.clone())?;
             self.remove(name);
+            self.note_end(&forgotten, &BTreeMap::new());
             return None;
         }
         let doublings = asked.saturating_sub(CHECKS).min(8);

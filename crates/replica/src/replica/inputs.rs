@@ -102,6 +102,7 @@ impl Replica {
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
+            self.refounding.on_reconnected(self.now);
             if let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) {
                 self.board.hint.doubtful_until =
                     Some(self.now + raft.configuration().settings.lease());

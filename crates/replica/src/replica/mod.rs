@@ -50,6 +50,7 @@ use leadership::transfer::Transfers;
 use members::Membership;
 use members::autopilot::AutopilotState;
 use members::growth::Growth;
+use members::metric_votes::MetricVotes;
 use members::pair::Pair;
 use members::quorum::Quorum;
 use members::roll_call::RollCall;
@@ -109,6 +110,7 @@ pub struct Replica {
     membership: Membership,
     autopilot: AutopilotState,
     growth: Growth,
+    metric_votes: MetricVotes,
     pair: Option<Pair>,
     quorum: Quorum,
     roll_call: RollCall,
@@ -237,6 +239,7 @@ impl Replica {
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
             growth: Growth::default(),
+            metric_votes: MetricVotes::new(hand_over.unwrap_or_default().hold),
             pair: tiebreaker.map(Pair::new),
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
@@ -264,6 +267,7 @@ impl Replica {
     /// Takes what has happened by `now`, all at once, and returns what is to be done, in order.
     /// Inputs that come together are answered together: one append, one write, one publish.
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Time) -> Vec<Effect> {
+        self.detect_pause(now);
         self.now = self.now.max(now);
         self.consensus.ticked = false;
         for input in inputs {
@@ -308,7 +312,7 @@ impl Replica {
             self.growth_deadline(),
             self.pair_deadline(),
             self.retirement_deadline(),
-            self.refounding.deadline(),
+            self.refounding_deadline(),
             self.leases_deadline(),
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),

@@ -2,70 +2,12 @@
 
 use std::time::Duration;
 
-use raft::Durable;
-
-use super::auto::{config, voters};
-use super::world::World;
-use crate::replica::{Config, Event};
-
-const SECOND: Duration = Duration::from_secs(1);
-const STEP: Duration = Duration::from_millis(20);
-
-/// Nodes that may found anew, and the last node key that one has got.
-struct Fleet {
-    world: World,
-    key: u128,
-}
-
-impl Fleet {
-    fn of(names: &[&str]) -> Fleet {
-        let mut fleet = Fleet {
-            world: World::empty(),
-            key: 0,
-        };
-        names.iter().for_each(|who| fleet.start(who));
-        fleet.run(10);
-        assert_eq!(fleet.leaders().len(), 1);
-        fleet
-    }
-
-    /// Starts a node with an empty disk.
-    fn start(&mut self, who: &str) {
-        self.key += 1;
-        let config = Config {
-            refound: true,
-            ..config(who, self.key)
-        };
-        self.world.start(config, None, Durable::default());
-    }
-
-    /// The nodes for which `is_leader` is true.
-    fn leaders(&self) -> Vec<String> {
-        let nodes = self.world.nodes.iter();
-        let leaders =
-            nodes.filter(|(_, node)| !node.down && node.replica.is_leader_at(self.world.now));
-        leaders.map(|(name, _)| name.to_string()).collect()
-    }
-
-    /// Lets time pass, in which never two lead. Gives back how many nodes have begun anew.
-    fn run(&mut self, seconds: u32) -> usize {
-        let mut begun_anew = 0;
-        for _ in 0..(seconds * SECOND).as_millis() / STEP.as_millis() {
-            self.world.run(STEP);
-            assert!(self.leaders().len() <= 1, "{:?}", self.leaders());
-            let retired = |event: &Event| matches!(event, Event::Retired(_));
-            let nodes = self.world.nodes.values();
-            let gone = nodes.filter(|node| !node.down && node.events.iter().any(retired));
-            let gone: Vec<String> = gone.map(|node| node.config.name.to_string()).collect();
-            for who in &gone {
-                self.world.kill(who);
-                self.start(who);
-            }
-            begun_anew += gone.len();
-        }
-        begun_anew
-    }
-}
+use super::auto::voters;
+use super::fleet::{Fleet, NAMES, SECOND};
+use super::world::name;
+use crate::channel::keys::Nonces;
+use crate::channel::link::Link;
+use crate::replica::Input;
 
 #[test]
 fn the_last_of_three_leads_and_the_others_may_come_back() {
@@ -73,8 +15,8 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
         for back in 1..=2 {
             let mut fleet = Fleet::of(&["a", "b", "c"]);
             gone.iter().for_each(|who| fleet.world.kill(who));
-            assert_eq!(fleet.run(7), 0, "they may be restarting");
-            fleet.run(10);
+            assert_eq!(fleet.run(6), 0, "they may be restarting");
+            fleet.run(4);
             assert_eq!(fleet.leaders(), [last]);
             gone[..back].iter().for_each(|who| fleet.world.restart(who));
             fleet.run(45);
@@ -85,6 +27,19 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
     }
 }
 
+/// The new leader needs one election, to raise its term above the old cluster's.
+#[test]
+fn a_node_of_the_old_cluster_interrupts_the_new_leader_only_briefly() {
+    let mut fleet = Fleet::of(&["a", "b", "c"]);
+    ["a", "b"].iter().for_each(|who| fleet.world.kill(who));
+    fleet.run(12);
+    fleet.world.restart("a");
+    for _ in 0..10 {
+        fleet.run(2);
+        assert_eq!(fleet.leaders(), ["c"]);
+    }
+}
+
 #[test]
 fn the_last_two_of_five_have_one_leader() {
     let mut fleet = Fleet::of(&["a", "b", "c", "d", "e"]);
@@ -92,7 +47,7 @@ fn the_last_two_of_five_have_one_leader() {
     for who in ["a", "c", "e"] {
         fleet.world.kill(who);
     }
-    fleet.run(25);
+    fleet.run(12);
     assert_eq!(fleet.leaders().len(), 1);
     assert_eq!(voters(&fleet.world, "b"), voters(&fleet.world, "d"));
 }
@@ -125,22 +80,134 @@ fn a_node_that_is_cut_off_from_voters_that_are_online_founds_nothing() {
     }
     fleet.world.run(900 * SECOND);
     assert_eq!(fleet.run(1), 0);
-    fleet.world.restart("c");
-    assert_eq!(fleet.run(30), 0);
     assert_eq!(fleet.leaders(), [""; 0]);
 }
 
-/// As after a power cut that the broker and one machine come back from.
+/// The broker and two machines lose power. The third restarts too, or only reconnects.
 #[test]
-fn voters_that_the_broker_has_forgotten_are_lost() {
+fn a_retained_status_is_no_proof_of_life() {
+    for (persists, restarts) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut fleet = Fleet::of(&["a", "b", "c"]);
+        for who in ["a", "b"] {
+            fleet.world.vanish(who);
+        }
+        if !persists {
+            fleet.world.forget_retained();
+        }
+        match restarts {
+            true => fleet.world.restart("c"),
+            false => reconnect(&mut fleet, "c"),
+        }
+        assert_eq!(fleet.run(6), 0, "the others may be reconnecting");
+        fleet.run(4);
+        assert_eq!(fleet.leaders(), ["c"], "{persists}, {restarts}");
+        assert_eq!(fleet.world.node("c").replica.active_nodes().len(), 1);
+    }
+}
+
+/// The node runs again if it was frozen, and finds that its session has ended.
+fn reconnect(fleet: &mut Fleet, who: &str) {
+    let who = name(who);
+    fleet.world.nodes.get_mut(&who).unwrap().down = false;
+    for input in [Input::Tick, Input::Disconnected(Link::FIRST)] {
+        fleet.world.step(&who, vec![input]);
+        fleet.assert_one_leader_at_most();
+    }
+    fleet.world.connect(&who);
+    fleet.assert_one_leader_at_most();
+}
+
+#[test]
+fn the_wait_for_a_frozen_voters_will_counts() {
     let mut fleet = Fleet::of(&["a", "b", "c"]);
-    for who in ["a", "b"] {
+    fleet.world.kill("a");
+    fleet.world.vanish("b");
+    assert_eq!(fleet.run(8), 0);
+    fleet.world.kill("b");
+    fleet.run(3);
+    assert_eq!(fleet.leaders(), ["c"]);
+}
+
+#[test]
+fn a_sole_voter_that_was_away_does_not_lead_beside_its_successor() {
+    let mut fleet = Fleet::of(&["a"]);
+    fleet.world.kill("a");
+    fleet.start("b");
+    fleet.run(10);
+    assert_eq!(fleet.leaders(), ["b"]);
+    reconnect(&mut fleet, "a");
+    fleet.run(30);
+    assert_eq!(fleet.leaders().len(), 1);
+}
+
+/// The agreed list cannot change without a majority, and has learners that no follower asks otherwise.
+#[test]
+fn nodes_that_died_with_the_broker_are_not_counted_without_a_leader() {
+    let mut fleet = Fleet::of(&NAMES[..4]);
+    fleet.world.assert_alive("c");
+    for who in ["a", "b", "d"] {
         fleet.world.vanish(who);
     }
-    fleet.world.forget_retained();
-    fleet.world.restart("c");
-    fleet.run(20);
-    assert_eq!(fleet.leaders(), ["c"]);
+    reconnect(&mut fleet, "c");
+    for seconds in [20, 900] {
+        fleet.world.run(seconds * SECOND);
+        assert_eq!(fleet.world.node("c").replica.active_nodes().len(), 1);
+    }
+}
+
+/// `MQRAFT_FLEETS` sets the number of seeds.
+#[test]
+fn after_random_faults_the_best_metric_leads_and_never_two() {
+    let seeds = std::env::var("MQRAFT_FLEETS").map_or(20, |count| count.parse().unwrap());
+    for seed in 0..seeds {
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&u64::to_be_bytes(seed));
+        let mut dice = Nonces::new(&bytes);
+        let mut below = |bound: usize| dice.draw() as usize % bound;
+        let names = &NAMES[..1 + below(7)];
+        let round_trip = Duration::from_millis([1, 1, 30, 200][below(4)]);
+        println!("seed {seed}: {names:?}, {round_trip:?}");
+        let mut fleet = Fleet::for_version_1();
+        for who in names {
+            let round_trips = &mut fleet.world.delays.round_trips;
+            round_trips.insert((*who).to_owned(), round_trip);
+            fleet.start(who);
+        }
+        for _ in 0..12 {
+            fleet.run([0, 1, 3, 7, 9, 15][below(6)]);
+            strike(&mut fleet, names, &mut below);
+        }
+        let best = names[below(names.len())];
+        if fleet.world.node(best).down {
+            fleet.world.restart(best);
+        }
+        fleet.set_metric(best, -1.0);
+        fleet.run(60);
+        assert_eq!(fleet.leaders(), [best], "seed {seed}: {}", fleet.describe());
+        let running = names.iter().filter(|who| !fleet.world.node(who).down);
+        let listed = fleet.world.node(best).replica.active_nodes();
+        assert_eq!(listed.len(), running.count(), "seed {seed}");
+    }
+}
+
+fn strike(fleet: &mut Fleet, names: &[&str], below: &mut impl FnMut(usize) -> usize) {
+    let (who, fault) = (names[below(names.len())], below(10));
+    println!("{:?}: fault {fault} of {who}", fleet.world.now);
+    match (fault, fleet.world.node(who).down) {
+        (0, _) => {
+            names.iter().for_each(|who| fleet.world.vanish(who));
+            if below(2) == 0 {
+                fleet.world.forget_retained();
+            }
+            fleet.run(1);
+            fleet.world.restart(who);
+        }
+        (1, true) => fleet.start(who),
+        (_, true) => fleet.world.restart(who),
+        (1..=5, false) => fleet.world.kill(who),
+        (6, false) => reconnect(fleet, who),
+        (_, false) => fleet.set_metric(who, below(100) as f64),
+    }
 }
 
 #[test]

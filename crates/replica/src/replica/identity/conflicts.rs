@@ -74,7 +74,7 @@ struct Contest {
 impl Replica {
     /// Whether no exclusive claim may be made, whatever consensus says.
     pub(crate) fn is_barred(&self) -> bool {
-        self.is_opposed() || self.is_silent()
+        self.is_opposed() || self.is_silent() || self.refounding.is_listening()
     }
 
     /// Whether nothing may be said in consensus.

@@ -5,35 +5,59 @@
 //! found without waiting for the old cluster. If that comes back, the two meet as any two clusters do
 //! (`precedence.rs`): one of them leads, and the other ends.
 //!
-//! A voter counts as lost only if the broker does not say that it is online. Behind a bridge that is cut, the broker
-//! keeps the births of the other side and gets no wills: so the smaller side goes on without a leader.
+//! A voter counts as alive from its first answer in this node's MQTT session until its will. A retained status proves
+//! nothing, since a broker that loses power keeps the statuses and publishes no wills. No will crosses a bridge that is
+//! cut either, so the smaller side stays without a leader for as long as its sessions last.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{NodeKey, Time};
+use raft::{NodeKey, Raft, Time};
 
 use crate::name::Name;
-use crate::presence::{Claim, MAX_NODES};
+use crate::presence::{Claim, MAX_NODES, Standing};
 use crate::replica::{Phase, Replica};
 
-/// For how long the majority must be lost: longer than a restart of a program, and than the pause between two attempts
-/// of a node to connect.
-const LOST_FOR: Duration = Duration::from_secs(8);
+/// How long the other voters have to answer in a new session. Their attempts to connect are up to 5 s apart.
+const RECONNECT_TIME: Duration = Duration::from_secs(7);
 
-/// The same on a slow link or disk, in commits.
-const LOST_FOR_COMMITS: u32 = 10;
+/// How long a majority has to restart, counting the lease that the founder of the new cluster waits out.
+const RESTART_TIME: Duration = Duration::from_secs(8);
 
-/// How often a node looks whether its claims have run out, once that time is over.
+/// The part of that time which is left however long the lease is.
+const MIN_RESTART_TIME: Duration = Duration::from_secs(1);
+
+/// These times on a slow link or disk, in commits.
+const WAIT_COMMITS: u32 = 10;
+
+/// How often a node looks whether its claims have run out, once these times are over.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
+
+/// How long a node listens in a new session for a cluster that has replaced its own, at least and in link times.
+const LISTEN: Duration = Duration::from_millis(500);
+const LISTEN_LINK_TIMES: u32 = 4;
+
+/// A process that stood still for so long may have lost its session, and needs as long to find that out.
+const PAUSE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Refounding {
     is_on: bool,
-    /// The births that the brokers have brought since this node was last without one, and that no will has ended.
-    births: BTreeMap<Name, Claim>,
+    /// The births of this session that no will has ended.
+    births: BTreeMap<Name, Birth>,
+    connected_at: Time,
+    /// The last contact with a leader, or as leader with a quorum.
+    contact_at: Time,
+    majority_lost_at: Option<Time>,
     /// When to give the cluster up if its majority stays lost.
     due: Option<Time>,
+    /// Since when this node listens for a cluster that was founded in its absence, and for how long at least.
+    listening: Option<(Time, Duration)>,
+}
+
+struct Birth {
+    claim: Claim,
+    has_answered: bool,
 }
 
 impl Refounding {
@@ -44,40 +68,88 @@ impl Refounding {
         }
     }
 
+    /// A session begins after a time without any, in which wills may have been missed.
+    pub(crate) fn on_reconnected(&mut self, now: Time) {
+        self.births.clear();
+        self.connected_at = now;
+        self.listening = self.is_on.then_some((now, LISTEN));
+    }
+
     /// Takes the status of another node, whose tag verified.
     pub(super) fn on_claim(&mut self, claim: &Claim) {
         let name = &claim.node.name;
         let known = self.births.get(name);
         if !claim.is_online() {
-            if known.is_some_and(|birth| claim.ends(birth)) {
+            if known.is_some_and(|birth| claim.ends(&birth.claim)) {
                 self.births.remove(name);
             }
         } else if self.is_on && (known.is_some() || self.births.len() < MAX_NODES) {
-            self.births.insert(name.clone(), claim.clone());
+            let same = known.filter(|birth| birth.claim.process() == claim.process());
+            let birth = Birth {
+                has_answered: same.is_some_and(|birth| birth.has_answered),
+                claim: claim.clone(),
+            };
+            self.births.insert(name.clone(), birth);
         }
     }
 
-    pub(crate) fn deadline(&self) -> Option<Time> {
-        self.due
+    /// Whether the node must not claim the lead yet. A sole voter needs no answer for its lease, so nothing else would
+    /// keep it from leading beside its successor.
+    pub(super) fn is_listening(&self) -> bool {
+        self.listening.is_some()
     }
 
-    fn is_online(&self, key: NodeKey) -> bool {
-        self.births.values().any(|birth| birth.node.key == key)
+    pub(super) fn is_majority_lost(&self) -> bool {
+        self.majority_lost_at.is_some()
+    }
+
+    fn is_alive(&self, key: NodeKey) -> bool {
+        let mut births = self.births.values();
+        births.any(|birth| birth.has_answered && birth.claim.node.key == key)
     }
 }
 
 impl Replica {
+    /// Tells a new node that its process has just given a cluster up, and so need not wait for that one again.
+    pub fn set_cluster_given_up(&mut self) {
+        self.lobby.set_cluster_given_up();
+    }
+
+    /// Notices that this leader's process stood still before the step at `now`.
+    pub(crate) fn detect_pause(&mut self, now: Time) {
+        let is_late = || now.since(self.now) > PAUSE + self.campaign_timeout();
+        if self.refounding.is_on && self.leads() && is_late() {
+            self.refounding.listening = Some((now, PAUSE));
+        }
+    }
+
+    fn listening_deadline(&self) -> Option<Time> {
+        let (since, least) = self.refounding.listening?;
+        Some(since + least.max(LISTEN_LINK_TIMES * self.link_time()))
+    }
+
+    pub(crate) fn refounding_deadline(&self) -> Option<Time> {
+        let deadlines = [self.refounding.due, self.listening_deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
     /// Leaves a cluster that has been without its majority for long enough.
     pub(crate) fn consider_refounding(&mut self) {
-        if self.live.is_empty() {
-            self.refounding.births.clear();
-        }
-        if !self.may_refound() {
-            self.refounding.due = None;
+        if !self.refounding.is_on {
             return;
         }
-        let wait = self.time_limit(LOST_FOR, LOST_FOR_COMMITS);
-        if self.now < *self.refounding.due.get_or_insert(self.now + wait) {
+        if self.listening_deadline().is_some_and(|at| self.now >= at) {
+            self.refounding.listening = None;
+        }
+        self.record_signs_of_life();
+        if !self.may_refound() {
+            (self.refounding.due, self.refounding.majority_lost_at) = (None, None);
+            return;
+        }
+        let lost_at = *self.refounding.majority_lost_at.get_or_insert(self.now);
+        let due = self.refounding_time(lost_at);
+        if self.now < due {
+            self.refounding.due = Some(due);
             return;
         }
         self.refounding.due = Some(self.now + LOOK_AGAIN);
@@ -86,25 +158,51 @@ impl Replica {
         }
     }
 
+    fn record_signs_of_life(&mut self) {
+        if let Some(at) = self.raft.as_ref().and_then(Raft::contact_at) {
+            self.refounding.contact_at = self.refounding.contact_at.max(at);
+        }
+        for voter in self.voters().into_values() {
+            if let Some(birth) = self.refounding.births.get_mut(voter.as_str())
+                && let Standing::There(node, process) =
+                    self.presence.standing(&birth.claim.node.name)
+            {
+                birth.has_answered |= birth.claim.process() == (node.key, process);
+            }
+        }
+    }
+
+    /// The wait counts from the last contact, since the will of a frozen voter comes many seconds later.
+    fn refounding_time(&self, majority_lost_at: Time) -> Time {
+        let new_lease = self.options.election_timeout;
+        let configuration = self.raft.as_ref().map(Raft::configuration);
+        let old_lease = configuration.map_or(new_lease, |known| known.settings.lease());
+        let restart = RESTART_TIME.saturating_sub(new_lease).max(MIN_RESTART_TIME);
+        let restarted = self.refounding.contact_at + self.time_limit(restart, WAIT_COMMITS);
+        let reconnected =
+            self.refounding.connected_at + self.time_limit(RECONNECT_TIME, WAIT_COMMITS);
+        let lease_ended = majority_lost_at + old_lease.saturating_sub(new_lease);
+        restarted.max(reconnected).max(lease_ended)
+    }
+
     fn may_refound(&self) -> bool {
         let listens = self.phase == Phase::Running && !self.live.is_empty();
         let is_auto = self.lobby.formation().is_some_and(|ours| ours.is_auto());
-        self.refounding.is_on
-            && listens
+        listens
             && is_auto
             && !self.is_led()
             && !self.is_retiring()
-            && !self.is_majority_online()
+            && !self.is_majority_alive()
             && self.is_log_free_of_keys()
     }
 
-    fn is_majority_online(&self) -> bool {
-        let is_online = |key| key == self.endpoint.key || self.refounding.is_online(key);
+    fn is_majority_alive(&self) -> bool {
+        let is_alive = |key| key == self.endpoint.key || self.refounding.is_alive(key);
         let configuration = self.raft.as_ref().map(|raft| raft.configuration());
         match configuration.filter(|known| known.all_voters().next().is_some()) {
-            Some(configuration) => configuration.has_quorum(is_online),
+            Some(configuration) => configuration.has_quorum(is_alive),
             // Nothing of the log has come yet: the founder is all that is known.
-            None => self.voters().into_keys().all(is_online),
+            None => self.voters().into_keys().all(is_alive),
         }
     }
 }

@@ -413,8 +413,12 @@ impl Replica {
             return false;
         };
         let own = self.retirement.leased_until.min(since + OWN_LEASE_COUNTS);
-        // An ordinary election is no time without a leader.
-        let least = self.whole().longest_claim.max(3 * self.campaign_timeout());
+        // An ordinary election is no time without a leader, but there is none without a majority.
+        let election = match self.refounding.is_majority_lost() {
+            true => Duration::ZERO,
+            false => 3 * self.campaign_timeout(),
+        };
+        let least = self.whole().longest_claim.max(election);
         self.now >= own.max(since + least)
     }
 

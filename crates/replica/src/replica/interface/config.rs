@@ -105,16 +105,17 @@ impl Config {
     }
 }
 
-/// When a leader hands over to a voter with a better metric.
+/// When a leader hands over to a node with a better metric. Where votes follow the nodes, that node gets a vote first.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HandOver {
     /// By how much the other's metric must be lower, in the metric's own unit. Default 0: any
     /// better one will do.
     pub hysteresis: f64,
-    /// For how long without a break. Default 5 s.
+    /// For how long without a break. A difference that is no larger than its own recent jitter needs eight times as
+    /// long. Default 5 s.
     pub hold: Duration,
     /// How long a leader leads at least. Doubled with each change of the leader in the last
-    /// hour, up to 64 times. Default 10 s.
+    /// hour, up to 64 times. With zero, every lasting change is followed after `hold`. Default 10 s.
     pub tenure: Duration,
 }
 

@@ -1,5 +1,6 @@
-//! When a leader hands over by itself: another voter has the better metric, has had it for a while,
-//! and the lead has stayed where it is long enough.
+//! When a leader hands over by itself: another node has a lasting advantage in its metric (`advantage.rs`), and the
+//! lead has stayed where it is long enough. A learner gets a vote first (`members/metric_votes.rs`). Followers compare
+//! their metric with the others too, so that the hold time does not begin again with each leader.
 //!
 //! However the metrics swing, the number of transfers is bounded: each change of the leader that a
 //! node has seen lately doubles the time for which it keeps the lead at least.
@@ -9,8 +10,12 @@
 
 use std::time::Duration;
 
-use raft::{NodeKey, Time};
+use raft::{Configuration, Index, NodeKey, Time};
 
+use crate::name::Metric;
+use crate::presence::OBSERVER;
+use crate::replica::leadership::advantage::Advantages;
+use crate::replica::status::WITNESS;
 use crate::replica::{HandOver, Phase, Replica, TransferReason};
 
 /// For how long a change of the leader makes the next one slower.
@@ -19,7 +24,14 @@ const MEMORY: Duration = Duration::from_secs(3_600);
 /// How often the tenure is doubled at most.
 const MAX_DOUBLINGS: usize = 6;
 
-/// Recent changes of the leader, and the voter with a better metric.
+/// How long the best node gets to become a voter before the second best gets the lead, and the same in commits.
+const BEST_AWAITED: Duration = Duration::from_secs(1);
+const BEST_AWAITED_COMMITS: u32 = 6;
+
+/// How many of the best nodes that are no members are compared. It bounds how many ask to join at once.
+const MAX_OUTSIDERS: usize = 8;
+
+/// Recent changes of the leader, and the nodes with a better metric.
 pub(crate) struct HandOverState {
     plan: Option<HandOver>,
     leader: Option<NodeKey>,
@@ -29,8 +41,13 @@ pub(crate) struct HandOverState {
     changes: std::collections::VecDeque<Time>,
     /// This node leads, or has failed to hand over, since.
     since: Time,
-    /// A voter with a better metric, and since when there has been one.
-    better: Option<(NodeKey, Time)>,
+    /// How many transfers have failed under this leader.
+    failures: usize,
+    /// The nodes with a better metric than this one's.
+    advantages: Advantages,
+    /// The configuration and the own metric that the advantages were worked out with.
+    compared: Option<(Index, Metric)>,
+    deadline: Option<Time>,
 }
 
 impl HandOverState {
@@ -41,7 +58,10 @@ impl HandOverState {
             giver: None,
             changes: std::collections::VecDeque::new(),
             since: Time(0),
-            better: None,
+            failures: 0,
+            advantages: Advantages::new(plan.unwrap_or_default().hold),
+            compared: None,
+            deadline: None,
         }
     }
 
@@ -64,11 +84,14 @@ impl HandOverState {
         if leader != own {
             self.giver = None;
         }
-        if self.leader.replace(leader).is_some() {
+        if let Some(former) = self.leader.replace(leader) {
             self.note(now);
+            // It has failed, or had a reason to hand over, and must not get the lead back at once.
+            self.advantages.restart(former);
         }
         self.since = now;
-        self.better = None;
+        self.failures = 0;
+        self.compared = None;
     }
 
     fn note(&mut self, now: Time) {
@@ -86,35 +109,93 @@ impl HandOverState {
             .saturating_mul(1 << doublings.min(MAX_DOUBLINGS))
     }
 
-    /// When to hand over, and to which node, if nothing changes.
-    fn due(&self, now: Time) -> Option<(Time, NodeKey)> {
-        let (plan, (key, better_since)) = (self.plan?, self.better?);
-        let at = (better_since + plan.hold).max(self.since + self.tenure(plan, now));
-        Some((at, key))
+    /// The earliest time of the next transfer. Each one interrupts the leader's work, so failed ones become rarer
+    /// also where there is no tenure.
+    fn earliest(&self, plan: HandOver, now: Time) -> Time {
+        let back_off = match self.failures {
+            0 => Duration::ZERO,
+            failures => plan.hold.saturating_mul(1 << failures.min(MAX_DOUBLINGS)),
+        };
+        self.since + self.tenure(plan, now).max(back_off)
     }
 }
 
 impl Replica {
-    /// Looks for a voter with a better metric, and hands over to it when it is time.
+    /// Takes the next step that brings the best node nearer to the lead, if one is due.
     pub(crate) fn consider_hand_over(&mut self) {
         self.forget_giver();
-        let Some(plan) = self.hand_over.plan else {
+        self.hand_over.deadline = None;
+        let Some(plan) = self.hand_over.plan.filter(|_| self.phase == Phase::Running) else {
             return;
         };
-        let leads = self.leads() && self.phase == Phase::Running;
-        let better = leads.then(|| self.better_voter(plan)).flatten();
-        let now = self.now;
-        match (better, self.hand_over.better) {
-            (None, _) => self.hand_over.better = None,
-            (Some(_), Some(_)) => {}
-            (Some(key), None) => self.hand_over.better = Some((key, now)),
+        self.compare_metrics(plan);
+        if !self.leads() {
+            self.hand_over.deadline = self.join_by_metric();
+            return;
         }
-        // The best voter may be another one by now: what counts is that there was a better one all along.
-        if let (Some(key), Some((at, _))) = (better, self.hand_over.due(now))
-            && now >= at
-        {
-            self.hand_over(key, TransferReason::Metric);
+        if !self.may_change_voters() {
+            return;
         }
+        let successor = self.successor_by_metric(plan);
+        // A step that is due and has no effect is tried again with the next event.
+        self.hand_over.deadline = successor.map(|(_, at)| at).filter(|at| *at > self.now);
+        match successor.filter(|(_, at)| *at <= self.now) {
+            Some((key, _)) if self.is_voter(key) => self.hand_over(key, TransferReason::Metric),
+            Some((key, _)) => self.give_vote(key),
+            None => self.move_vote_by_metric(plan),
+        }
+    }
+
+    /// Updates the advantages if a metric, the members or the nodes online have changed.
+    fn compare_metrics(&mut self, plan: HandOver) {
+        let Some(raft) = &self.raft else { return };
+        let basis = (raft.configuration_index(), self.metric);
+        let mut events = self.presence.pending_events().iter();
+        let has_news = events.any(|event| event.node().role != OBSERVER);
+        if self.hand_over.compared.replace(basis) == Some(basis) && !has_news {
+            return;
+        }
+        let configuration = raft.configuration();
+        let mut nodes = self.possible_leaders(configuration);
+        let over_us = margins(&nodes, Some(self.metric), plan);
+        nodes.retain(|(_, key)| !configuration.is_voter(*key));
+        let over_voter = margins(&nodes, self.worst_voter_metric(configuration), plan);
+        self.hand_over.advantages.update(&over_us, self.now);
+        self.metric_votes.advantages.update(&over_voter, self.now);
+    }
+
+    /// The nodes online that could lead, best first: the voters, and all others where votes follow the nodes.
+    fn possible_leaders(&self, configuration: &Configuration) -> Vec<(Metric, NodeKey)> {
+        let members = configuration.all_members().filter(|key| {
+            !configuration.is_witness(*key) && (self.grows() || configuration.is_voter(*key))
+        });
+        let mut nodes: Vec<(Metric, &str, NodeKey)> = members
+            .filter_map(|key| Some((self.metric_of(key)?, configuration.name(key)?, key)))
+            .collect();
+        if self.grows() {
+            nodes.extend(self.best_outsiders(configuration));
+        }
+        nodes.sort_unstable();
+        nodes
+            .iter()
+            .map(|&(metric, _, key)| (metric, key))
+            .collect()
+    }
+
+    fn best_outsiders(&self, configuration: &Configuration) -> Vec<(Metric, &str, NodeKey)> {
+        let own = (self.metric, self.endpoint.name.as_str(), self.endpoint.key);
+        let others = self.presence.active();
+        let mut nodes: Vec<_> = others
+            .filter(|node| node.role != OBSERVER && node.role != WITNESS)
+            .map(|node| (node.metric, node.name.as_str(), node.key))
+            .chain((!self.witness).then_some(own))
+            .filter(|(metric, _, key)| metric.is_set() && !configuration.is_member(*key))
+            .collect();
+        if nodes.len() > MAX_OUTSIDERS {
+            nodes.select_nth_unstable(MAX_OUTSIDERS);
+            nodes.truncate(MAX_OUTSIDERS);
+        }
+        nodes
     }
 
     /// Forgets the node that gave this one the lead, once it has gone: then it may have the lead again.
@@ -130,27 +211,25 @@ impl Replica {
         }
     }
 
-    /// The best of the voters that could lead, if its metric is better by the hysteresis.
-    fn better_voter(&self, plan: HandOver) -> Option<NodeKey> {
+    /// The member that gets the lead if nothing changes, and when.
+    fn successor_by_metric(&self, plan: HandOver) -> Option<(NodeKey, Time)> {
         if !self.metric.is_set() && self.hand_over.giver.is_some() {
             return None;
         }
         let raft = self.raft.as_ref()?;
-        let configuration = raft.configuration();
-        let could_lead = |key: &NodeKey| {
-            !configuration.is_witness(*key) && raft.follower(*key).is_some_and(|f| f.is_caught_up)
+        let better = self.hand_over.advantages.iter();
+        let (best, _) = better.clone().next()?;
+        let could_lead = |(key, _): &(NodeKey, Time)| match self.is_voter(*key) {
+            true => raft.follower(*key).is_some_and(|f| f.is_caught_up),
+            false => self.may_get_vote(*key),
         };
-        // By name: a node is asked at every step, and there may be ten thousand observers.
-        let node = |(key, voter): (&NodeKey, &String)| {
-            let node = self.presence.get(voter.as_str())?;
-            (node.key == *key && could_lead(key)).then_some(node)
-        };
-        let voters = configuration.voters.iter();
-        let best = voters
-            .filter_map(node)
-            .min_by(|a, b| (a.metric, &a.name).cmp(&(b.metric, &b.name)))?;
-        let margin = self.metric.behind(best.metric);
-        (margin > 0.0 && margin >= plan.hysteresis).then_some(best.key)
+        let earliest = self.hand_over.earliest(plan, self.now).max(self.now);
+        let wait = self.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS);
+        better
+            .filter(could_lead)
+            .map(|(key, at)| (key, if key == best { at } else { at + wait }))
+            .map(|(key, at)| (key, at.max(earliest)))
+            .min_by_key(|(_, at)| *at)
     }
 
     /// A transfer came to nothing: the next waits as if the lead had changed.
@@ -158,15 +237,23 @@ impl Replica {
         let now = self.now;
         self.hand_over.note(now);
         self.hand_over.since = now;
+        self.hand_over.failures += 1;
     }
 
     pub(crate) fn hand_over_deadline(&self) -> Option<Time> {
-        let (at, _) = self.hand_over.due(self.now)?;
-        let leads = self.leads() && self.phase == Phase::Running;
-        if !leads || !self.transfers.is_idle() {
-            return None;
-        }
-        // A transfer that is due and could not begin is tried again with the next event.
-        (at > self.now).then_some(at)
+        self.hand_over.deadline
     }
+}
+
+/// The nodes that are better than `reference` by the hysteresis, and by how much.
+fn margins(
+    nodes: &[(Metric, NodeKey)],
+    reference: Option<Metric>,
+    plan: HandOver,
+) -> Vec<(NodeKey, f64)> {
+    nodes
+        .iter()
+        .filter_map(|(metric, key)| Some((*key, reference?.behind(*metric))))
+        .filter(|(_, margin)| *margin > 0.0 && *margin >= plan.hysteresis)
+        .collect()
 }

@@ -1,5 +1,6 @@
 //! Leadership: the order of candidates, transfers, stopping in good order, and time limits on slow links.
 
+pub(super) mod advantage;
 mod failover_lease;
 pub(super) mod hand_over;
 mod leaving;

@@ -8,7 +8,7 @@
 //! voters  1   1   3   3   5   5       never two or four: they survive no more than one or three
 //! ```
 //!
-//! Two nodes with a tiebreaker both vote (`pair.rs`).
+//! Two nodes with a tiebreaker both vote (`pair.rs`). A better metric moves a vote (`metric_votes.rs`).
 //!
 //! Otherwise an even number of voters without a learner that could get a vote gives one up: four survive no more than
 //! three, and two stop if either does. So a cluster that a leader left with two voters, because its successor
@@ -124,7 +124,7 @@ impl Replica {
 
     /// Whether this node is to be a member and is none. In a cluster that was told its voters it stays an
     /// observer.
-    fn is_to_join(&self) -> bool {
+    pub(super) fn is_to_join(&self) -> bool {
         let me = self.endpoint.key;
         let raft = self.raft.as_ref();
         let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
@@ -141,7 +141,7 @@ impl Replica {
         if self.now < ask_at {
             return;
         }
-        let joining = self.time_limit(JOINING, JOINING_COMMITS);
+        let joining = self.joining_time();
         self.growth.ask_at = Some(self.now + joining);
         let room = self.room();
         // Where many start together, as many ask as there is room for; if these do not join, twice as many.
@@ -151,10 +151,18 @@ impl Replica {
             _ => self.growth.waited.saturating_add(1),
         };
         if asks || self.is_missed() {
-            let who = self.exactly(self.endpoint.key);
-            let witness = self.witness;
-            self.request_change(vec![MemberOperation::Add { who, witness }], joining);
+            self.request_membership(joining);
         }
+    }
+
+    pub(super) fn joining_time(&self) -> Duration {
+        self.time_limit(JOINING, JOINING_COMMITS)
+    }
+
+    pub(super) fn request_membership(&mut self, timeout: Duration) {
+        let who = self.exactly(self.endpoint.key);
+        let witness = self.witness;
+        self.request_change(vec![MemberOperation::Add { who, witness }], timeout);
     }
 
     /// How many more members could vote than are there.
@@ -197,7 +205,7 @@ impl Replica {
     // The leader.
 
     /// A leader that is about to stop passes its vote on, and begins nothing that it may not see to its end.
-    pub(super) fn may_change_voters(&self) -> bool {
+    pub(crate) fn may_change_voters(&self) -> bool {
         let is_settled = |raft: &Raft| {
             raft.commit_index() >= raft.configuration_index() && !raft.configuration().is_joint()
         };
@@ -322,7 +330,7 @@ impl Replica {
     }
 
     /// Orders members by metric and name, and those whose metric is not known behind the others.
-    fn preference(&self, key: NodeKey) -> (bool, Option<Metric>, String) {
+    pub(super) fn preference(&self, key: NodeKey) -> (bool, Option<Metric>, String) {
         let mut nodes = self.presence.active();
         let metric = match key == self.endpoint.key {
             true => Some(self.metric),
@@ -333,7 +341,7 @@ impl Replica {
 
     /// Whether a learner is there and holds the log. One that has just stopped still counts as heard for a
     /// while, and a vote for it would never be committed.
-    fn could_take_vote(&self, raft: &Raft, key: NodeKey) -> bool {
+    pub(super) fn could_take_vote(&self, raft: &Raft, key: NodeKey) -> bool {
         let name = raft.configuration().name(key).unwrap_or_default();
         let follower = raft.follower(key);
         self.reaches(key, name) && follower.is_some_and(|f: Follower| f.is_heard && f.is_caught_up)
@@ -430,7 +438,7 @@ impl Replica {
     }
 
     /// Whether a node is about to stop, as far as this one knows.
-    fn is_stopping(&self, key: NodeKey) -> bool {
+    pub(super) fn is_stopping(&self, key: NodeKey) -> bool {
         let farewell = self.growth.farewell;
         farewell
             .is_some_and(|(stops, at)| stops == key && self.now.since(at) < 2 * self.leaving_time())

@@ -5,6 +5,7 @@ pub(super) mod autopilot;
 pub(super) mod growth;
 mod limits;
 mod metric_updates;
+pub(super) mod metric_votes;
 pub(super) mod pair;
 pub(super) mod quorum;
 pub(super) mod roll_call;
@@ -132,6 +133,7 @@ impl Replica {
                                 ),
                             });
                         }
+                        steps.extend(self.learner_to_displace(key).map(MemberChange::Remove));
                         steps.push(MemberChange::AddLearner { key, name, witness });
                     }
                 }
@@ -380,7 +382,9 @@ impl Replica {
         let removed = self.membership.was_member && !is_member && is_gone && is_durable && is_news;
         // An entry that makes it a member and is not committed may be undone: that is no removal.
         self.membership.was_member |= is_member && is_here;
-        if removed && self.phase == Phase::Running {
+        if removed && self.was_displaced(newest) {
+            self.membership.was_member = false;
+        } else if removed && self.phase == Phase::Running {
             self.outdated.rank = true;
             self.stop(StopReason::Removed);
         }

@@ -25,6 +25,13 @@ pub(crate) struct Quorum {
     told: Option<Trouble>,
 }
 
+impl Quorum {
+    /// Whether the majority has been missing for long enough to be reported.
+    pub(super) fn is_lost(&self) -> bool {
+        self.told.is_some()
+    }
+}
+
 impl Replica {
     /// Notices when a majority goes or comes back. With a leader there is one; without, each step that
     /// the search for one takes looks again.

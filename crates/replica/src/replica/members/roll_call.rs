@@ -139,10 +139,24 @@ impl Replica {
         }
     }
 
-    /// The leader and a witness watch all nodes; so does a voter as long as nothing is agreed.
+    /// The leader and a witness watch all nodes; so does a voter as long as nothing is agreed, and every node of a
+    /// small cluster that has no majority to agree on anything.
     fn is_to_watch_all(&self) -> bool {
         let nobody = || self.is_voter(self.endpoint.key) && self.roll_call.agreed.is_empty();
-        self.role() == Some(Role::Leader) || self.witness || nobody()
+        self.role() == Some(Role::Leader) || self.witness || nobody() || self.is_agreed_list_stuck()
+    }
+
+    fn is_agreed_list_stuck(&self) -> bool {
+        self.quorum.is_lost() && self.roll_call.agreed.len() <= FEW
+    }
+
+    /// Counts the agreed nodes as online until those without a proof have been asked in vain.
+    fn adopt_agreed(&mut self) {
+        for node in self.roll_call.agreed.nodes() {
+            if node.name != self.endpoint.name {
+                self.presence.adopt(node, self.now);
+            }
+        }
     }
 
     /// Whether this node answers a question to all: ten thousand answers are too many.
@@ -327,6 +341,9 @@ impl Replica {
         if std::mem::replace(&mut self.roll_call.watches_all, all) != all {
             let (watching, now) = (watching(all, &self.raft), self.now);
             self.presence.watch(|node| watching.watches(node), now);
+            if self.is_agreed_list_stuck() {
+                self.adopt_agreed();
+            }
         }
         self.endpoint.observes = self.observes() && !self.is_left_alone();
         self.endpoint.deaf_to_lobby = !self.answers_all();
@@ -363,11 +380,7 @@ impl Replica {
     /// Takes over what was agreed: it counts until those that we have no proof of are asked in vain.
     fn begin_ledger(&mut self, term: Term) {
         self.follow_agreed();
-        for node in self.roll_call.agreed.nodes() {
-            if node.name != self.endpoint.name {
-                self.presence.adopt(node, self.now);
-            }
-        }
+        self.adopt_agreed();
         self.outdated.rank = true;
         if !self.roll_call.kept_births {
             self.call_unknown();

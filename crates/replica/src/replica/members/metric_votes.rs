@@ -1,0 +1,163 @@
+//! Votes follow the metric, in a cluster whose votes follow the nodes (`growth.rs`).
+//!
+//! ```text
+//! outside ── asks to join ──► learner ── takes the worst voter's vote ──► voter ── transfer ──► leader
+//! ```
+//!
+//! Each step needs an advantage that has lasted (`leadership/advantage.rs`). Their hold times run side by side, so
+//! the whole way takes one hold time and a few commits. Only the node itself knows whether it may vote, so the first
+//! step is its own.
+
+use std::time::Duration;
+
+use raft::{ChangeId, Configuration, MemberChange, NodeKey, Raft, Time};
+
+use crate::name::Metric;
+use crate::replica::leadership::advantage::Advantages;
+use crate::replica::{Event, HandOver, Replica};
+
+pub(crate) struct MetricVotes {
+    /// The nodes without a vote that are better than the worst voter.
+    pub(crate) advantages: Advantages,
+    /// When this node last moved a vote.
+    moved_at: Option<Time>,
+    /// This node does not ask to join before then.
+    ask_at: Time,
+}
+
+impl MetricVotes {
+    pub(crate) fn new(hold: Duration) -> MetricVotes {
+        MetricVotes {
+            advantages: Advantages::new(hold),
+            moved_at: None,
+            ask_at: Time(0),
+        }
+    }
+}
+
+impl Replica {
+    /// The metric of this node, or of a member that is online.
+    pub(crate) fn metric_of(&self, key: NodeKey) -> Option<Metric> {
+        if key == self.endpoint.key {
+            return Some(self.metric);
+        }
+        let name = self.raft.as_ref()?.configuration().name(key)?;
+        let node = self.presence.get(name).filter(|node| node.key == key)?;
+        Some(node.metric)
+    }
+
+    /// The worst metric of the other voters that are online and could lead.
+    pub(crate) fn worst_voter_metric(&self, configuration: &Configuration) -> Option<Metric> {
+        let voters = self.replaceable_voters(configuration);
+        voters.filter_map(|key| self.metric_of(key)).max()
+    }
+
+    fn replaceable_voters(&self, configuration: &Configuration) -> impl Iterator<Item = NodeKey> {
+        let voters = configuration.voters.keys().copied();
+        voters.filter(|key| *key != self.endpoint.key && !configuration.is_witness(*key))
+    }
+
+    /// The member that is of least use: one that is silent, or else the one with the worst metric.
+    fn least_useful(&self, members: impl Iterator<Item = NodeKey>) -> Option<NodeKey> {
+        let raft = self.raft.as_ref()?;
+        members.max_by_key(|key| {
+            let is_silent = !raft.follower(*key).is_some_and(|f| f.is_heard);
+            (is_silent, self.preference(*key))
+        })
+    }
+
+    /// Asks to be a learner if this node is better than a voter. Returns when to look again.
+    pub(crate) fn join_by_metric(&mut self) -> Option<Time> {
+        let (me, votes) = (self.endpoint.key, &self.metric_votes);
+        let (_, lasted_at) = votes.advantages.iter().find(|(key, _)| *key == me)?;
+        if !self.is_to_join() || !self.is_led() || self.leaving.is_some() {
+            return None;
+        }
+        let at = lasted_at.max(votes.ask_at);
+        if self.now < at {
+            return Some(at);
+        }
+        let timeout = self.joining_time();
+        self.metric_votes.ask_at = self.now + timeout;
+        self.request_membership(timeout);
+        self.send_requests();
+        Some(self.metric_votes.ask_at)
+    }
+
+    /// Gives the worst voter's vote to a better learner, at most once in a tenure.
+    pub(crate) fn move_vote_by_metric(&mut self, plan: HandOver) {
+        let votes = &self.metric_votes;
+        let is_recent = |at| self.now.since(at) < plan.tenure;
+        if votes.moved_at.is_some_and(is_recent) {
+            return;
+        }
+        let is_due = |&(key, at): &(NodeKey, Time)| at <= self.now && self.may_get_vote(key);
+        let due = votes.advantages.iter().find(is_due);
+        if let Some((key, _)) = due {
+            self.give_vote(key);
+        }
+    }
+
+    /// Whether this leader could give a learner a vote for its metric now.
+    pub(crate) fn may_get_vote(&self, key: NodeKey) -> bool {
+        let Some(raft) = self.raft.as_ref().filter(|_| self.grows()) else {
+            return false;
+        };
+        let configuration = raft.configuration();
+        // `growth.rs` sees to two voters, and to the second vote of a pair, whose tiebreaker must be ready first.
+        let has_place = match configuration.voters.len() {
+            1 => !self.shares_tiebreaker(key) && self.is_spare(key),
+            2 => false,
+            _ => true,
+        };
+        has_place
+            && configuration.learners.contains_key(&key)
+            && self.could_take_vote(raft, key)
+            && !self.is_stopping(key)
+            && !self.owes_token_floor()
+            && self.older_build().is_none()
+    }
+
+    /// Promotes a learner in the place of another voter. A sole voter keeps its vote until it has handed over.
+    pub(crate) fn give_vote(&mut self, key: NodeKey) {
+        let Some(raft) = &self.raft else { return };
+        let mut members = vec![MemberChange::Promote(key)];
+        let mut why = format!("{} gets a vote for its better metric", self.called(key));
+        if let Some(replaced) = self.least_useful(self.replaceable_voters(raft.configuration())) {
+            members.push(MemberChange::Demote(replaced));
+            why += &format!(", in place of {}", self.called(replaced));
+        }
+        let before = raft.configuration_index();
+        self.consensus(raft::Input::Reconfigure {
+            id: ChangeId(0),
+            members,
+            settings: None,
+        });
+        // Consensus refuses while the learner's last answer is old, and asks for a new one. That brings the next try.
+        if self.raft.as_ref().map(Raft::configuration_index) != Some(before) {
+            self.metric_votes.moved_at = Some(self.now);
+            self.event(Event::Autopilot(why));
+        }
+    }
+
+    /// The learner that has to leave a full list for a node with a better metric than a voter's.
+    pub(super) fn learner_to_displace(&self, newcomer: NodeKey) -> Option<NodeKey> {
+        let configuration = self.raft.as_ref()?.configuration();
+        let mut better = self.metric_votes.advantages.iter();
+        if !is_full(configuration) || !better.any(|(key, _)| key == newcomer) {
+            return None;
+        }
+        let learners = configuration.learners.keys().copied();
+        self.least_useful(learners.filter(|key| !configuration.is_witness(*key)))
+    }
+
+    /// Whether this node, which is no member any more, only made room for a better one. An operator's removal leaves a
+    /// free place.
+    pub(super) fn was_displaced(&self, configuration: &Configuration) -> bool {
+        self.grows() && is_full(configuration)
+    }
+}
+
+fn is_full(configuration: &Configuration) -> bool {
+    configuration.learners.len() >= Configuration::MAX_LEARNERS
+}

@@ -1,0 +1,127 @@
+//! Nodes that found their cluster anew when it has lost its majority, as programs for node-raft-over-mqtt 1.2.1 do.
+
+use std::time::Duration;
+
+use raft::Durable;
+
+use super::auto::config;
+use super::world::{World, name};
+use crate::name::Metric;
+use crate::pair::Tiebreaker;
+use crate::replica::{Config, Event, HandOver, Input};
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+const STEP: Duration = Duration::from_millis(20);
+
+pub(super) struct Fleet {
+    pub(super) world: World,
+    /// The last node id that was given out.
+    key: u128,
+    configure: fn(&mut Config),
+}
+
+impl Fleet {
+    pub(super) fn new(configure: fn(&mut Config)) -> Fleet {
+        Fleet {
+            world: World::empty(),
+            key: 0,
+            configure,
+        }
+    }
+
+    /// With the settings of `packages/node/lib/classic.js`.
+    pub(super) fn for_version_1() -> Fleet {
+        Fleet::new(|config| {
+            config.refound = true;
+            config.tiebreaker = Some(Tiebreaker::Broker);
+            config.metric = Metric::new(50.0).unwrap();
+            config.hand_over = Some(HandOver {
+                hold: Duration::from_millis(3_500),
+                tenure: Duration::ZERO,
+                ..HandOver::default()
+            });
+        })
+    }
+
+    pub(super) fn of(names: &[&str]) -> Fleet {
+        Fleet::new(|config| config.refound = true).with(names)
+    }
+
+    /// Starts these nodes, and waits until they have their votes.
+    pub(super) fn with(mut self, names: &[&str]) -> Fleet {
+        names.iter().for_each(|who| self.start(who));
+        self.run(10);
+        assert_eq!(self.leaders().len(), 1);
+        self
+    }
+
+    /// Starts a node with an empty disk, and with the metric that it had before.
+    pub(super) fn start(&mut self, who: &str) {
+        self.key += 1;
+        let mut config = config(who, self.key);
+        (self.configure)(&mut config);
+        if let Some(before) = self.world.nodes.get(who) {
+            config.metric = before.config.metric;
+        }
+        self.world.start(config, None, Durable::default());
+    }
+
+    pub(super) fn set_metric(&mut self, who: &str, metric: f64) {
+        let metric = Metric::new(metric).unwrap();
+        self.world.nodes.get_mut(who).unwrap().config.metric = metric;
+        self.world.step(&name(who), vec![Input::SetMetric(metric)]);
+    }
+
+    /// The nodes for which `is_leader` is true.
+    pub(super) fn leaders(&self) -> Vec<String> {
+        let nodes = self.world.nodes.iter();
+        let leaders =
+            nodes.filter(|(_, node)| !node.down && node.replica.is_leader_at(self.world.now));
+        leaders.map(|(name, _)| name.to_string()).collect()
+    }
+
+    pub(super) fn assert_one_leader_at_most(&self) {
+        assert!(self.leaders().len() <= 1, "two lead: {}", self.describe());
+    }
+
+    /// The status and the last events of each running node, for a test that fails.
+    pub(super) fn describe(&self) -> String {
+        let running = self.world.nodes.values().filter(|node| !node.down);
+        running.fold(format!("{:?}", self.world.now), |text, node| {
+            let last = &node.events[node.events.len().saturating_sub(6)..];
+            format!("{text}\n{:?}\n  {last:?}", node.replica.status())
+        })
+    }
+
+    /// Lets time pass, in which never two lead. Returns how many nodes have begun anew.
+    pub(super) fn run(&mut self, seconds: u32) -> usize {
+        let mut begun_anew = 0;
+        for _ in 0..(seconds * SECOND).as_millis() / STEP.as_millis() {
+            self.world.run(STEP);
+            self.assert_one_leader_at_most();
+            while let Some((who, successor)) = self.retired() {
+                self.world.kill(&who);
+                self.start(&who);
+                if who == successor {
+                    let node = self.world.nodes.get_mut(who.as_str()).unwrap();
+                    node.replica.set_cluster_given_up();
+                }
+                begun_anew += 1;
+            }
+        }
+        begun_anew
+    }
+
+    /// A node whose cluster has ended, and the node whose cluster it is to join.
+    fn retired(&self) -> Option<(String, String)> {
+        let nodes = self.world.nodes.iter();
+        let mut stopped = nodes.filter(|(_, node)| !node.down && node.replica.has_stopped());
+        stopped.find_map(|(who, node)| {
+            node.events.iter().find_map(|event| match event {
+                Event::Retired(successor) => Some((who.to_string(), successor.to_string())),
+                _ => None,
+            })
+        })
+    }
+}

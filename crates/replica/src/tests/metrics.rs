@@ -1,0 +1,152 @@
+//! The best metric leads, also on a node that has no vote yet.
+
+use std::time::Duration;
+
+use raft::{Configuration, Durable};
+
+use super::auto::{config, voters};
+use super::fleet::{Fleet, NAMES, SECOND};
+use super::world::name;
+use crate::Plan;
+use crate::channel::keys::Nonces;
+use crate::replica::{Config, Event, Input};
+
+#[test]
+fn each_lasting_change_is_followed_within_five_seconds() {
+    for (count, votes) in [(2, 2), (3, 3), (4, 3), (5, 5), (9, 5)] {
+        let names = &NAMES[..count];
+        let mut fleet = Fleet::for_version_1().with(names);
+        for best in names.iter().rev().cycle().take(12) {
+            let term = fleet.world.node("a").replica.term();
+            // The leader becomes the worst, so that all others are better.
+            let leader = fleet.leaders().remove(0);
+            names.iter().for_each(|who| fleet.set_metric(who, 50.0));
+            fleet.set_metric(&leader, f64::MAX);
+            fleet.set_metric(best, 1.0);
+            fleet.run(5);
+            assert_eq!(fleet.leaders(), [*best], "{count} nodes");
+            assert_eq!(voters(&fleet.world, best).len(), votes);
+            let terms = fleet.world.node("a").replica.term().0 - term.0;
+            assert_eq!(terms, 1, "the lead goes there directly");
+        }
+    }
+}
+
+#[test]
+fn a_newcomer_with_the_best_metric_leads_within_five_seconds() {
+    for count in 1..=7 {
+        let mut fleet = Fleet::for_version_1().with(&NAMES[..count]);
+        fleet.start("z");
+        fleet.set_metric("z", 1.0);
+        fleet.run(5);
+        assert_eq!(fleet.leaders(), ["z"], "beside {count} nodes");
+    }
+}
+
+#[test]
+fn the_best_metric_leads_with_the_default_settings() {
+    for (count, votes) in [(1, 1), (3, 3), (6, 5)] {
+        let mut fleet = Fleet::new(|_| {}).with(&NAMES[..count]);
+        fleet.world.assert_alive("a");
+        fleet.start("z");
+        fleet.set_metric("z", 1.0);
+        fleet.run(10);
+        assert_eq!(fleet.leaders(), ["z"], "beside {count} nodes");
+        assert_eq!(voters(&fleet.world, "z").len(), votes);
+        fleet.world.assert_alive("a");
+    }
+}
+
+#[test]
+fn the_second_best_has_a_vote_when_the_leader_fails() {
+    let mut fleet = Fleet::new(|_| {}).with(&NAMES[..4]);
+    for (who, metric) in [("a", 1.0), ("b", 9.0), ("c", 8.0), ("d", 2.0)] {
+        fleet.set_metric(who, metric);
+    }
+    fleet.run(7);
+    assert_eq!(voters(&fleet.world, "a"), ["a", "c", "d"]);
+    fleet.world.kill("a");
+    fleet.run(2);
+    assert_eq!(fleet.leaders(), ["d"]);
+}
+
+#[test]
+fn a_silent_voter_loses_its_vote_before_a_working_one() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..4]);
+    fleet.world.vanish("b");
+    fleet.set_metric("d", 1.0);
+    fleet.run(5);
+    assert_eq!(voters(&fleet.world, "d"), ["a", "c", "d"]);
+}
+
+#[test]
+fn jitter_moves_neither_the_lead_nor_a_vote() {
+    for period in [200, 1_000].map(Duration::from_millis) {
+        let names = &NAMES[..4];
+        let mut fleet = Fleet::for_version_1().with(names);
+        let state = |fleet: &Fleet| {
+            let replica = &fleet.world.node("a").replica;
+            (replica.term(), replica.members().index)
+        };
+        let (before, mut dice) = (state(&fleet), Nonces::new(&[1; 32]));
+        for _ in 0..600 {
+            for who in names {
+                fleet.set_metric(who, 45.0 + (dice.draw() % 1_000) as f64 / 100.0);
+            }
+            fleet.world.run(period);
+        }
+        assert_eq!(state(&fleet), before, "a new value every {period:?}");
+    }
+}
+
+#[test]
+fn a_node_that_only_observes_gets_no_vote_and_blocks_no_other() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    let observer = Config {
+        plan: Plan::Voters(Vec::new()),
+        ..config("z", 99)
+    };
+    fleet.world.start(observer, None, Durable::default());
+    fleet.set_metric("z", 1.0);
+    fleet.set_metric("c", 2.0);
+    fleet.run(5);
+    assert_eq!(fleet.leaders(), ["c"]);
+    fleet.run(30);
+    assert_eq!(voters(&fleet.world, "c"), ["a", "b", "c"]);
+}
+
+#[test]
+fn the_best_node_does_not_get_the_lead_back_while_it_stops() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..4]);
+    fleet.set_metric("a", 1.0);
+    fleet.run(10);
+    let term = fleet.world.node("a").replica.term();
+    fleet.world.step(&name("a"), vec![Input::Leave]);
+    fleet.run(1);
+    assert!(fleet.world.node("a").replica.has_stopped());
+    assert_eq!(fleet.leaders(), ["b"]);
+    let b = fleet.world.node("b");
+    assert_eq!(b.replica.term().0, term.0 + 1);
+    assert!(!b.events.contains(&Event::Relinquish));
+}
+
+#[test]
+fn the_best_metric_leads_when_the_list_of_learners_is_full() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..5]);
+    // Each newcomer displaces a voter. Most of those are switched off, to keep the test short.
+    for round in 0..Configuration::MAX_LEARNERS + 2 {
+        let best = format!("n{round}");
+        fleet.start(&best);
+        fleet.set_metric(&best, -(round as f64));
+        fleet.world.run(4 * SECOND);
+        assert_eq!(fleet.leaders(), [best]);
+        if let Some(old) = round.checked_sub(6) {
+            fleet.world.kill(&format!("n{old}"));
+        }
+    }
+    // Also the nodes that were removed from the list go on when they are back.
+    (0..60).for_each(|old| fleet.world.restart(&format!("n{old}")));
+    fleet.world.run(3 * SECOND);
+    let mut nodes = fleet.world.nodes.values();
+    assert!(nodes.all(|node| !node.replica.has_stopped()));
+}
