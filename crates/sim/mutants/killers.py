@@ -1,0 +1,160 @@
+"""The kinds of tests that can notice a mutant. Each builds what it needs, so a mutant killed early costs little."""
+
+import re
+from argparse import Namespace
+from dataclasses import dataclass
+from pathlib import Path
+
+from catalog import Mutant, crate_of
+from scratch import Executable, Scratch
+
+# Seconds of processor time after which a killer has been made to go round in circles: one test, or anything else.
+SHORT, LONG = 60, 1800
+
+PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
+
+
+RAFT, REPLICA, STORE, MQTT = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt"))
+
+
+@dataclass
+class Verdict:
+    """What a killer said: `by` is None if it noticed nothing."""
+
+    by: str | None = None
+    why: str = ""
+    after: str = ""
+
+
+@dataclass(frozen=True)
+class Suite:
+    """Tests that one command builds."""
+
+    crate: Path
+    words: tuple[str, ...] = ()  # For cargo, after `--lib`.
+    targets: tuple[str, ...] = ()  # Those to run, if not all.
+
+
+# The tests that can notice a mutant of a crate. For any other crate, they are all of its own.
+SUITES = {
+    RAFT: [
+        Suite(RAFT, ("--test", "cluster")),
+        Suite(RAFT, ("--test", "bookkeeping"), ("bookkeeping",)),
+        Suite(REPLICA),
+    ],
+    REPLICA: [Suite(REPLICA)],
+    STORE: [Suite(STORE, ("--tests",), ("store", "stories", "crashes", "rot"))],
+    MQTT: [Suite(MQTT)],
+}
+
+
+def suites(scratch: Scratch, mutant: Mutant) -> list[Suite]:
+    """Those of the mutant's crates, after those of the crate that has its known killer."""
+    homes = set(map(crate_of, scratch.workspace.files_defining[mutant.killing_test]))
+    homes = {crate for crate in homes if mutant.killer.startswith(f"{crate.name} ")} or homes
+    crates = sorted(scratch.crates(mutant) | homes)
+    found = dict.fromkeys(suite for crate in crates for suite in SUITES.get(crate, [Suite(crate, ("--tests",))]))
+    return sorted(found, key=lambda suite: suite.crate not in homes)
+
+
+def scripts(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
+    for suite in suites(scratch, mutant):
+        built = scratch.cargo(mutant, "test", "--no-run", "-p", scratch.package(suite.crate), "--lib", *suite.words)
+        crate, targets = suite.crate.name, suite.targets or sorted(built)
+        listed = {target: built[target].must_pass_unmutated(["--list"], SHORT) for target in targets}
+        found = [(target, name) for target in targets for name in re.findall(r"^(\S+): test$", listed[target], re.M)]
+        found.sort(key=lambda test: likelihood(scratch, mutant, test[1]), reverse=True)
+        for target, name in found:
+            is_chosen = crate != "replica" or not options.tests or any(part in name for part in options.tests)
+            if is_chosen and not name.startswith("stress::") and (verdict := test(built[target], crate, name)).by:
+                return verdict
+    return Verdict()
+
+
+def likelihood(scratch: Scratch, mutant: Mutant, name: str) -> tuple[bool, bool, int]:
+    """Ranks a test: the known killer, then the golden scripts, then by the words that it shares with the mutant."""
+    is_known = name.rpartition("::")[2] == mutant.killing_test
+    words = set(re.findall(r"[a-z]{4,}", " ".join([mutant.name, mutant.killer, *map(str, scratch.mutated[mutant])])))
+    return is_known, "script" in name, len((words - {"tests", "replica"}) & set(re.findall(r"[a-z]+", name)))
+
+
+def test(executable: Executable, crate: str, name: str) -> Verdict:
+    words = ["--exact", name, "--nocapture"]
+    status, output = executable.run(words, SHORT)
+    if status == 0:
+        return Verdict()
+    executable.must_pass_unmutated(words, SHORT)
+    stories = re.findall(r"testscripts/(\w+)\.txt", output.partition("scripts that failed:")[2])
+    if stories:
+        return Verdict(some(stories), first_panic(output))
+    why = "it does not end" if status is None else first_panic(output)
+    return Verdict(f"{crate} {name.replace('::tests::', '::')}", why)
+
+
+def stress(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
+    if RAFT not in scratch.crates(mutant):
+        return Verdict()
+    built = scratch.cargo(mutant, "test", "--no-run", "-p", "mqraft-raft", "--lib", "--test", "cluster")
+    words = ["stress::", "--nocapture"]
+    status, output = built["cluster"].run(words, LONG, STRESS_SEEDS=str(options.stress))
+    if status == 0:
+        return Verdict()
+    built["cluster"].must_pass_unmutated(words, LONG, STRESS_SEEDS=str(options.stress))
+    if status is None:
+        return Verdict("stress", "it does not end")
+    seeds = [int(seed) for seed in re.findall(r"STRESS_SEED=(\d+)", output)]
+    return Verdict("stress", first_panic(output), f"seed {min(seeds, default=0)}")
+
+
+def sites(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
+    if scratch.crates(mutant) <= {RAFT, STORE, MQTT}:
+        return Verdict()
+    return simulate(scratch, mutant, "sites", ["--sites"], options.sites, options)
+
+
+def plant(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
+    if scratch.crates(mutant) <= {RAFT, STORE, MQTT}:
+        return Verdict()
+    return simulate(scratch, mutant, "plant", ["--plant"], options.sites, options)
+
+
+def simulation(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
+    if scratch.crates(mutant) == {MQTT}:
+        return Verdict()
+    return simulate(scratch, mutant, "simulation", [], options.seeds, options)
+
+
+def simulate(scratch: Scratch, mutant: Mutant, kind: str, words: list[str], seeds: str, options: Namespace) -> Verdict:
+    sim = scratch.cargo(mutant, "build", "-p", "sim")["sim"]
+    words = [*words, "--jobs", str(options.jobs), "--seconds", str(options.seconds), "--fail-fast", "--seeds"]
+    for tried in [*map(one_seed, re.findall(rf"^{kind}, seed (\d+)", mutant.killer)), seeds]:
+        status, output = sim.run([*words, tried], LONG)
+        if found := re.search(r"^seed (\d+)(?: failed)?: (.*)$", output, re.M):
+            sim.must_pass_unmutated([*words, one_seed(found[1])], LONG)
+            return Verdict(kind, found[2], f"seed {found[1]}")
+        if status != 0:
+            sim.must_pass_unmutated([*words, tried], LONG)
+            return Verdict(kind, "it does not end" if status is None else first_panic(output))
+    return Verdict()
+
+
+def one_seed(seed: str) -> str:
+    return f"{seed}..{int(seed) + 1}"
+
+
+def first_panic(output: str) -> str:
+    """The first panic that is more than a story that reads differently."""
+    panics = [p for p in PANIC.findall(output) if "goldenfile" not in p[0]]
+    told: list[str] = [p[1].strip() for p in panics if "scripts that failed" not in p[1]]
+    if told:
+        return told[0]
+    return "the story reads differently" if "goldenfile" in output else "without a word"
+
+
+def some(names: list[str]) -> str:
+    names = sorted(set(names))
+    more = f" +{len(names) - 2}" if len(names) > 2 else ""
+    return ", ".join(names[:2]) + more
+
+
+KILLERS = {"scripts": scripts, "stress": stress, "sites": sites, "plant": plant, "simulation": simulation}
