@@ -18,7 +18,8 @@ check mqraft-http
 # finding about a name that the library exports is a failure: all else in them may change.
 result=0
 for crate in raft replica store mqtt; do
-  exported=$(git show "$release:crates/node/src/lib.rs" | tr -d '\n' | grep -oP "pub use $crate::\K[^;]+" | grep -oP '\w+')
+  exported=$(git show "$release:crates/node/src/lib.rs" | tr -d '\n' | grep -oP "pub use $crate::\K[^;]+" |
+    sed -E 's/ as \w+//g' | grep -oP '\w+')
   report=$(check "mqraft-$crate") || true
   if ! grep -q ' Summary ' <<<"$report"; then
     echo "$report"

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, recording, restore};
+use testkit::recorded::{
+    Gateways, RELEASES, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES, RecordedPair, recording,
+    restore,
+};
 use testkit::{Bench, Process, eventually, require_mosquitto, todays_program};
 
 #[test]
@@ -84,6 +87,47 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
         gateways.await_whole(&machines);
         let keys = gateways.ask("list").expect_exit(0).stdout;
         assert_eq!(keys, gateways.recorded_keys());
+    }
+}
+
+/// The operator's order still outranks the priorities, and the standby takes over with the same files.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
+    require_mosquitto!();
+    for release in RELEASES_WITH_SERVICES {
+        let (pair, build) = (RecordedPair::restore(release), todays_program());
+        let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
+        pair.await_healthy(build, "gw-1", &machines);
+        pair.await_whole(build, &machines);
+        let service = pair.service(build);
+        assert_eq!(service["target"], "gw-1");
+        assert_eq!(service["standbys"][0]["priority"], 150);
+        assert_eq!(pair.files("gw-1"), pair.read("files.txt"));
+        assert!(pair.bench.path("gw-1/files/debug.log").exists());
+
+        machines[0].kill();
+        pair.await_healthy(build, "gw-2", &machines);
+        assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
+        assert!(!pair.bench.path("gw-2/files/debug.log").exists());
+        assert_eq!(pair.ask(build, "list").stdout, pair.read("keys.txt"));
+    }
+}
+
+/// `gw-1` comes back without its service, so no new copy can hide a stored one that today's build misreads.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_standby_writes_the_files_that_a_release_stored() {
+    require_mosquitto!();
+    for release in RELEASES_WITH_SERVICES {
+        let (pair, build) = (RecordedPair::restore(release), todays_program());
+        let config = pair.read("gw-1/mqraft.toml");
+        let (node, _) = config.split_once("\n[service.").expect("a service");
+        pair.bench.write("gw-1/mqraft.toml", node);
+        assert_eq!(pair.files("gw-2"), "");
+        let machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
+        pair.await_healthy(build, "gw-2", &machines);
+        assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
     }
 }
 

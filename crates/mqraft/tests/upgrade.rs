@@ -15,6 +15,8 @@
 mod pair;
 #[path = "upgrade/panel.rs"]
 mod panel;
+#[path = "upgrade/service.rs"]
+mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

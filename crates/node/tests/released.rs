@@ -6,6 +6,8 @@
 
 #![allow(deprecated, dead_code)]
 
+mod services;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Records what a released build leaves on disk: record.sh PROGRAM DIRECTORY. The test beside it opens that with
 # today's build. Record each release in a directory named after its commit, and add it to RELEASES in
-# ../bench/recorded.rs.
+# crates/testkit/src/program/recorded/mod.rs.
 set -euo pipefail
 program=$(realpath "$1") out=$(realpath -m "$2") work=$(mktemp -d) pids=()
 trap 'kill -9 "${pids[@]}" 2>/dev/null || true; rm -rf "$work"' EXIT

@@ -1,4 +1,4 @@
-//! Two machines of the last release get today's program one after the other, and then a tiebreaker.
+//! Two machines of a release without tiebreakers get today's program one after the other, and then a tiebreaker.
 
 use std::path::Path;
 

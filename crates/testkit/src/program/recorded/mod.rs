@@ -1,22 +1,29 @@
 //! Earlier releases: their programs, and the files that they stored. Each directory below `crates/mqraft/tests/released`
 //! is named after the commit of a release, and was recorded by `record.sh` there.
 
+mod pair;
+
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::{Answer, Bench, Process};
+use super::{Answer, Bench, Process, logs_of};
 use crate::{PATIENCE, wait_for};
+
+pub use pair::RecordedPair;
 
 /// The size of a segment. A recording leaves out the zeros at its end.
 const SEGMENT: u64 = 4 << 20;
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 2] = ["e18bac1", "4ff7981"];
+pub const RELEASES: [&str; 3] = ["e18bac1", "4ff7981", "9a4e16d"];
 
 /// The releases that have `mqraft init` and `--auto`.
 pub const RELEASES_WITH_INIT: &[&str] = RELEASES.split_at(1).1;
+
+/// The releases that have tiebreakers, services in the configuration and synced directories.
+pub const RELEASES_WITH_SERVICES: &[&str] = RELEASES.split_at(2).1;
 
 /// The program of the release with this commit, from the directory that `MQRAFT_RELEASES` names. Building it
 /// takes minutes, so tests that need it are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.
@@ -82,14 +89,9 @@ exec sleep 600";
     /// Restores the files of this release; starts no machine.
     pub fn restore(release: &str) -> Gateways {
         let (bench, recorded) = (Bench::start(), recording(release).join("sites"));
-        let url = bench.url();
-        let (_, port) = url.rsplit_once(':').expect("a port");
         for machine in Gateways::MACHINES {
             restore(&recorded.join(machine), &bench.path(machine));
-            let config = bench.path(machine).join("mqraft.toml");
-            let text = fs::read_to_string(&config).expect("a configuration");
-            let text = text.replace("@DIR@", &bench.dir.path().display().to_string());
-            fs::write(config, text.replace("@PORT@", port)).expect("a configuration");
+            complete_configuration(&bench, machine);
         }
         fs::write(bench.path("program"), Gateways::PROGRAM).expect("a script");
         fs::copy(recorded.join("token"), bench.path("tokens")).expect("the last token");
@@ -128,7 +130,7 @@ exec sleep 600";
             let status = self.ask("status").stdout;
             status.contains("3 of 3 voters online") && leases() == Some(2)
         };
-        assert!(wait_for(2 * PATIENCE, is_whole), "{}", logs(machines));
+        assert!(wait_for(2 * PATIENCE, is_whole), "{}", logs_of(machines));
     }
 
     /// Waits until the program has started so often since the power cut. Asserts that it never ran twice, and that
@@ -140,10 +142,15 @@ exec sleep 600";
         let tokens = tokens();
         let numbers: Result<Vec<u64>, _> = tokens.lines().map(str::parse).collect();
         let grow = numbers.is_ok_and(|numbers| numbers.is_sorted_by(|one, next| one < next));
-        assert!(came && grow, "tokens:\n{tokens}{}", logs(machines));
+        assert!(came && grow, "tokens:\n{tokens}{}", logs_of(machines));
     }
 }
 
-fn logs(machines: &[Process]) -> String {
-    machines.iter().map(Process::log).collect()
+/// Writes the bench's directory and port into a machine's restored configuration.
+fn complete_configuration(bench: &Bench, machine: &str) {
+    let config = bench.path(machine).join("mqraft.toml");
+    let text = fs::read_to_string(&config).expect("a configuration");
+    let text = text.replace("@DIR@", &bench.dir.path().display().to_string());
+    let port = bench.mosquitto().port().to_string();
+    fs::write(config, text.replace("@PORT@", &port)).expect("a configuration");
 }
