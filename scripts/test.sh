@@ -11,7 +11,7 @@ if [ "${1:-}" = --install ]; then
   shift
   scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
     nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
-    node:nodejs python3:python3 &
+    node:nodejs python3:python3 xz:xz-utils &
   installer=$!
   command -v cargo-nextest >/dev/null || cargo install --locked --debug cargo-nextest
 fi
