@@ -19,6 +19,30 @@ const list = (text) =>
 const filled = (options) =>
   Object.fromEntries(Object.entries(options).filter(([, value]) => value && value.length !== 0));
 
+/** The longest time of a timer, in milliseconds. */
+const MAX_TIME = 2 ** 31 - 1;
+
+/** @type {(config: Record<string, any>, field: string) => number | undefined} A number from 0 on, or nothing. */
+function number(config, field) {
+  const text = String(config[field] ?? '').trim();
+  if (text === '') return undefined;
+  if (Number.isFinite(Number(text)) && Number(text) >= 0) return Number(text);
+  throw wrong(`${field} is a number, not ${JSON.stringify(text)}`);
+}
+
+/** @type {typeof number} A field with seconds. */
+function milliseconds(config, field) {
+  const seconds = number(config, field);
+  return seconds && Math.min(Math.round(seconds * 1_000), MAX_TIME);
+}
+
+/** @type {(config: Record<string, any>) => number | undefined} */
+function failover(config) {
+  const seconds = number(config, 'failover');
+  if (seconds < 1 || seconds > 900) throw wrong(`failover is 1 to 900 seconds or empty, not ${seconds}`);
+  return milliseconds(config, 'failover');
+}
+
 /** @type {(options: Record<string, any>) => Options} Of what Node-RED gives to `tls.connect`. */
 function ofTls({ ca, cert, key, passphrase, ALPNProtocols }) {
   return filled({ ca, certificate: cert, key, passphrase: key && passphrase, alpn: ALPNProtocols?.[0] });
@@ -73,6 +97,7 @@ function optionsOf(RED, node, config) {
     ...ofFlow(RED, config),
     ...filled({ broker: list(config.broker), username, password, ca, certificate, key }),
     ...filled({ cluster: config.cluster, id: config.member, tiebreaker: config.tiebreaker, fence: config.fence }),
+    ...filled({ failover: failover(config) }),
     dataDir: dataDir(userDir, config, (line) => node.warn(line)),
     ...(voters.length > 0 ? { voters } : { auto: true }),
     ...(clusterKey ? { clusterKey } : { insecure: true }),
@@ -81,4 +106,4 @@ function optionsOf(RED, node, config) {
   return options;
 }
 
-module.exports = { filled, list, optionsOf, wrong };
+module.exports = { filled, list, milliseconds, number, optionsOf, wrong };

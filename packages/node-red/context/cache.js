@@ -1,15 +1,22 @@
 // The context in this instance's memory, and how it differs from what the cluster has stored.
 
-const { createHash } = require('node:crypto');
 const { EventEmitter } = require('node:events');
-const v8 = require('node:v8');
+const { prevails } = require('./edits.js');
+const { deserialize, serialize, stampOf, withoutStamp } = require('./encoding.js');
+
+/** @typedef {import('./edits.js').Edit} Edit */
+/** @typedef {Map<string, Buffer | undefined>} Values */
+/** @typedef {{ stored?: Map<string, Buffer>, unsent: [string, Buffer | undefined, Omit<Edit, 'redo'>][] }} Snapshot */
 
 /** Bytes of a value, and of a key with its scope. */
 const MAX_VALUE = 8 * 1024 * 1024;
 const MAX_ID = 700;
 
-/** @type {(bytes: Buffer | null) => string | undefined} */
-const digest = (bytes) => (bytes ? createHash('sha256').update(bytes).digest('base64') : undefined);
+/** How often a value that is set again as it is gets a new stamp, in milliseconds. */
+const RESTAMP = 60_000;
+
+/** The path of an edit that replaces a whole top-level key. */
+const WHOLE = '';
 
 /** @type {(scope: string, key: string | number) => string} */
 const idOf = (scope, key) => `${scope.replace(/[%/]/g, encodeURIComponent)}/${key}`;
@@ -20,20 +27,38 @@ function split(id) {
   return [scope.replace(/%25|%2F/g, decodeURIComponent), key.join('/')];
 }
 
-/** Emits `change` when there is something to store. An `id` names a top-level key of a scope. */
+/** @type {(edits: Edit[]) => Omit<Edit, 'redo'>} The edits of a key as one. */
+const summary = (edits) => ({
+  time: edits.at(-1).time,
+  isInitial: edits.every(({ isInitial }) => isInitial),
+  wasActive: edits.some(({ wasActive }) => wasActive),
+  group: edits.findLast(({ group }) => group)?.group,
+});
+
+/**
+ * Emits `change` when there is something to store, and `stored` when the cluster's values have changed. An `id` names a
+ * top-level key of a scope.
+ */
 class Cache extends EventEmitter {
-  /** @type {Map<string, Record<string, unknown>>} */
+  /** @type {Map<string, Record<string, unknown>>} The stored values, with the edits applied. */
   #scopes = new Map();
-  /** @type {Map<string, string>} The digest of each stored value. */
+  /** @type {Map<string, Buffer>} */
   #stored = new Map();
-  /** @type {Map<string, number>} What was set here and is not stored yet, with the number of its last change. */
-  #changed = new Map();
-  #count = 0;
-  /** @type {Set<string>} Of those, the keys of nodes that a deployment has removed. */
-  #obsolete = new Set();
+  /** Whether the stored values were ever read, if only from the local copy. */
+  #isKnown = false;
+  /** @type {Map<string, Map<string, Edit>>} What is not stored yet: the last edit of each path, oldest first. */
+  #edits = new Map();
+  /** @type {Set<string>} What the code that runs now has read. */
+  #read = new Set();
+  /** @type {Set<string>} What flows have looked for in vain before the stored values were known. */
+  #missed = new Set();
+  /** @type {Map<string, number>} When a value was last stored for its stamp alone. */
+  #restamped = new Map();
   /** @type {Set<string>} What cannot be stored or read, and was logged. */
   #reported = new Set();
   #warn;
+  /** Whether this instance is the active one. */
+  isActive = false;
 
   /** @param {(line: string) => void} warn */
   constructor(warn) {
@@ -42,10 +67,10 @@ class Cache extends EventEmitter {
   }
 
   get hasChanges() {
-    return this.#changed.size > 0;
+    return this.#edits.size > 0;
   }
 
-  /** The keys and values of a scope. Whoever changes one calls {@link touch}. @param {string} name */
+  /** The keys and values of a scope, for reading. @param {string} name */
   scope(name) {
     const scope = this.#scopes.get(name) ?? {};
     this.#scopes.set(name, scope);
@@ -53,104 +78,193 @@ class Cache extends EventEmitter {
   }
 
   /** @param {string} scope @param {string | number} key */
-  touch(scope, key) {
+  noteRead(scope, key) {
+    // After all promises that are ready, and before the next message.
+    if (this.#read.size === 0) queueMicrotask(() => process.nextTick(() => this.#read.clear()));
+    this.#read.add(idOf(scope, key));
+    if (!this.#isKnown && !Object.hasOwn(this.scope(scope), key)) this.#missed.add(idOf(scope, key));
+  }
+
+  /**
+   * Makes an edit.
+   * @param {string} scope
+   * @param {(string | number)[]} path
+   * @param {Omit<Edit, 'time'>} given
+   */
+  edit(scope, [key, ...below], given) {
+    given.redo(this.scope(scope));
     const id = idOf(scope, key);
-    this.#changed.set(id, ++this.#count);
-    this.#obsolete.delete(id);
+    const edits = this.#edits.get(id) ?? new Map();
+    const edit = { time: Date.now(), wasActive: this.isActive, ...given };
+    const [whole, wasMissed] = [edits.get(WHOLE), this.#missed.delete(id)];
+    if (wasMissed || this.#read.has(id)) {
+      // It is as old as what it was computed from.
+      edit.isDerived ||= !whole || whole.isDerived || whole.isRestored;
+      edit.isInitial = whole
+        ? whole.isInitial && (edit.isInitial || !this.isActive)
+        : edit.isInitial && !this.#stored.has(id);
+    }
+    const path = below.length > 0 ? JSON.stringify(below) : WHOLE;
+    if (path === WHOLE) edits.clear();
+    edits.delete(path);
+    this.#edits.set(id, edits.set(path, edit));
     this.emit('change');
   }
 
-  /** Returns the ids that it has removed. @param {string} scope */
+  /** A deployment often moves the lead, so these removals wait for this instance's turn. @param {string} scope */
   remove(scope) {
-    const keys = Object.keys(this.scope(scope));
+    for (const key of Object.keys(this.scope(scope))) {
+      this.edit(scope, [key], { redo: (all) => delete all[key], isDerived: true, isCleanup: true, wasActive: false });
+    }
     this.#scopes.delete(scope);
-    for (const key of keys) this.touch(scope, key);
-    return keys.map((key) => idOf(scope, key));
   }
 
   /** Removes all other scopes. @param {(scope: string) => boolean} isUsed */
   keepOnly(isUsed) {
-    for (const id of this.#obsolete) if (isUsed(split(id)[0])) this.#obsolete.delete(id);
-    const unused = [...this.#scopes.keys()].filter((scope) => !isUsed(scope));
-    for (const id of unused.flatMap((scope) => this.remove(scope))) this.#obsolete.add(id);
+    const isBack = ([id, edits]) => edits.get(WHOLE)?.isCleanup && isUsed(split(id)[0]);
+    if (!this.isActive) for (const [id] of [...this.#edits].filter(isBack)) this.#rebuild(id, () => false);
+    for (const scope of [...this.#scopes.keys()]) if (!isUsed(scope)) this.remove(scope);
   }
 
-  /** Passes the changes as they are now to `write`. @param {(values: Map<string, Buffer | null>) => Promise<void>} write */
+  /** Passes the changes as they are now to `write`. @param {(values: Values, isAtomic: boolean) => Promise<void>} write */
   async flush(write) {
-    const [changed, values] = [[...this.#changed], new Map()];
-    for (const [id] of changed) {
-      const bytes = this.#serialize(id);
-      if (bytes !== undefined && digest(bytes) !== this.#stored.get(id)) values.set(id, bytes);
-    }
-    await write(values);
+    const edits = new Set([...this.#edits.keys()].flatMap((id) => this.#editsOf(id)));
+    const values = new Map([...this.#unsent()].filter(([id, bytes]) => this.#isWorthStoring(id, bytes)));
+    const isAtomic = [...edits].some(({ group }) => group);
+    await write(values, isAtomic);
     for (const [id, bytes] of values) this.#noteStored(id, bytes);
-    for (const [id, count] of changed) if (this.#changed.get(id) === count) this.#settle(id);
-  }
-
-  /** Forgets the keys that were never stored; {@link load} sets the others back. */
-  discardChanges() {
-    for (const id of this.#changed.keys()) if (!this.#stored.has(id)) this.#replace(id, null);
+    for (const id of this.#edits.keys()) this.#retain(id, (edit) => !edits.has(edit));
   }
 
   /**
-   * Takes all that is stored. Keys that were only ever set here stay.
-   * @param {Map<string, Buffer>} values
-   * @param {boolean} isOwn whether this instance was the last to write, so that its changes are newer
+   * Takes what is stored, and keeps the edits that are newer.
+   * @param {import('./records.js').Update} update
+   * @param {import('./edits.js').Origin} origin
    */
-  load(values, isOwn) {
-    for (const id of new Set([...this.#stored.keys(), ...values.keys()])) this.apply(id, values.get(id) ?? null, isOwn);
+  merge({ values, all }, origin) {
+    const absent = all ? [...this.#stored.keys(), ...this.#edits.keys()].filter((id) => !all.has(id)) : [];
+    /** Edits, or their groups: the keys of one `set` give way together. */
+    const outdated = new Set();
+    const stale = new Set();
+    for (const id of new Set([...values.keys(), ...absent])) {
+      const [bytes, before] = [values.get(id), this.#stored.get(id)];
+      const isChanged = bytes && before ? !bytes.equals(before) : bytes !== before;
+      for (const edit of this.#editsOf(id)) {
+        if (!prevails(edit, { bytes, isChanged, isFirst: !this.#isKnown }, origin)) outdated.add(edit.group ?? edit);
+      }
+      if (isChanged) this.#noteStored(id, bytes);
+      if (isChanged && !(origin.writer === 'self' && this.#edits.has(id))) stale.add(id);
+    }
+    const isKept = (/** @type {Edit} */ edit) => !outdated.has(edit.group ?? edit);
+    if (outdated.size > 0) for (const id of this.#edits.keys()) if (!this.#editsOf(id).every(isKept)) stale.add(id);
+    for (const id of stale) this.#rebuild(id, isKept);
+    this.#isKnown = true;
+    this.#missed.clear();
   }
 
-  /** As {@link load}, for one value. @param {string} id @param {Buffer | null} bytes @param {boolean} isOwn */
-  apply(id, bytes, isOwn) {
-    const before = this.#stored.get(id);
-    this.#noteStored(id, bytes);
-    const isSame = this.#stored.get(id) === before;
-    // A deployment often moves the lead, so its removals wait for this instance's turn, unless the key is still in use.
-    const stays = this.#changed.has(id) ? isOwn || (isSame && this.#obsolete.has(id)) : isSame;
-    if (!stays) this.#replace(id, bytes);
+  /** @returns {Snapshot} */
+  snapshot() {
+    const unsent = [...this.#unsent()].map(([id, bytes]) => {
+      const edits = this.#editsOf(id);
+      const isDerived = !this.#edits.get(id).has(WHOLE) || edits.some((edit) => edit.isDerived);
+      return [id, bytes, { ...summary(edits), isDerived }];
+    });
+    return { stored: this.#isKnown ? this.#stored : undefined, unsent };
   }
 
-  /** @param {string} id @param {Buffer | null} bytes */
-  #replace(id, bytes) {
+  /** @param {Snapshot} snapshot */
+  restore({ stored, unsent }) {
+    this.#isKnown = stored !== undefined;
+    this.#stored = new Map(stored);
+    for (const [id, bytes, edit] of unsent) {
+      this.#edits.set(id, new Map([[WHOLE, { ...edit, isRestored: true, redo: () => this.#assign(id, bytes) }]]));
+    }
+    for (const id of new Set([...this.#stored.keys(), ...this.#edits.keys()])) this.#rebuild(id, () => true);
+  }
+
+  /** @param {string} id */
+  #editsOf(id) {
+    return [...(this.#edits.get(id)?.values() ?? [])];
+  }
+
+  /** @param {string} id @param {(edit: Edit) => boolean} isKept */
+  #retain(id, isKept) {
+    const edits = this.#edits.get(id) ?? new Map();
+    for (const [path, edit] of edits) if (!isKept(edit)) edits.delete(path);
+    if (edits.size === 0) this.#edits.delete(id);
+  }
+
+  /** Sets a key to its stored value with these of its edits. @param {string} id @param {(edit: Edit) => boolean} isKept */
+  #rebuild(id, isKept) {
+    this.#retain(id, isKept);
+    this.#assign(id, this.#stored.get(id));
+    for (const { redo } of this.#editsOf(id)) redo(this.scope(split(id)[0]));
+  }
+
+  /** @param {string} id @param {Buffer | undefined} bytes */
+  #assign(id, bytes) {
     const [scope, key] = split(id);
-    this.#settle(id);
     try {
-      if (bytes) this.scope(scope)[key] = v8.deserialize(bytes);
+      if (bytes) this.scope(scope)[key] = deserialize(bytes);
       else delete this.scope(scope)[key];
     } catch (error) {
       this.#report(id, `cannot be read (${error.message}): set it in a flow, with the same Node.js on all instances`);
     }
   }
 
-  /** `null` for a key that is removed, `undefined` for one that cannot be stored. @param {string} id */
-  #serialize(id) {
-    const [name, key] = split(id);
-    const scope = this.#scopes.get(name);
-    if (!scope || !Object.hasOwn(scope, key)) return null;
-    try {
-      if (Buffer.byteLength(id) > MAX_ID) throw new Error(`its name has more than ${MAX_ID} bytes`);
-      const bytes = v8.serialize(scope[key]);
-      if (bytes.length > MAX_VALUE) throw new Error(`it has more than ${MAX_VALUE / 1024 / 1024} MiB`);
-      this.#reported.delete(id);
-      return bytes;
-    } catch (error) {
-      this.#report(id, `stays on this instance (${error.message}): keep it in another context store`);
-      return undefined;
+  /** The edited values that can be stored. @returns {Values} */
+  #unsent() {
+    const [values, refused] = [new Map(), new Map()];
+    for (const id of this.#edits.keys()) {
+      try {
+        values.set(id, this.#serialize(id));
+      } catch (error) {
+        this.#report(id, `stays on this instance (${error.message}): keep it in another context store`);
+        for (const { group } of this.#editsOf(id)) if (group) refused.set(group, JSON.stringify(id));
+      }
     }
-  }
-
-  /** @param {string} id @param {Buffer | null} bytes */
-  #noteStored(id, bytes) {
-    const stored = digest(bytes);
-    if (stored) this.#stored.set(id, stored);
-    else this.#stored.delete(id);
+    for (const id of values.keys()) {
+      const other = refused.get(this.#editsOf(id).find(({ group }) => refused.has(group))?.group);
+      if (other) {
+        values.delete(id);
+        this.#report(id, `stays on this instance, since it was set together with ${other}: set it alone`);
+      } else this.#reported.delete(id);
+    }
+    return values;
   }
 
   /** @param {string} id */
-  #settle(id) {
-    this.#changed.delete(id);
-    this.#obsolete.delete(id);
+  #serialize(id) {
+    const [name, key] = split(id);
+    const scope = this.#scopes.get(name);
+    if (!scope || !Object.hasOwn(scope, key)) return undefined;
+    if (Buffer.byteLength(id) > MAX_ID) throw new Error(`its name has more than ${MAX_ID} bytes`);
+    const bytes = serialize(scope[key], summary(this.#editsOf(id)));
+    if (withoutStamp(bytes).length > MAX_VALUE) throw new Error(`it has more than ${MAX_VALUE / 1024 / 1024} MiB`);
+    return bytes;
+  }
+
+  /**
+   * The same value is stored again now and then, since that outdates what a standby has set meanwhile.
+   * @param {string} id
+   * @param {Buffer | undefined} bytes
+   */
+  #isWorthStoring(id, bytes) {
+    const stored = this.#stored.get(id);
+    if (!bytes || !stored || !withoutStamp(bytes).equals(withoutStamp(stored))) {
+      this.#restamped.delete(id);
+      return bytes !== stored;
+    }
+    if (stampOf(bytes).isInitial || performance.now() - this.#restamped.get(id) < RESTAMP) return false;
+    this.#restamped.set(id, performance.now());
+    return true;
+  }
+
+  /** @param {string} id @param {Buffer | undefined} bytes */
+  #noteStored(id, bytes) {
+    if (bytes) this.#stored.set(id, bytes);
+    else this.#stored.delete(id);
+    this.emit('stored');
   }
 
   /** @param {string} id @param {string} problem */

@@ -11,9 +11,10 @@ const { once } = require('node:events');
  * @property {string} [cluster] the cluster's name
  * @property {string} [election] without it, the leader writes
  * @property {ClusterContext} [user]
+ * @property {boolean} [wasAwaited]
  */
 
-/** @type {{ RED?: any, bindings: Set<Binding> }} */
+/** @type {{ RED?: any, isInitializing?: () => boolean, bindings: Set<Binding> }} */
 const runtime = { bindings: new Set() };
 
 /** The stores that use one member of a cluster. */
@@ -23,12 +24,13 @@ class ClusterContext {
   /** @type {Map<object, string | undefined>} The nodes that pass messages on, each with its election. */
   gates = new Map();
 
-  /** @param {import('node-raft-over-mqtt').RaftNode} raft @param {string} name */
-  constructor(raft, name) {
+  /** @param {import('node-raft-over-mqtt').RaftNode} raft @param {string} name @param {string} member */
+  constructor(raft, name, member) {
     this.#raft = raft;
     this.#bindings = [...runtime.bindings].filter(({ cluster = name, user }) => cluster === name && !user);
     for (const binding of this.#bindings) {
       binding.user = this;
+      binding.replicator.member = member;
       binding.replicator.follow(raft);
     }
   }
@@ -37,6 +39,13 @@ class ClusterContext {
   addGate(node, election) {
     this.gates.set(node, election);
     node.on('close', () => this.gates.delete(node));
+  }
+
+  /** Settled once the stores have read the cluster; nothing if the flows have waited for each of them before. */
+  firstLoad() {
+    const fresh = this.#bindings.filter(({ wasAwaited }) => !wasAwaited);
+    for (const binding of fresh) binding.wasAwaited = true;
+    return fresh.length > 0 ? Promise.all(fresh.map(({ replicator }) => replicator.loaded)) : undefined;
   }
 
   get followsLeader() {

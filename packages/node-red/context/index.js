@@ -1,12 +1,16 @@
 // A context store for Node-RED's `contextStorage`. It answers from memory (cache.js), so that function nodes need no
-// callback, and stores changes behind them (replicator.js, records.js) while this instance is the active one, which
+// callback, and stores changes behind them (replicator.js, writer.js) while this instance is the active one, which
 // either `mqraft run` says (service.js) or a node of the flow (flows.js).
 
+const { createHash } = require('node:crypto');
+const { join } = require('node:path');
 const { wrong } = require('../options.js');
 const { Cache } = require('./cache.js');
 const { runtime } = require('./flows.js');
+const { keepLocalCopy } = require('./local-copy.js');
 const { Replicator } = require('./replicator.js');
 const { openAsService } = require('./service.js');
+const { trackInitialization } = require('./startup.js');
 
 /**
  * @typedef {object} Config
@@ -15,6 +19,7 @@ const { openAsService } = require('./service.js');
  * @property {string} [cluster]
  * @property {number} [flushInterval] seconds
  * @property {import('node-raft-over-mqtt').ClusterOptions} [connect]
+ * @property {{ userDir?: string }} [settings] Node-RED's
  */
 /** @typedef {(error?: unknown, ...results: unknown[]) => void} Callback */
 
@@ -71,6 +76,10 @@ function answer(callback, compute, isSeveral = false) {
   return callback(undefined, ...(isSeveral ? result : [result]));
 }
 
+/** @type {(userDir: string, name: string) => string} The file of the local copy. Not every name can be a file's. */
+const copyOf = (userDir, name) =>
+  join(userDir, 'raft-context', /^[\w-]{1,64}$/.test(name) ? name : createHash('sha256').update(name).digest('hex'));
+
 class ContextStore {
   #cache;
   #name;
@@ -99,7 +108,13 @@ class ContextStore {
       if (service || connect) return openAsService(replicator, connect);
       const binding = { replicator, log, cluster, election };
       runtime.bindings.add(binding);
-      return () => runtime.bindings.delete(binding);
+      if (runtime.RED.hooks) runtime.isInitializing ??= trackInitialization(runtime.RED);
+      const { userDir } = config.settings ?? {};
+      const save = userDir ? await keepLocalCopy(this.#cache, copyOf(userDir, name), log.warn) : undefined;
+      return () => {
+        runtime.bindings.delete(binding);
+        return save?.();
+      };
     };
   }
 
@@ -121,7 +136,9 @@ class ContextStore {
   get(scope, key, callback) {
     const one = (/** @type {string} */ path) => {
       try {
-        return runtime.RED.util.getObjectProperty(this.#cache.scope(scope), path);
+        const [{ util }, object] = [runtime.RED, this.#cache.scope(scope)];
+        this.#cache.noteRead(scope, util.normalisePropertyExpression(path, object)[0]);
+        return util.getObjectProperty(object, path);
       } catch (error) {
         // Any other error means a path below something that is not there.
         if (error.code === 'INVALID_EXPR') throw error;
@@ -136,10 +153,15 @@ class ContextStore {
     const { normalisePropertyExpression, setObjectProperty } = runtime.RED.util;
     const values = Array.isArray(key) && Array.isArray(value) ? value : [value];
     answer(callback, () => {
-      const object = this.#cache.scope(scope);
-      for (const [at, path] of [key].flat().entries()) {
-        setObjectProperty(object, path, at < values.length ? values[at] : null);
-        this.#cache.touch(scope, normalisePropertyExpression(path, object)[0]);
+      const keys = [key].flat();
+      // All are checked before the first is set.
+      const paths = keys.map((one) => normalisePropertyExpression(one, this.#cache.scope(scope)));
+      const common = { group: keys.length > 1 ? {} : undefined, isInitial: runtime.isInitializing?.() };
+      for (const [at, path] of paths.entries()) {
+        const one = at < values.length ? values[at] : null;
+        // Which element an index removes depends on the array.
+        const isDerived = one === undefined && path.length > 1 && typeof path.at(-1) === 'number';
+        this.#cache.edit(scope, path, { ...common, isDerived, redo: (all) => setObjectProperty(all, keys[at], one) });
       }
     });
   }

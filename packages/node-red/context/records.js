@@ -1,31 +1,38 @@
-// Node-RED's context as keys of the shared state, below one prefix:
+// Node-RED's context as keys of the shared state, below one prefix, and how they are read; writer.js writes them.
 //
-//   writer              the instance that may write. Every write checks that this key has not been set again
-//   value/SCOPE/KEY     a value in V8's serialization, or for a large one the text `UPLOAD LENGTH`
-//   part/UPLOAD/NUMBER  the parts of a large value. They are written first, so that a value changes as a whole
-
-const { randomUUID } = require('node:crypto');
+//   writer            `PROCESS HASH-OF-MEMBER`: who may write. Every write checks that it has not been set again
+//   value/SCOPE/KEY   a value (encoding.js), or for a large one the text `UPLOAD LENGTH`
+//   part/UPLOAD/NAME  the parts of a large value (parts.js)
+//   journal/NUMBER    the transactions that remain of a change which is too large for one
+//   written           the writer's clock, or `partly` while such a change is under way. It is the last key of each
+//                     transaction and of a listing, so it tells a reader when it has a whole state
+//
+// An earlier release reads all this, and ignores the last two. As a writer it is `PROCESS` alone.
 
 /** @typedef {import('node-raft-over-mqtt').RaftClient | import('node-raft-over-mqtt').RaftNode} State */
-/** @typedef {import('node-raft-over-mqtt').Action} Action */
+/**
+ * @typedef {object} Update Values by their id, which is `SCOPE/KEY`; `undefined` for one that is removed.
+ * @property {Map<string, Buffer | undefined>} values
+ * @property {Set<string>} [all] the ids of all that is stored, if everything was read
+ * @property {number} [clock] the writer's, when it sent them
+ */
 
-/** Bytes of a part, and of one transaction's keys and values; and its actions. All within the state's limits. */
-const PART = 48 * 1024;
-const BATCH = 64 * 1024;
-const ACTIONS = 128;
+const PARTLY = 'partly';
 
-/** The first byte of all that V8 serializes. */
-const SERIALIZED = 0xff;
+/** @type {(writer: string | undefined) => string | undefined} Nothing for a writer of an earlier release. */
+const memberOf = (writer) => / (.*)/s.exec(writer ?? '')?.[1];
 
-/** The stored context. An `id` is `SCOPE/KEY`. */
+/** A copy of these keys. */
 class Records {
   #state;
   #prefix;
   #options;
-  /** The revision at which this instance became the writer. */
-  #revision = 0;
-  /** @type {Map<string, string>} The upload of each large value. */
-  #uploads = new Map();
+  /** @type {Map<string, Buffer>} The keys below `value/`. */
+  heads = new Map();
+  /** @type {Map<string, Map<string, Buffer>>} The parts of each upload. */
+  uploads = new Map();
+  /** @type {string | undefined} */
+  writer;
 
   /** @param {State} state @param {string} prefix @param {AbortSignal} signal */
   constructor(state, prefix, signal) {
@@ -34,134 +41,87 @@ class Records {
     this.#options = { signal };
   }
 
-  async writer() {
-    return this.#state.entry(`${this.#prefix}writer`, this.#options);
-  }
-
-  /**
-   * Shuts out every earlier writer, and this one's writes whose outcome is unknown.
-   * @param {string} writer
-   * @param {number} modified of the {@link writer} that it replaces
-   */
-  async takeOver(writer, modified) {
-    this.#revision = modified;
-    this.#revision = await this.#write([{ put: `${this.#prefix}writer`, value: writer }]);
-  }
-
-  /** Everything that is stored. `unused` are the uploads that no value names. */
+  /** Everything that is stored, for a caller that has shut out all writers. */
   async read() {
-    const { revision, entries } = await this.#state.list({ prefix: this.#prefix }, this.#options);
-    /** @type {[Map<string, Buffer>, Map<string, Buffer[]>]} */
-    const [values, parts] = [new Map(), new Map()];
-    let writer;
-    // In the order of their keys, so parts come before values.
-    for (const { key, value } of entries) {
-      const [kind, id] = this.#parse(key);
-      if (kind === 'writer') writer = String(value);
-      if (kind === 'part') {
-        const [upload] = id.split('/');
-        parts.set(upload, [...(parts.get(upload) ?? []), value]);
-      }
-      const bytes = kind === 'value' && (await this.#whole(id, value, (upload) => parts.get(upload) ?? []));
-      if (bytes) values.set(id, bytes);
-    }
-    for (const upload of this.#uploads.values()) parts.delete(upload);
-    return { revision, writer, values, unused: [...parts.keys()] };
+    await this.#list();
+    return this.#everything();
   }
 
   /**
-   * The values that change after a revision, until there is another writer; `null` for one that is removed.
-   * @param {number} revision
-   * @returns {AsyncGenerator<[string, Buffer | null]>}
+   * Everything that is stored, and then each change, until there is another writer.
+   * @returns {AsyncGenerator<Update>}
    */
-  async *changes(revision) {
-    const partsOf = async (/** @type {string} */ upload) => {
-      const { entries } = await this.#state.list({ prefix: this.#parts(upload) }, this.#options);
-      return entries.map(({ value }) => value);
-    };
-    const changes = this.#state.watch({ prefix: this.#prefix }, { from: revision + 1, ...this.#options });
-    for await (const { key, value } of changes) {
-      const [kind, id] = this.#parse(key);
+  async *follow() {
+    const { revision, written } = await this.#list();
+    const isMarked = memberOf(this.writer) !== undefined && written !== undefined;
+    // A listing comes in pieces, between which keys may change.
+    let isRead = !isMarked || (written.modified <= revision && String(written.value) !== PARTLY);
+    if (isRead) yield this.#everything();
+    const changed = new Set();
+    for await (const change of this.#state.watch({ prefix: this.#prefix }, { from: revision + 1, ...this.#options })) {
+      const [kind, id] = this.#note(change.key, change.value);
       if (kind === 'writer') return;
-      if (kind !== 'value') continue;
-      const bytes = value && (await this.#whole(id, value, partsOf));
-      if (bytes !== undefined) yield [id, bytes];
+      if (kind === 'value') changed.add(id);
+      if (kind !== (isMarked ? 'written' : 'value')) continue;
+      if (isMarked && (change.revision < written.modified || String(change.value) === PARTLY)) continue;
+      const clock = isMarked ? Number(String(change.value)) : undefined;
+      yield isRead ? { values: this.#values(changed), clock } : this.#everything();
+      isRead = true;
+      changed.clear();
     }
   }
 
-  /**
-   * Stores values, in one transaction if they fit.
-   * @param {Map<string, Buffer | null>} values
-   */
-  async store(values) {
-    /** @type {Action[]} */
-    let batch = [];
-    let size = 0;
-    for (const [id, bytes] of values) {
-      const key = `${this.#prefix}value/${id}`;
-      const replaced = this.#uploads.get(id);
-      this.#uploads.delete(id);
-      const value = bytes && bytes.length > PART ? await this.#upload(id, bytes) : bytes;
-      const needed = Buffer.byteLength(key) + (value?.length ?? 0);
-      if (size + needed > BATCH || batch.length + 2 > ACTIONS) {
-        await this.#write(batch);
-        [batch, size] = [[], 0];
-      }
-      batch.push(value ? { put: key, value } : { delete: key });
-      if (replaced) batch.push({ delete: this.#parts(replaced), prefix: true });
-      size += needed;
+  /** Where the parts of a large value are. @param {string} id */
+  uploadOf(id) {
+    const [, upload, length] = /^([\da-f-]{36}) (\d+)$/.exec(this.heads.get(id)?.toString('latin1', 0, 64) ?? '') ?? [];
+    return { upload, length: Number(length) };
+  }
+
+  /** @param {string} upload @returns {import('./parts.js').Part[]} */
+  partsOf(upload) {
+    return [...(this.uploads.get(upload) ?? [])].sort(([one], [other]) => (one < other ? -1 : 1));
+  }
+
+  async #list() {
+    const { revision, entries } = await this.#state.list({ prefix: this.#prefix }, this.#options);
+    let written;
+    for (const entry of entries) {
+      const [kind] = this.#note(entry.key, entry.value);
+      if (kind === 'writer') this.writer = String(entry.value);
+      if (kind === 'written') written = entry;
     }
-    if (batch.length > 0) await this.#write(batch);
+    return { revision, written };
   }
 
-  /** @param {string[]} uploads */
-  async removeUploads(uploads) {
-    for (const upload of uploads) await this.#write([{ delete: this.#parts(upload), prefix: true }]);
-  }
-
-  /** @param {string} id @param {Buffer} bytes */
-  async #upload(id, bytes) {
-    const upload = randomUUID();
-    for (let at = 0; at < bytes.length; at += PART) {
-      const put = this.#parts(upload) + String(at / PART).padStart(4, '0');
-      await this.#write([{ put, value: bytes.subarray(at, at + PART) }]);
-    }
-    this.#uploads.set(id, upload);
-    return `${upload} ${bytes.length}`;
-  }
-
-  /**
-   * The bytes of a value; `undefined` if its parts are gone, since it has been replaced meanwhile.
-   * @param {string} id
-   * @param {Buffer} value
-   * @param {(upload: string) => Buffer[] | Promise<Buffer[]>} partsOf
-   */
-  async #whole(id, value, partsOf) {
-    const [, upload, length] = (value[0] !== SERIALIZED && /^([\da-f-]{36}) (\d+)$/.exec(String(value))) || [];
-    if (!upload) return value;
-    this.#uploads.set(id, upload);
-    const bytes = Buffer.concat(await partsOf(upload));
-    return bytes.length === Number(length) ? bytes : undefined;
-  }
-
-  /** @param {Action[]} actions */
-  async #write(actions) {
-    const isWriter = { key: `${this.#prefix}writer`, modified: this.#revision };
-    const { succeeded, revision } = await this.#state.txn({ if: [isWriter], then: actions }, this.#options);
-    if (!succeeded) throw new Error('another instance has taken over');
-    return revision;
-  }
-
-  /** @param {string} upload */
-  #parts(upload) {
-    return `${this.#prefix}part/${upload}/`;
-  }
-
-  /** @param {Buffer} key */
-  #parse(key) {
+  /** @param {Buffer} key @param {Buffer | null} value */
+  #note(key, value) {
     const [kind, ...rest] = String(key).slice(this.#prefix.length).split('/');
+    /** @type {(map: Map<string, any>, name: string, entry: unknown) => unknown} */
+    const set = (map, name, entry) => (entry ? map.set(name, entry) : map.delete(name));
+    if (kind === 'value') set(this.heads, rest.join('/'), value);
+    if (kind === 'part') {
+      const parts = this.uploads.get(rest[0]) ?? new Map();
+      set(parts, rest[1], value);
+      set(this.uploads, rest[0], parts.size > 0 && parts);
+    }
     return [kind, rest.join('/')];
+  }
+
+  /** @returns {Update} */
+  #everything() {
+    return { values: this.#values(this.heads.keys()), all: new Set(this.heads.keys()) };
+  }
+
+  /** Leaves out a value whose parts an earlier release has replaced during the listing. @param {Iterable<string>} ids */
+  #values(ids) {
+    const values = new Map();
+    for (const id of ids) {
+      const { upload, length } = this.uploadOf(id);
+      const bytes = upload ? Buffer.concat(this.partsOf(upload).map(([, part]) => part)) : this.heads.get(id);
+      if (!upload || bytes.length === length) values.set(id, bytes);
+    }
+    return values;
   }
 }
 
-module.exports = { Records };
+module.exports = { PARTLY, Records, memberOf };

@@ -1,9 +1,10 @@
 // Keeps a cache and the cluster alike: a standby reads, and the active instance writes.
 
-const { randomUUID } = require('node:crypto');
+const { createHash, randomUUID } = require('node:crypto');
 const { once } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { Records } = require('./records.js');
+const { Records, memberOf } = require('./records.js');
+const { Writer } = require('./writer.js');
 
 /** @typedef {import('./records.js').State} State */
 /** @typedef {{ info: (line: string) => void, warn: (line: string) => void }} Log */
@@ -16,6 +17,9 @@ const LAST_FLUSH = 3_000;
 /** @type {(time: number, signal: AbortSignal) => Promise<void>} Ends early with the signal. */
 const pause = (time, signal) => sleep(time, undefined, { signal }).catch(() => {});
 
+/** @type {(member: string) => string} Of one length for all, since a full state takes only values that do not grow. */
+const digest = (member) => createHash('sha256').update(member).digest('hex').slice(0, 16);
+
 class Replicator {
   #cache;
   #prefix;
@@ -24,10 +28,22 @@ class Replicator {
   #id = randomUUID();
   /** Whether no other instance is known to have written since this one took over. */
   #wasWriter = false;
+  /** @type {string | undefined} The last writer other than this process. */
+  #predecessor;
   /** Ends the current role. */
   #role = new AbortController();
   /** @type {(() => Promise<boolean>) | undefined} */
   #finish;
+  /** The least time from the writer's clock at a write to this machine's at its arrival. */
+  #lag = { writer: '', time: 0 };
+  /** @type {(() => void) | undefined} */
+  #noteLoaded;
+  /** @type {Promise<void>} Settled once the cluster's context has been read. */
+  loaded = new Promise((resolve) => {
+    this.#noteLoaded = resolve;
+  });
+  /** The name of this instance, by which it knows what it has written before a restart. */
+  member = '';
 
   /**
    * @param {import('./cache.js').Cache} cache
@@ -46,10 +62,7 @@ class Replicator {
     while (!signal.aborted) {
       try {
         const records = new Records(state, this.#prefix, signal);
-        const { revision, writer, values } = await records.read();
-        this.#noteWriter(writer);
-        this.#cache.load(values, this.#wasWriter);
-        for await (const [id, bytes] of records.changes(revision)) this.#cache.apply(id, bytes, this.#wasWriter);
+        for await (const update of records.follow()) if (!signal.aborted) this.#merge(update, records.writer);
       } catch {
         // The cluster's node reports its outages, and a takeover reads everything again.
         await pause(AGAIN, signal);
@@ -67,15 +80,19 @@ class Replicator {
   act(state, isActive) {
     const [role, ending] = [this.#nextRole(), new AbortController()];
     role.signal.addEventListener('abort', () => ending.abort());
+    ending.signal.addEventListener('abort', () => {
+      this.#cache.isActive = false;
+    });
     /** @type {Promise<void>} */
     let writing;
     let isLoaded = false;
     const loaded = new Promise((resolve) => {
       const open = async () => {
-        const records = await this.#takeOver(new Records(state, this.#prefix, role.signal), isActive);
+        const writer = await this.#takeOver(new Writer(state, this.#prefix, role.signal), isActive);
         isLoaded = true;
+        this.#cache.isActive = !ending.signal.aborted;
         resolve(undefined);
-        return records;
+        return writer;
       };
       writing = this.#write(open, ending.signal);
     });
@@ -105,45 +122,55 @@ class Replicator {
     return this.#role;
   }
 
-  /** @param {Records} records @param {() => boolean | Promise<boolean>} isActive */
-  async #takeOver(records, isActive) {
-    const before = await records.writer();
-    this.#noteWriter(before?.value.toString());
+  get #name() {
+    return `${this.#id} ${digest(this.member)}`;
+  }
+
+  /** @param {Writer} writer @param {() => boolean | Promise<boolean>} isActive */
+  async #takeOver(writer, isActive) {
+    const before = await writer.predecessor();
+    if (before.name !== this.#name) [this.#wasWriter, this.#predecessor] = [false, before.name];
     // Between the read and the write: a successor came either before this answer, or makes the write fail.
     if (!(await isActive())) throw new Error('this instance is not the active one');
-    await records.takeOver(this.#id, before?.modified ?? 0);
-    const { values, unused } = await records.read();
-    this.#cache.load(values, this.#wasWriter);
+    this.#merge(await writer.takeOver(this.#name, before), this.#name);
     this.#wasWriter = true;
-    await records.removeUploads(unused);
-    return records;
+    return writer;
   }
 
-  /** @param {string | undefined} writer */
-  #noteWriter(writer) {
-    if (!this.#wasWriter || writer === this.#id) return;
-    this.#wasWriter = false;
-    this.#cache.discardChanges();
+  /** @param {import('./records.js').Update} update @param {string | undefined} holder of the key `writer` */
+  #merge(update, holder) {
+    if (holder !== this.#name) [this.#wasWriter, this.#predecessor] = [false, holder];
+    const name = this.#predecessor;
+    let lag = this.#lag.writer === name ? this.#lag.time : undefined;
+    if (update.clock && !this.#wasWriter) {
+      lag = Math.min(lag ?? Number.POSITIVE_INFINITY, Date.now() - update.clock);
+      this.#lag = { writer: name, time: lag };
+    }
+    const writer = this.#wasWriter ? 'self' : memberOf(name) === digest(this.member) ? 'restarted' : 'other';
+    this.#cache.merge(update, { writer, lag: lag ?? 0 });
+    this.#noteLoaded();
   }
 
-  /** @param {() => Promise<Records>} open @param {AbortSignal} ending */
+  /** @param {() => Promise<Writer>} open @param {AbortSignal} ending */
   async #write(open, ending) {
-    let problem;
+    const problems = new Set();
     while (!ending.aborted) {
       try {
-        const records = await open();
+        const writer = await open();
         for (;;) {
           const isLast = ending.aborted;
-          await this.#cache.flush((values) => records.store(values));
-          if (problem) this.#log.info('changes are stored again');
-          problem = undefined;
+          await this.#cache.flush((values, isAtomic) => writer.store(values, isAtomic));
+          if (problems.size > 0) this.#log.info('changes are stored again');
+          problems.clear();
           if (isLast) return;
           await pause(this.#interval, ending);
           if (!this.#cache.hasChanges) await once(this.#cache, 'change', { signal: ending }).catch(() => {});
         }
       } catch (error) {
-        if (error.message !== problem && !ending.aborted) this.#log.warn(`changes are not stored: ${error.message}`);
-        problem = error.message;
+        // In an outage a write ends as unknown, and the reads after it time out.
+        const problem = error.code === 'UNKNOWN' ? 'TIMED_OUT' : (error.code ?? error.message);
+        if (!problems.has(problem) && !ending.aborted) this.#log.warn(`changes are not stored: ${error.message}`);
+        problems.add(problem);
         await pause(error.code === 'FULL' ? AGAIN_IF_FULL : AGAIN, ending);
       }
     }

@@ -53,6 +53,7 @@ async function openAsService(replicator, connect) {
   const client = await RaftClient.connect(connect ?? connectionOf(process.env));
   // Not by its token: with `--on-outage keep` a program goes on under a later claim of its machine.
   const isActive = async () => (await client.elected(service))?.value.toString() === machine;
+  replicator.member = machine;
   const { loaded, finish } = replicator.act(client, isActive);
   await loaded;
   return async () => {

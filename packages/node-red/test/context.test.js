@@ -60,6 +60,12 @@ test("it answers as Node-RED's store in memory does", () => {
   assert.deepEqual(answers(contextStore()), answers(memory()));
 });
 
+test('a set with one wrong key sets none', () => {
+  const store = contextStore();
+  assert.throws(() => store.set('f', ['a', 'b..c'], [1, 2]), { code: 'INVALID_EXPR' });
+  assert.deepEqual(store.keys('f'), []);
+});
+
 test('a wrong option is named', async () => {
   assert.throws(() => contextStore({ elektion: 'a' }), /unknown option `elektion`: there are name, election/);
   assert.throws(() => contextStore({ flushInterval: '1s' }), /`flushInterval` must be a number of seconds/);
@@ -84,13 +90,19 @@ test('the successor has values of any type and size, and none of removed nodes',
     ...Object.fromEntries(Array.from({ length: 300 }, (_, at) => [`key${at}`, 'x'.repeat(at * 3)])),
   };
   first.set('f', Object.keys(values), Object.values(values));
-  first.set('global', ['function', 'huge', 'kept'], [() => 7, Buffer.alloc(9 << 20), 1]);
+  first.set('global', ['function', 'huge', 'together'], [() => 7, Buffer.alloc(9 << 20), 1]);
+  first.set('global', 'kept', 1);
   await first.clean(['f']);
   await first.close();
   await logged(/"global\/function" stays on this instance/);
   await logged(/"global\/huge" stays on this instance \(it has more than 8 MiB/);
   assert.equal(first.get('global', 'function')(), 7);
-  assert.equal((await keys('part')).length, 7, 'only those of the one large value');
+  await logged(/"global\/together" stays on this instance, since it was set together with/);
+  assert.equal(
+    new Set((await keys('part')).map((key) => key.split('/')[3])).size,
+    1,
+    'only those of the one large value',
+  );
 
   const second = await start('gw-2');
   assert.deepEqual(second.get('f', Object.keys(values)), Object.values(values));

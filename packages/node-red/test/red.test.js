@@ -167,9 +167,9 @@ test('the instance that takes over has the context, after a move and after a kil
   await moveTo(first);
   await Promise.all([first.found('led', 0), first.found('elected', 0)]);
 
+  await second.run("flow.set('count', -1); flow.set('count', -2, 'elected')");
   await first.run("flow.set('count', 1); flow.set('count', 2, 'elected'); global.set('a.b[1].when', new Date(7))");
   await until('the standby follows', () => second.run("global.get('a.b[1].when') instanceof Date"));
-  await second.run("flow.set('count', -1); flow.set('count', -2, 'elected')");
   await moveTo(second);
   await Promise.all([second.found('led', 1), second.found('elected', 2)]);
 

@@ -1,0 +1,46 @@
+// Decides which is newer: a `set` of this instance that is not stored yet, or what the cluster has for that key.
+
+const { stampOf } = require('./encoding.js');
+
+/**
+ * @typedef {object} Edit A `set` of a top-level key, or of a path below it.
+ * @property {number} time by this machine's clock
+ * @property {(scope: Record<string, unknown>) => unknown} redo does it again, on another stored value
+ * @property {boolean} [isDerived] the flow had read the key, so the edit is no newer than what it found there
+ * @property {boolean} [isInitial] made because the flows started, as every instance does
+ * @property {boolean} [wasActive] made while this instance was the active one
+ * @property {boolean} [isRestored] made before Node-RED was restarted
+ * @property {boolean} [isCleanup] a deployment has removed the key's node
+ * @property {object} [group] the same for all keys of one `set`
+ */
+/**
+ * @typedef {object} Origin Who has written last.
+ * @property {'self' | 'restarted' | 'other'} writer this process, an earlier one of this instance, or another instance
+ * @property {number} lag what has to be added to a time of the writer's clock to compare it with this machine's
+ */
+/**
+ * @typedef {object} Stored
+ * @property {Buffer | undefined} bytes
+ * @property {boolean} isChanged whether this instance knew another value
+ * @property {boolean} isFirst whether it knew nothing of the cluster's context
+ */
+
+/** @type {(edit: Edit, stored: Stored, origin: Origin) => boolean} */
+function prevails(edit, { bytes, isChanged, isFirst }, { writer, lag }) {
+  if (writer === 'self') return true;
+  const stamp = stampOf(bytes);
+  if (writer === 'restarted') {
+    if (!isChanged) return true;
+    if (!edit.isRestored) return !edit.isDerived;
+    return (edit.wasActive || !edit.isDerived) && edit.time > stamp?.time;
+  }
+  // The successor has gone on from the state without it.
+  if (edit.wasActive) return false;
+  // A standby that starts must not reset what the active instance has worked out.
+  if (edit.isInitial && bytes && !stamp?.isInitial) return false;
+  if (!isChanged) return true;
+  if (edit.isDerived) return false;
+  return stamp ? edit.time > stamp.time + lag : isFirst;
+}
+
+module.exports = { prevails };

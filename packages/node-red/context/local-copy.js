@@ -1,0 +1,62 @@
+// A copy of the context in a file, with which the flows start if the cluster does not answer in time.
+
+const fs = require('node:fs/promises');
+const path = require('node:path');
+const v8 = require('node:v8');
+
+const FORMAT = 1;
+
+/** Milliseconds from the first change to the first save. */
+const FIRST = 1_000;
+
+/** @type {(bytes: number) => number} Milliseconds to the next: 5 s for a small file, a minute from 30 kB, 10 kB/s at most. */
+const pauseAfter = (bytes) => Math.max(5_000, Math.min(2 * bytes, 60_000), bytes / 10);
+
+/**
+ * Fills the cache from the file, and saves it there from time to time. Returns the function that saves it a last time.
+ * @param {import('./cache.js').Cache} cache
+ * @param {string} file
+ * @param {(line: string) => void} warn
+ * @returns {Promise<() => Promise<void>>}
+ */
+async function keepLocalCopy(cache, file, warn) {
+  try {
+    const { format, ...snapshot } = v8.deserialize(await fs.readFile(file));
+    if (format !== FORMAT) throw new Error(`it has the format ${format}`);
+    cache.restore(snapshot);
+  } catch (error) {
+    if (error.code !== 'ENOENT') warn(`cannot read ${file} (${error.message}): it is made anew from the cluster`);
+  }
+  let [pause, saving, hasFailed] = [FIRST, Promise.resolve(), false];
+  /** @type {NodeJS.Timeout | undefined} */
+  let timer;
+  const write = async () => {
+    try {
+      const bytes = v8.serialize({ format: FORMAT, ...cache.snapshot() });
+      pause = pauseAfter(bytes.length);
+      await fs.mkdir(path.dirname(file), { recursive: true });
+      await fs.writeFile(`${file}.new`, bytes, { mode: 0o600, flush: true });
+      await fs.rename(`${file}.new`, file);
+      hasFailed = false;
+    } catch (error) {
+      if (!hasFailed) warn(`cannot write ${file} (${error.code}): check the folder's permissions and free space`);
+      hasFailed = true;
+    }
+  };
+  const save = () => {
+    clearTimeout(timer);
+    timer = undefined;
+    saving = saving.then(write);
+  };
+  const saveLater = () => {
+    timer ??= setTimeout(save, pause).unref();
+  };
+  cache.on('change', saveLater).on('stored', saveLater);
+  return async () => {
+    cache.off('change', saveLater).off('stored', saveLater);
+    if (timer || hasFailed) save();
+    await saving;
+  };
+}
+
+module.exports = { keepLocalCopy };

@@ -1,0 +1,63 @@
+// Which value an instance keeps when its own `set` meets the cluster's.
+
+const assert = require('node:assert/strict');
+const { test } = require('node:test');
+const v8 = require('node:v8');
+const { Cache } = require('node-red-contrib-raft-over-mqtt/context/cache.js');
+const { serialize } = require('node-red-contrib-raft-over-mqtt/context/encoding.js');
+
+const [EARLIER, LATER] = [Date.now() - 3_600_000, Date.now() + 3_600_000];
+
+// The steps of a story, about the key `k`. One that returns a cache replaces it.
+const stored =
+  (value, { time = EARLIER, isInitial = false, writer = 'other', lag = 0 } = {}) =>
+  (cache) => {
+    const values = new Map(value === undefined ? [] : [['f/k', serialize(value, { time, isInitial })]]);
+    cache.merge({ values, all: new Set(values.keys()) }, { writer, lag });
+  };
+const set =
+  (value, { key = 'k', ...more } = {}) =>
+  (cache) =>
+    cache.edit('f', [key], { ...more, redo: (all) => Object.assign(all, { [key]: value }) });
+const setBelow = (cache) =>
+  cache.edit('f', ['k', 'b'], { redo: (all) => Object.assign(all, { k: { ...all.k, b: 5 } }) });
+const remove = (cache) => cache.edit('f', ['k'], { redo: (all) => delete all.k });
+const read = (cache) => cache.noteRead('f', 'k');
+const nextMessage = () => new Promise((resolve) => setImmediate(resolve));
+const restart = (cache) => {
+  const next = new Cache(assert.fail);
+  next.restore(v8.deserialize(v8.serialize(cache.snapshot())));
+  return next;
+};
+const [initial, active, own, group] = [{ isInitial: true }, { wasActive: true }, { writer: 'restarted' }, {}];
+
+for (const [story, steps, expected] of [
+  ['a set before the load stays', [set(5), stored(21)], 5],
+  ['so does a removal', [remove, stored(21)], undefined],
+  ['a path is set in the stored object', [setBelow, stored({ a: 1, b: 2 })], { a: 1, b: 5 }],
+  ['a later stored value replaces a set', [set(5), stored(21, { time: LATER })], 21],
+  ['a clock that a reboot has set back does not matter', [set(5), stored(21, { time: LATER, ...own })], 5],
+  ["nor does a writer's clock that is behind", [set(5), stored(21, { lag: LATER - EARLIER })], 21],
+  ['a default for a missing key gives way', [read, nextMessage, set(0), stored(21, own)], 21],
+  ['a count from an outdated value gives way', [stored(1), read, set(2), nextMessage, read, set(3), stored(50)], 50],
+  ['a count from the current value stays', [stored(1), read, set(2), stored(1)], 2],
+  ['an older value that arrives late is not taken', [stored(3), read, nextMessage, set(5), stored(4)], 5],
+  ['a removal by the active instance is taken', [stored(3), set(5), stored(undefined)], undefined],
+  ["a standby's On Start resets nothing", [stored(50), set(0, initial), read, set(1), stored(50)], 50],
+  ["the active one's does", [stored(50, own), set(0, initial), stored(50, own)], 0],
+  ['On Start replaces what On Start has set', [stored(1, initial), set(2, initial), stored(1, initial)], 2],
+  ['what a deposed instance had not sent is void', [stored(1), set(2, active), stored(1)], 1],
+  ['what was not sent outlasts a restart', [stored(1), set(3, active), restart, stored(2, own)], 3],
+  ['an old local copy sets nothing back', [stored(1), set(2, active), restart, stored(3, { time: LATER, ...own })], 3],
+  [
+    'keys of one set give way together',
+    [set(5, { group }), set(5, { key: 'l', group }), stored(7, { time: LATER })],
+    7,
+  ],
+]) {
+  test(story, async () => {
+    let cache = new Cache(assert.fail);
+    for (const step of steps) cache = (await step(cache)) ?? cache;
+    assert.deepEqual(cache.scope('f'), expected === undefined ? {} : { k: expected });
+  });
+}
