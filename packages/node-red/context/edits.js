@@ -29,6 +29,8 @@ const { stampOf } = require('./encoding.js');
 function prevails(edit, { bytes, isChanged, isFirst }, { writer, lag }) {
   if (writer === 'self') return true;
   const stamp = stampOf(bytes);
+  // The flows have started without that value, and may have taken any key that they missed for a first start.
+  if (edit.isInitial && isChanged) return false;
   if (writer === 'restarted') {
     if (!isChanged) return true;
     if (!edit.isRestored) return !edit.isDerived;

@@ -45,6 +45,7 @@ for (const [story, steps, expected] of [
   ['a removal by the active instance is taken', [stored(3), set(5), stored(undefined)], undefined],
   ["a standby's On Start resets nothing", [stored(50), set(0, initial), read, set(1), stored(50)], 50],
   ["the active one's does", [stored(50, own), set(0, initial), stored(50, own)], 0],
+  ['but not if it ran without the stored value', [set(0, initial), stored(50, own)], 50],
   ['On Start replaces what On Start has set', [stored(1, initial), set(2, initial), stored(1, initial)], 2],
   ['what a deposed instance had not sent is void', [stored(1), set(2, active), stored(1)], 1],
   ['what was not sent outlasts a restart', [stored(1), set(3, active), restart, stored(2, own)], 3],
