@@ -97,6 +97,7 @@ class Cache extends EventEmitter {
     const edits = this.#edits.get(id) ?? new Map();
     const edit = { time: Date.now(), wasActive: this.isActive, ...given };
     const [whole, wasMissed] = [edits.get(WHOLE), this.#missed.delete(id)];
+    edit.knownUntil = whole?.knownUntil;
     if (wasMissed || this.#read.has(id)) {
       // It is as old as what it was computed from.
       edit.isDerived ||= !whole || whole.isDerived || whole.isRestored;
@@ -167,7 +168,9 @@ class Cache extends EventEmitter {
     const unsent = [...this.#unsent()].map(([id, bytes]) => {
       const edits = this.#editsOf(id);
       const isDerived = !this.#edits.get(id).has(WHOLE) || edits.some((edit) => edit.isDerived);
-      return [id, bytes, { ...summary(edits), isDerived }];
+      const all = summary(edits);
+      const isCurrent = all.wasActive || !(isDerived || all.isInitial);
+      return [id, bytes, { ...all, isDerived, knownUntil: isCurrent ? all.time : edits[0].knownUntil }];
     });
     return { stored: this.#isKnown ? this.#stored : undefined, unsent };
   }

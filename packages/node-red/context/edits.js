@@ -10,6 +10,7 @@ const { stampOf } = require('./encoding.js');
  * @property {boolean} [isInitial] made because the flows started, as every instance does
  * @property {boolean} [wasActive] made while this instance was the active one
  * @property {boolean} [isRestored] made before Node-RED was restarted
+ * @property {number} [knownUntil] it includes or replaces all that this instance had set up to then, before a restart
  * @property {boolean} [isCleanup] a deployment has removed the key's node
  * @property {object} [group] the same for all keys of one `set`
  */
@@ -29,13 +30,11 @@ const { stampOf } = require('./encoding.js');
 function prevails(edit, { bytes, isChanged, isFirst }, { writer, lag }) {
   if (writer === 'self') return true;
   const stamp = stampOf(bytes);
+  // The last write before a restart may have been stored without an answer. The local copy has that value or a later one.
+  if (writer === 'restarted' && edit.knownUntil >= stamp?.time) return true;
   // The flows have started without that value, and may have taken any key that they missed for a first start.
   if (edit.isInitial && isChanged) return false;
-  if (writer === 'restarted') {
-    if (!isChanged) return true;
-    if (!edit.isRestored) return !edit.isDerived;
-    return (edit.wasActive || !edit.isDerived) && edit.time > stamp?.time;
-  }
+  if (writer === 'restarted') return !isChanged || !(edit.isDerived || edit.isRestored);
   // The successor has gone on from the state without it.
   if (edit.wasActive) return false;
   // A standby that starts must not reset what the active instance has worked out.

@@ -49,6 +49,11 @@ for (const [story, steps, expected] of [
   ['On Start replaces what On Start has set', [stored(1, initial), set(2, initial), stored(1, initial)], 2],
   ['what a deposed instance had not sent is void', [stored(1), set(2, active), stored(1)], 1],
   ['what was not sent outlasts a restart', [stored(1), set(3, active), restart, stored(2, own)], 3],
+  [
+    'so does a count that goes on from it',
+    [set(3, active), restart, read, set(4, initial), restart, stored(2, own)],
+    4,
+  ],
   ['an old local copy sets nothing back', [stored(1), set(2, active), restart, stored(3, { time: LATER, ...own })], 3],
   [
     'keys of one set give way together',
