@@ -166,7 +166,8 @@ test('no start, outage or takeover sets the context back', async (t) => {
   await leads(b);
   assert.deepEqual(await b.run(ALL), [51, 'default', 0, null]);
   await b.run("global.set(['mode', 'level'], ['night', 4])");
-  assert.deepEqual(b.logged(/\[error\]|TypeError/), []);
+  // The witness may find the broker later than this instance.
+  assert.deepEqual(b.logged(/\[error\](?!.*no quorum)|TypeError/), []);
 
   // The former leader returns with its old copy.
   a = await start('a', a.dir);
