@@ -181,8 +181,8 @@ impl Publisher {
     ///
     /// # Errors
     ///
-    /// [`PublishError::InvalidTopic`] for what is no topic filter, [`PublishError::Full`] beyond 4,096
-    /// filters; nothing is subscribed then.
+    /// [`PublishError::InvalidTopic`] for what is no topic filter, [`PublishError::Full`] beyond
+    /// [`crate::MAX_SUBSCRIPTIONS`] filters; nothing is subscribed then.
     pub fn subscribe(
         &self,
         filters: impl IntoIterator<Item = (String, Qos)>,
@@ -350,7 +350,23 @@ impl Publisher {
         self.link.outbound.len() + self.link.background.len()
     }
 
-    /// How many of them wait in the queue of this handle, in the background or not, and what they take of it in
+    /// Whether the queue of this handle is empty, and the broker has answered every change of the subscriptions.
+    /// Whatever is asked for next then reaches the broker after all of that.
+    pub fn is_flushed(&self) -> bool {
+        self.queue().is_empty() && self.link.wanted.is_settled()
+    }
+
+    /// Waits for [`Publisher::is_flushed`]. Only one task may wait at a time. Safe to cancel.
+    pub async fn flushed(&self) {
+        while !self.is_flushed() {
+            select! {
+                () = self.queue().popped() => {}
+                () = self.link.wanted.settled() => {}
+            }
+        }
+    }
+
+    /// How many messages wait in the queue of this handle, in the background or not, and what they take of it in
     /// bytes.
     pub fn backlog(&self) -> (usize, usize) {
         self.queue().load()
@@ -639,7 +655,9 @@ impl Runner {
         }
         let ended = session.pump(&self.link, &mut self.stop).await;
         self.limit = session.limit.clone();
-        if let Ended::Lost(reason) = &ended {
+        if let Ended::Lost(reason) = &ended
+            && self.options.learns_packet_limit
+        {
             self.limit.on_lost(reason, Instant::now());
         }
         self.link.epoch.store(0, Ordering::Release);

@@ -40,6 +40,7 @@ impl Encoding {
         if self.carries_dots() {
             return Ok(());
         }
+        let topic = &*self.map_prefix(topic);
         let started = Instant::now();
         let opened = attempt.open(&test_setup(client_id, topic)).await;
         let patience = ECHO_TIMEOUT.max(started.elapsed());

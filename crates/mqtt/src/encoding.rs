@@ -4,6 +4,8 @@
 //! before 2.10 refuses it. Towards such a broker the character goes percent-encoded, `a%2Eb`, in every
 //! topic and filter of the connection, and the caller sees topics as it wrote them. All other brokers get
 //! topics unchanged. Whether a broker carries dots: `echo.rs`.
+//!
+//! In the same way a prefix can have another name at the broker: [`PrefixMap`].
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,13 +17,40 @@ pub(crate) const CODES: [(char, &str); 3] = [('.', "%2E"), ('*', "%2A"), (' ', "
 /// The broker was seen to carry dots.
 const CARRIES_DOTS: u8 = 0x80;
 
-/// Which characters are encoded in the topics of one connection: a bit for each of [`CODES`].
+/// The first levels of topics, as the caller and as the broker know them. Neither has the `/` that follows them.
+#[derive(Clone, Debug)]
+pub struct PrefixMap {
+    /// The caller's name for them.
+    pub local: String,
+    /// The broker's name for them. It may be empty, and topics then begin with `/`.
+    pub remote: String,
+}
+
+/// The topic below `to`, if it is below `from`.
+fn moved(topic: &str, from: &str, to: &str) -> Option<String> {
+    let rest = topic.strip_prefix(from)?.strip_prefix('/')?;
+    Some(format!("{to}/{rest}"))
+}
+
+/// How the topics of one connection are written at the broker.
 #[derive(Debug, Default)]
-pub(crate) struct Encoding(AtomicU8);
+pub(crate) struct Encoding {
+    /// Which characters are encoded: a bit for each of [`CODES`].
+    bits: AtomicU8,
+    prefix_map: Option<PrefixMap>,
+}
 
 impl Encoding {
-    pub(crate) fn new(encode_dots: bool) -> Self {
-        Self(AtomicU8::new(encode_dots.into()))
+    pub(crate) fn new(encode_dots: bool, prefix_map: Option<PrefixMap>) -> Self {
+        let bits = AtomicU8::new(encode_dots.into());
+        Self { bits, prefix_map }
+    }
+
+    /// A topic with the broker's name for its prefix.
+    pub(crate) fn map_prefix<'a>(&self, topic: &'a str) -> Cow<'a, str> {
+        let map = self.prefix_map.as_ref();
+        let remote = map.and_then(|map| moved(topic, &map.local, &map.remote));
+        remote.map_or(Cow::Borrowed(topic), Cow::Owned)
     }
 
     pub(crate) fn encodes(&self, character: char) -> bool {
@@ -32,18 +61,18 @@ impl Encoding {
     pub(crate) fn add(&self, character: char) -> bool {
         let place = CODES.iter().position(|(c, _)| *c == character);
         let bit = place.map_or(0, |place| 1 << place);
-        self.0.fetch_or(bit, Ordering::Relaxed) & bit != bit
+        self.bits.fetch_or(bit, Ordering::Relaxed) & bit != bit
     }
 
     pub(crate) fn carries_dots(&self) -> bool {
-        self.0.load(Ordering::Relaxed) & CARRIES_DOTS != 0
+        self.bits.load(Ordering::Relaxed) & CARRIES_DOTS != 0
     }
 
     /// The broker brought a dot: none has to be encoded, and what other clients do no longer matters.
     pub(crate) fn found_dot(&self) {
         let plain = |bits| Some((bits | CARRIES_DOTS) & !1);
         let _ = self
-            .0
+            .bits
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, plain);
     }
 
@@ -60,14 +89,14 @@ impl Encoding {
     }
 
     fn chosen(&self) -> impl Iterator<Item = (char, &'static str)> {
-        let bits = self.0.load(Ordering::Relaxed);
+        let bits = self.bits.load(Ordering::Relaxed);
         let codes = CODES.into_iter().enumerate();
         codes.filter_map(move |(place, code)| (bits & (1 << place) != 0).then_some(code))
     }
 
     /// A topic as the broker is to see it.
     pub(crate) fn encode<'a>(&self, topic: &'a str) -> Cow<'a, str> {
-        let mut encoded = Cow::Borrowed(topic);
+        let mut encoded = self.map_prefix(topic);
         for (character, code) in self.chosen() {
             if encoded.contains(character) {
                 encoded = encoded.replace(character, code).into();
@@ -89,6 +118,11 @@ impl Encoding {
             if topic.contains(code) {
                 *topic = topic.replace(code, character.encode_utf8(&mut [0; 4]));
             }
+        }
+        if let Some(map) = &self.prefix_map
+            && let Some(local) = moved(topic, &map.remote, &map.local)
+        {
+            *topic = local;
         }
     }
 }
@@ -116,6 +150,16 @@ mod tests {
         encoding.add('*');
         assert_eq!(encoding.encode("a.b c*d/+/#"), "a%2Eb%20c%2Ad/+/#");
         assert_eq!(decoded(&encoding, "a%2Eb%20c%2Ad"), "a.b c*d");
+    }
+
+    #[test]
+    fn a_prefix_is_mapped_by_whole_levels_in_both_directions() {
+        let (local, remote) = ("own".to_owned(), String::new());
+        let encoding = Encoding::new(true, Some(PrefixMap { local, remote }));
+        for (local, remote) in [("own/raft/a.b", "/raft/a%2Eb"), ("owner/x", "owner/x")] {
+            assert_eq!(encoding.encode(local), remote);
+            assert_eq!(decoded(&encoding, remote), local);
+        }
     }
 
     /// A client that publishes an encoded name must not keep another from nodes whose dots are carried.

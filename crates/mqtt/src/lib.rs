@@ -85,13 +85,17 @@ pub use client::{
     DISCONNECT_DEADLINE, Delivery, Events, PACKET_OVERHEAD, PublishError, Publisher, connect,
 };
 pub use codec::Properties;
+pub use encoding::PrefixMap;
 pub use identity::takes_username_as_client_id;
 pub use limit::LimitSource;
 pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter};
-pub use options::{MIN_PROGRESS_TIMEOUT, Options, OptionsError, Qos, Version, VersionError, Will};
+pub use options::{
+    MIN_PROGRESS_TIMEOUT, MQTT_MAX_PACKET, Options, OptionsError, Qos, Version, VersionError, Will,
+};
 pub use proxy::{Proxy, ProxyError, ProxyUrl};
 pub use reason::DisconnectReason;
 /// Whether a topic, the first argument, matches a filter. No topic that begins with `$` does.
 pub use rumqttc_v5::mqttbytes::matches as topic_matches;
+pub use subscriptions::MAX_SUBSCRIPTIONS;
 pub use tls::{TlsError, TlsFault, TlsFiles};
 pub use url::{BrokerUrl, Credentials, Scheme, UrlError};

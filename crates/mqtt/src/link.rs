@@ -114,6 +114,8 @@ pub struct Incoming {
     pub retained: bool,
     /// Where an answer to it goes (MQTT 5 only).
     pub properties: Properties,
+    /// Its packet identifier, if it came with QoS 1.
+    pub packet_id: Option<u16>,
 }
 
 /// What the handles and the task share.
@@ -146,7 +148,7 @@ impl Link {
             epoch: AtomicU64::new(0),
             max_outgoing: AtomicUsize::new(options.max_packet),
             round_trip: AtomicU64::new(0),
-            encoding: Encoding::new(options.encode_dots),
+            encoding: Encoding::new(options.encode_dots, options.prefix_map.clone()),
             adopts_encoding: options.adopt_encoding,
             stop: watch::Sender::new(Stop::Run),
             done: watch::Sender::new(false),

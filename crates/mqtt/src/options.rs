@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::encoding::PrefixMap;
 use crate::input::InputError;
 use crate::proxy::{Proxy, ProxyError};
 use crate::reason::DisconnectReason;
@@ -19,7 +20,7 @@ use crate::url::{BrokerUrl, Credentials, Scheme, UrlError};
 pub const MIN_PROGRESS_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The largest packet MQTT can express, fixed header included.
-const MQTT_MAX_PACKET: usize = 268_435_460;
+pub const MQTT_MAX_PACKET: usize = 268_435_460;
 
 /// Room for one MQTT packet beside its payload: header, topic, properties.
 const MIN_MAX_PACKET: usize = 1024;
@@ -120,6 +121,9 @@ pub struct Options {
     /// The largest packet sent or accepted, in bytes. Default 256 KiB, twice the largest frame of
     /// ours, so that other clients' properties fit.
     pub max_packet: usize,
+    /// Whether a broker that hangs up after a large packet lowers that limit. It helps only a caller that can split
+    /// what it sends. Default: yes.
+    pub learns_packet_limit: bool,
     /// The least that the broker must take in one packet; where it announces less, there is no session.
     /// Default 4 KiB.
     pub min_packet: usize,
@@ -154,6 +158,8 @@ pub struct Options {
     /// Whether to encode dots from the start: another connection has found that the broker does not carry
     /// them. Default: no.
     pub encode_dots: bool,
+    /// A prefix of topics that has another name at the broker. Default: none.
+    pub prefix_map: Option<PrefixMap>,
 }
 
 /// Why [`crate::connect`] did not start.
@@ -209,6 +215,7 @@ impl Options {
             connect_timeout: Duration::from_secs(5),
             lookup_timeout: Duration::from_secs(30),
             max_packet: 256 * 1024,
+            learns_packet_limit: true,
             min_packet: 4 * 1024,
             outbound_queue: 1024,
             outbound_bytes: 8 * 1024 * 1024,
@@ -221,6 +228,7 @@ impl Options {
             test_topic: None,
             adopt_encoding: false,
             encode_dots: false,
+            prefix_map: None,
         }
     }
 

@@ -148,6 +148,7 @@ impl<T: Weight> Queue<T> {
         let mut state = self.state();
         state.items.clear();
         state.bytes = 0;
+        self.has_room.notify_one();
     }
 
     /// Refuses further items; those inside can still be popped.

@@ -587,6 +587,7 @@ impl Session {
                     payload: compact(payload),
                     retained: retain,
                     properties,
+                    packet_id,
                 }));
                 Ok(())
             }

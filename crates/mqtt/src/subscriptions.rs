@@ -1,9 +1,9 @@
 //! Subscriptions beside those of the setup, made and ended while a session runs.
 //!
-//! What is wanted outlives a session; what the broker has answered does not. Each session holds one
-//! against the other and asks for the difference, one packet at a time.
+//! What is wanted outlives a session; what the broker has answered does not. Each session asks for all
+//! that is wanted and then for each change, one packet at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -15,49 +15,93 @@ use crate::options::Qos;
 pub(crate) const MAX_FILTERS: usize = 8;
 
 /// How many filters may be wanted beside those of the setup.
-const MAX_WANTED: usize = 4_096;
+pub const MAX_SUBSCRIPTIONS: usize = 100_000;
 
-/// The subscriptions that callers have asked for, by filter.
+/// The subscriptions that callers have asked for.
 #[derive(Default)]
 pub(crate) struct Subscriptions {
-    filters: Mutex<BTreeMap<String, Request>>,
+    filters: Mutex<Filters>,
     /// Counts the calls that changed something.
     version: AtomicU64,
     changed: Notify,
+    /// The newest version of which a session had nothing left to ask.
+    settled: AtomicU64,
+    has_settled: Notify,
 }
 
-/// The newest wish for a filter. Asking again is another wish, since the broker then sends again what
-/// it retains.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Request {
-    qos: Qos,
-    version: u64,
+#[derive(Default)]
+struct Filters {
+    wanted: BTreeMap<String, Qos>,
+    /// What the session has yet to subscribe to. A filter that is added again is asked for again, since the broker
+    /// then sends again what it retains.
+    added: BTreeMap<String, Qos>,
+    /// What the session has asked for, whether it was granted or refused.
+    asked: BTreeSet<String>,
+    /// Those of `asked` that are no longer wanted.
+    removed: BTreeSet<String>,
+}
+
+impl Filters {
+    fn begin_session(&mut self) {
+        self.added.clone_from(&self.wanted);
+        self.asked.clear();
+        self.removed.clear();
+    }
+
+    fn next_packet(&mut self) -> Option<Ask> {
+        let removed = std::iter::from_fn(|| self.removed.pop_first());
+        let removed: Vec<String> = removed.take(MAX_FILTERS).collect();
+        if !removed.is_empty() {
+            for filter in &removed {
+                self.asked.remove(filter);
+            }
+            return Some(Ask::Unsubscribe(removed));
+        }
+        let added = std::iter::from_fn(|| self.added.pop_first());
+        let added: Vec<(String, Qos)> = added.take(MAX_FILTERS).collect();
+        self.asked
+            .extend(added.iter().map(|(filter, _)| filter.clone()));
+        (!added.is_empty()).then_some(Ask::Subscribe(added))
+    }
 }
 
 impl Subscriptions {
     /// False if there would be too many.
     pub(crate) fn add(&self, filters: Vec<(String, Qos)>) -> bool {
-        let mut wanted = self.filters();
-        let new = filters.iter().filter(|(f, _)| !wanted.contains_key(f));
-        if wanted.len() + new.count() > MAX_WANTED {
+        let mut all = self.filters();
+        let new = filters.iter().filter(|(f, _)| !all.wanted.contains_key(f));
+        if all.wanted.len() + new.count() > MAX_SUBSCRIPTIONS {
             return false;
         }
-        let version = self.version.load(Ordering::Relaxed) + 1;
-        let requests = filters.into_iter().map(|(filter, qos)| {
-            let request = Request { qos, version };
-            (filter, request)
-        });
-        wanted.extend(requests);
-        self.publish(version);
+        for (filter, qos) in filters {
+            all.removed.remove(&filter);
+            all.added.insert(filter.clone(), qos);
+            all.wanted.insert(filter, qos);
+        }
+        self.publish();
         true
     }
 
     pub(crate) fn remove<'a>(&self, filters: impl IntoIterator<Item = &'a str>) {
-        let mut wanted = self.filters();
+        let mut all = self.filters();
         for filter in filters {
-            wanted.remove(filter);
+            all.wanted.remove(filter);
+            all.added.remove(filter);
+            if all.asked.contains(filter) {
+                all.removed.insert(filter.to_owned());
+            }
         }
-        self.publish(self.version.load(Ordering::Relaxed) + 1);
+        self.publish();
+    }
+
+    /// Whether the broker has answered every change.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.settled.load(Ordering::Acquire) == self.version.load(Ordering::Acquire)
+    }
+
+    /// Waits until that may have come true.
+    pub(crate) async fn settled(&self) {
+        self.has_settled.notified().await;
     }
 
     /// Waits for a change since the last wait. May wake without cause.
@@ -65,13 +109,12 @@ impl Subscriptions {
         self.changed.notified().await;
     }
 
-    /// Called with the lock held, so that versions grow one by one.
-    fn publish(&self, version: u64) {
-        self.version.store(version, Ordering::Release);
+    fn publish(&self) {
+        self.version.fetch_add(1, Ordering::Release);
         self.changed.notify_one();
     }
 
-    fn filters(&self) -> MutexGuard<'_, BTreeMap<String, Request>> {
+    fn filters(&self) -> MutexGuard<'_, Filters> {
         self.filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -79,8 +122,7 @@ impl Subscriptions {
 /// What one session has asked of the broker.
 #[derive(Default)]
 pub(crate) struct Asked {
-    /// Answered, whether granted or refused: a refusal is not asked again in this session.
-    answered: BTreeMap<String, Request>,
+    has_begun: bool,
     waiting: Option<Ask>,
     /// The version of [`Subscriptions`] of which nothing is left to ask.
     settled: u64,
@@ -100,28 +142,16 @@ impl Asked {
         if self.waiting.is_some() || self.settled == version {
             return None;
         }
-        let wanted = wanted.filters();
-        let stale = self.answered.keys().filter(|f| !wanted.contains_key(*f));
-        let stale: Vec<String> = stale.take(MAX_FILTERS).cloned().collect();
-        if !stale.is_empty() {
-            self.answered.retain(|filter, _| !stale.contains(filter));
-            self.waiting = Some(Ask::Unsubscribe(stale));
-            return self.waiting.clone();
+        let mut filters = wanted.filters();
+        if !std::mem::replace(&mut self.has_begun, true) {
+            filters.begin_session();
         }
-        let new = wanted
-            .iter()
-            .filter(|(filter, request)| self.answered.get(*filter) != Some(request));
-        let new: Vec<(String, Request)> = new
-            .take(MAX_FILTERS)
-            .map(|(filter, request)| (filter.clone(), *request))
-            .collect();
-        if new.is_empty() {
+        self.waiting = filters.next_packet();
+        if self.waiting.is_none() {
             self.settled = version;
-            return None;
+            wanted.settled.store(version, Ordering::Release);
+            wanted.has_settled.notify_one();
         }
-        let filters = new.iter().map(|(filter, r)| (filter.clone(), r.qos));
-        self.waiting = Some(Ask::Subscribe(filters.collect()));
-        self.answered.extend(new);
         self.waiting.clone()
     }
 
@@ -189,7 +219,9 @@ mod tests {
         assert!(wanted.add(filters(0..18)));
         assert_eq!(packets(&mut asked, &wanted), [8, 8, 2]);
         wanted.remove(["f/0003", "never asked for"]);
+        assert!(!wanted.is_settled());
         assert_eq!(packets(&mut asked, &wanted), [-1]);
+        assert!(wanted.is_settled());
         assert!(wanted.add(filters(17..19)), "one of them once more");
         assert_eq!(packets(&mut asked, &wanted), [2]);
         let mut next_session = Asked::default();
@@ -208,8 +240,8 @@ mod tests {
     #[test]
     fn what_is_wanted_has_a_bound() {
         let wanted = Subscriptions::default();
-        assert!(wanted.add(filters(0..MAX_WANTED)));
-        assert!(!wanted.add(filters(MAX_WANTED..MAX_WANTED + 1)));
+        assert!(wanted.add(filters(0..MAX_SUBSCRIPTIONS)));
+        assert!(!wanted.add(filters(MAX_SUBSCRIPTIONS..MAX_SUBSCRIPTIONS + 1)));
         assert!(wanted.add(filters(0..10)), "they are there already");
     }
 }

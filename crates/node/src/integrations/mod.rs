@@ -93,7 +93,7 @@ impl Integrations {
             topic,
             payload,
             retained,
-            properties: _,
+            ..
         } = message;
         let now = clock::now();
         let legacy = self.legacy.as_mut();

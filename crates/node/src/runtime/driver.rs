@@ -354,7 +354,7 @@ impl Driver {
                     topic,
                     payload,
                     retained,
-                    properties: _,
+                    ..
                 } = message;
                 let (size, is_from_client) = (payload.len(), replica::is_from_client(&topic));
                 let input = Input::Received {

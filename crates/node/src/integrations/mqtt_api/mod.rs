@@ -230,7 +230,7 @@ impl MqttApi {
                     topic,
                     payload,
                     retained,
-                    properties: _,
+                    ..
                 } = &message;
                 let mirrored = mirror
                     .as_mut()

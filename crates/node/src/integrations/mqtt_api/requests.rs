@@ -116,6 +116,7 @@ impl Requests {
             payload,
             retained,
             properties,
+            ..
         } = message;
         // As a Windows program may have saved it.
         let (payload, unreadable) = match mqtt::input::text(&payload) {
