@@ -1,6 +1,8 @@
 //! Leader election: exactly one of three nodes acts, and when it stops another takes over.
 //!
-//! `cargo run -p raft-over-mqtt --example election -- mqtt://127.0.0.1:1883`
+//! `cargo run -p raft-over-mqtt --example election`
+//!
+//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
 
 mod common;
 
@@ -11,7 +13,7 @@ use tokio::sync::mpsc;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (mut nodes, _directory) = common::cluster("example-election").await?;
+    let (mut nodes, _setup) = common::cluster("example-election").await?;
     // The best metric gets the lead: gw-1's.
     drop(nodes[0].leadership().await?);
     let (acts, mut acting) = mpsc::unbounded_channel();

@@ -1,7 +1,9 @@
 //! Named elections on a node: two tasks, each of which runs on exactly one of three nodes at a time,
 //! whichever node leads the cluster.
 //!
-//! `cargo run -p raft-over-mqtt --example elections -- mqtt://127.0.0.1:1883`
+//! `cargo run -p raft-over-mqtt --example elections`
+//!
+//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
 
 mod common;
 
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (nodes, _directory) = common::cluster("example-elections").await?;
+    let (nodes, _setup) = common::cluster("example-elections").await?;
     let mut standing = Vec::new();
     for (node, id) in nodes.iter().zip(["gw-1", "gw-2", "gw-3"]) {
         for task in ["collector", "reporter"] {

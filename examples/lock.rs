@@ -1,6 +1,8 @@
 //! A lock: one at a time, first come, first served, with a token that only ever grows.
 //!
-//! `cargo run -p raft-over-mqtt --example lock -- mqtt://127.0.0.1:1883`
+//! `cargo run -p raft-over-mqtt --example lock`
+//!
+//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
 
 mod common;
 
@@ -11,11 +13,11 @@ use raft_over_mqtt::{Client, Mqtt, Session};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (_nodes, _directory) = common::cluster("example-lock").await?;
+    let (_nodes, setup) = common::cluster("example-lock").await?;
     let mut workers = Vec::new();
     for name in ["ada", "bob", "eve"] {
         // Each with a connection of its own, as three processes would have.
-        let mqtt = Mqtt::new(&common::broker())?;
+        let mqtt = Mqtt::new(&setup.url)?;
         let timeout = Duration::from_secs(10);
         let client = Client::connect(mqtt, "raft", "example-lock", None, timeout).await?;
         workers.push(tokio::spawn(async move {

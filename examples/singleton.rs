@@ -1,7 +1,9 @@
 //! A singleton inside a program: a task that runs on exactly one site. For a program of its own there
 //! is `mqraft run -- CMD`, which also ends what does not end by itself.
 //!
-//! `cargo run -p raft-over-mqtt --example singleton -- mqtt://127.0.0.1:1883`
+//! `cargo run -p raft-over-mqtt --example singleton`
+//!
+//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
 
 mod common;
 
@@ -12,10 +14,10 @@ use raft_over_mqtt::{Client, Held, Kv, Mqtt, Session};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (_nodes, _directory) = common::cluster("example-singleton").await?;
+    let (_nodes, setup) = common::cluster("example-singleton").await?;
     let mut sites = Vec::new();
     for site in ["north", "south"] {
-        let mqtt = Mqtt::new(&common::broker())?;
+        let mqtt = Mqtt::new(&setup.url)?;
         let timeout = Duration::from_secs(10);
         let client = Client::connect(mqtt, "raft", "example-singleton", None, timeout).await?;
         sites.push(tokio::spawn(async move {

@@ -1,6 +1,8 @@
 //! A watch: what is there, and every change from then on; nothing is missed, nothing told twice.
 //!
-//! `cargo run -p raft-over-mqtt --example watch -- mqtt://127.0.0.1:1883`
+//! `cargo run -p raft-over-mqtt --example watch`
+//!
+//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
 
 mod common;
 
@@ -10,7 +12,7 @@ use raft_over_mqtt::{KeyEvent, KeyRange};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (nodes, _directory) = common::cluster("example-watch").await?;
+    let (nodes, _setup) = common::cluster("example-watch").await?;
     let (writer, reader) = (nodes[0].kv(), nodes[1].kv());
     writer.put("door/1", "shut").await?;
     let (doors, mut changes) = reader

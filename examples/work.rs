@@ -1,6 +1,8 @@
 //! Work assignment: shards are shared among the members that are there, and move when these change.
 //!
-//! `cargo run -p raft-over-mqtt --example work -- mqtt://127.0.0.1:1883`
+//! `cargo run -p raft-over-mqtt --example work`
+//!
+//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
 
 mod common;
 
@@ -11,7 +13,7 @@ use raft_over_mqtt::Session;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (nodes, _directory) = common::cluster("example-work").await?;
+    let (nodes, _setup) = common::cluster("example-work").await?;
     let shards: Vec<String> = (1..=6).map(|n| format!("line-{n}")).collect();
     let first = Session::begin(&nodes[0].kv(), Duration::from_secs(5)).await?;
     let second = Session::begin(&nodes[1].kv(), Duration::from_secs(5)).await?;

@@ -1,54 +1,70 @@
-//! What the examples share: a broker's address, and a cluster of three nodes there.
+//! What the examples share: a broker, a temporary directory, and a cluster of three nodes.
 
 use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Mqtt, RaftNode};
+// Other programs find it as `raft_over_mqtt::broker::EmbeddedBroker`, with the feature `broker`.
+use mqtt::broker::EmbeddedBroker;
+use raft_over_mqtt::{Mqtt, NodeBuilder, RaftNode};
 
-/// Where the broker is: the first argument, or one on this machine.
-pub(crate) fn broker() -> String {
-    let given = std::env::args().nth(1);
-    given.unwrap_or_else(|| "mqtt://127.0.0.1:1883".to_owned())
-}
+const VOTERS: [&str; 3] = ["gw-1", "gw-2", "gw-3"];
 
-/// Three nodes in this process, which have a leader. In production each runs on a machine of its own,
-/// with a cluster key in place of `insecure`.
-pub(crate) async fn cluster(name: &str) -> Result<(Vec<RaftNode>, Directory), Box<dyn Error>> {
-    let directory = Directory::new(name)?;
-    let ids = ["gw-1", "gw-2", "gw-3"];
+/// Three nodes in this process, which have a leader. In production each runs on a machine of its own.
+pub(crate) async fn cluster(name: &str) -> Result<(Vec<RaftNode>, Setup), Box<dyn Error>> {
+    let setup = Setup::new(name).await?;
     let mut nodes = Vec::new();
-    for (metric, id) in (1..).zip(ids) {
-        let node = RaftNode::initialize(Mqtt::new(&broker())?, id)
-            .cluster(name)
-            .voters(ids)
-            .data_dir(directory.0.join(id))
-            .metric(f64::from(metric))
-            .insecure()
-            .start()
-            .await?;
-        nodes.push(node);
+    for (metric, id) in (1..).zip(VOTERS) {
+        nodes.push(setup.node(id)?.metric(f64::from(metric)).start().await?);
     }
     for node in &nodes {
         node.wait_for_leader(Duration::from_secs(30)).await?;
     }
-    Ok((nodes, directory))
+    Ok((nodes, setup))
 }
 
-/// A directory that goes with the example.
-pub(crate) struct Directory(PathBuf);
+/// The broker and the directory of an example. Dropping it removes what it has made.
+pub(crate) struct Setup {
+    /// The broker: the program's first argument, or else one inside this process.
+    pub(crate) url: String,
+    cluster: String,
+    directory: PathBuf,
+    _broker: Option<EmbeddedBroker>,
+}
 
-impl Directory {
-    fn new(name: &str) -> std::io::Result<Directory> {
-        let path = std::env::temp_dir().join(format!("mqraft-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&path)?;
-        Ok(Directory(path))
+impl Setup {
+    async fn new(cluster: &str) -> Result<Setup, Box<dyn Error>> {
+        let (url, broker) = match std::env::args().nth(1) {
+            Some(url) => (url, None),
+            None => {
+                let broker = EmbeddedBroker::start().await?;
+                (broker.url(), Some(broker))
+            }
+        };
+        let directory =
+            std::env::temp_dir().join(format!("mqraft-{cluster}-{}", std::process::id()));
+        std::fs::create_dir_all(&directory)?;
+        Ok(Setup {
+            url,
+            cluster: cluster.to_owned(),
+            directory,
+            _broker: broker,
+        })
+    }
+
+    /// A node of the cluster. In production it has a cluster key in place of `insecure`.
+    pub(crate) fn node(&self, id: &str) -> raft_over_mqtt::Result<NodeBuilder> {
+        Ok(RaftNode::initialize(Mqtt::new(&self.url)?, id)
+            .cluster(&self.cluster)
+            .voters(VOTERS)
+            .data_dir(self.directory.join(id))
+            .insecure())
     }
 }
 
-impl Drop for Directory {
+impl Drop for Setup {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
 

@@ -33,6 +33,7 @@ builder.rs    cluster_key         clusterKey
 builder.rs    insecure            insecure
 builder.rs    frame_version       frameVersion
 builder.rs    legacy              legacy
+builder.rs    common_name         - programs for node-raft-over-mqtt 1.2.1 get it from their certificate
 builder.rs    home_assistant      homeAssistant
 builder.rs    requests            requests
 builder.rs    mirror              mirror
@@ -63,6 +64,12 @@ node.rs       transfer            transfer
 node.rs       set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node.rs       metrics             - for operators: the HTTP server of `mqraft` has them
 node.rs       allows_sessions     - as `opens_sessions`
+node.rs       election_timeout    electionTimeout
+node.rs       heartbeat_interval  heartbeatInterval
+node.rs       log                 - programs for node-raft-over-mqtt 1.2.1 have it; others have a logger of their own
+node.rs       log_function        - as `log`
+node.rs       set_log_function    - as `log`
+node.rs       take_log_function   - as `log`
 node.rs       log_lines           log
 node.rs       watch_log           log
 node.rs       members             members

@@ -31,6 +31,8 @@
 //! # }
 //! ```
 //!
+//! The manual teaches the library step by step in docs/library.md.
+//!
 //! # What is here
 //!
 //! | | |
@@ -101,6 +103,7 @@ pub use handle::presence::{PresenceChange, PresenceChanges, PresenceManager};
 pub use handle::status::{Broker, LegacyLed, LegacyStatus, Status};
 pub use integrations::withdraw::remove_from_home_assistant;
 pub use json_api::{JsonApi, JsonChanges, JsonReply};
+pub use log::LogFunction;
 pub use log::history::LogLine;
 pub use log::outage::Outage;
 pub use metrics::{BrokerMetrics, Durations, Metrics};
@@ -149,6 +152,11 @@ pub use tokio::sync::watch;
 /// An MQTT broker inside the process, loopback only.
 #[cfg(feature = "broker")]
 pub use mqtt::broker;
+
+/// The code of the manual's page, as tests.
+#[cfg(all(doctest, feature = "broker"))]
+#[doc = include_str!("../../../docs/library.md")]
+struct LibraryPage;
 
 /// A new cluster key from the system's random source.
 ///

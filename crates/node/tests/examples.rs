@@ -1,4 +1,4 @@
-//! The examples as they are written, against a real Mosquitto: what each prints is what it says.
+//! The examples as they are written, on their own broker and on a real Mosquitto: what each prints is what it says.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,10 +6,51 @@ use std::sync::OnceLock;
 
 use testkit::{Mosquitto, require_mosquitto};
 
+/// Makes two tests of each example. The function of its name checks what it has printed.
+macro_rules! examples {
+    ($($name:ident),*) => {
+        const NAMES: &[&str] = &[$(stringify!($name)),*];
+        $(mod $name {
+            use super::*;
+
+            #[test]
+            fn without_arguments() {
+                $name(&run(stringify!($name), None));
+            }
+
+            #[test]
+            fn on_mosquitto() {
+                require_mosquitto!();
+                let broker = Mosquitto::start();
+                $name(&run(stringify!($name), Some(&broker)));
+                assert!(broker.log().contains("gw-1"), "it uses the broker that it is given");
+            }
+        })*
+    };
+}
+
+examples!(election, elections, lock, presence, singleton, watch, work);
+
+#[test]
+fn every_example_is_tested_and_the_manual_has_its_command() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let page = std::fs::read_to_string(root.join("docs/library.md")).expect("a page");
+    for entry in root.join("examples").read_dir().expect("a folder") {
+        let file = entry.expect("an entry").file_name();
+        if let Some(name) = file.to_string_lossy().strip_suffix(".rs") {
+            assert!(NAMES.contains(&name), "{name} has no test");
+            let command = format!("`cargo run -p raft-over-mqtt --example {name}`");
+            assert!(page.contains(&command), "the page lacks {command}");
+        }
+    }
+}
+
 /// Runs an example to its end and returns what it printed.
-fn run(name: &str, broker: &Mosquitto) -> String {
+fn run(name: &str, broker: Option<&Mosquitto>) -> String {
     let example = built().join(name);
-    let output = Command::new(&example).arg(broker.url()).output();
+    let output = Command::new(&example)
+        .args(broker.map(Mosquitto::url))
+        .output();
     let output = output.unwrap_or_else(|error| panic!("{}: {error}", example.display()));
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let wrong = String::from_utf8_lossy(&output.stderr);
@@ -34,15 +75,7 @@ fn built() -> &'static PathBuf {
         );
         let changed = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
-        let names = [
-            "election",
-            "elections",
-            "lock",
-            "watch",
-            "singleton",
-            "work",
-        ];
-        let is_built = names.iter().all(|name| {
+        let is_built = NAMES.iter().all(|name| {
             let source = changed(&sources.join(format!("{name}.rs")));
             changed(&examples.join(name)) >= source && source.is_some()
         });
@@ -76,10 +109,7 @@ fn number_after<'a>(said: &'a str, words: &'a str) -> impl Iterator<Item = u64> 
     })
 }
 
-#[test]
-fn election() {
-    require_mosquitto!();
-    let said = run("election", &Mosquitto::start());
+fn election(said: &str) {
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(lines.len(), 2, "{said}");
     assert!(
@@ -87,16 +117,13 @@ fn election() {
         "{said}"
     );
     assert!(
-        number_after(&said, "token").is_sorted_by(|a, b| a < b),
+        number_after(said, "token").is_sorted_by(|a, b| a < b),
         "{said}"
     );
 }
 
 /// Each task runs on each node once, and never on two at a time.
-#[test]
-fn elections() {
-    require_mosquitto!();
-    let said = run("elections", &Mosquitto::start());
+fn elections(said: &str) {
     for task in ["collector", "reporter"] {
         let lines = said.lines().filter(|line| line.starts_with(task));
         let lines: Vec<&str> = lines.collect();
@@ -110,16 +137,13 @@ fn elections() {
         assert_eq!(nodes, ["gw-1", "gw-2", "gw-3"], "{said}");
         let words = format!("{task} runs");
         assert!(
-            number_after(&said, &words).is_sorted_by(|a, b| a < b),
+            number_after(said, &words).is_sorted_by(|a, b| a < b),
             "{said}"
         );
     }
 }
 
-#[test]
-fn lock() {
-    require_mosquitto!();
-    let said = run("lock", &Mosquitto::start());
+fn lock(said: &str) {
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(lines.len(), 6, "{said}");
     for turn in lines.chunks(2) {
@@ -130,18 +154,27 @@ fn lock() {
         );
     }
     assert!(
-        number_after(&said, "token").is_sorted_by(|a, b| a < b),
+        number_after(said, "token").is_sorted_by(|a, b| a < b),
         "{said}"
     );
 }
 
-#[test]
-fn watch() {
-    require_mosquitto!();
-    let said = run("watch", &Mosquitto::start());
+fn presence(said: &str) {
+    let expected = [
+        "online: gw-1 gw-2 gw-3",
+        "gw-4 arrived with metric 40",
+        "online: gw-1 gw-2 gw-3 gw-4",
+        "gw-4 has metric 25 now",
+        "gw-4 departed",
+        "online: gw-1 gw-2 gw-3",
+    ];
+    assert!(said.lines().eq(expected), "{said}");
+}
+
+fn watch(said: &str) {
     let expected =
         "door/1 is shut\ndoor/1 became open at revision 2\ndoor/1 is gone since revision 3\n";
-    assert_eq!(without_revisions(&said), without_revisions(expected));
+    assert_eq!(without_revisions(said), without_revisions(expected));
 }
 
 /// Presence is part of the state: how many revisions came before depends on when each node came.
@@ -152,10 +185,7 @@ fn without_revisions(said: &str) -> Vec<&str> {
         .collect()
 }
 
-#[test]
-fn singleton() {
-    require_mosquitto!();
-    let said = run("singleton", &Mosquitto::start());
+fn singleton(said: &str) {
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(lines.len(), 8, "{said}");
     let site = |line: &str| line.split([' ', ':']).next().map(str::to_owned);
@@ -168,16 +198,13 @@ fn singleton() {
         "{said}"
     );
     assert!(
-        number_after(&said, "token").is_sorted_by(|a, b| a < b),
+        number_after(said, "token").is_sorted_by(|a, b| a < b),
         "{said}"
     );
-    assert!(number_after(&said, "step ").eq(1..=6), "{said}");
+    assert!(number_after(said, "step ").eq(1..=6), "{said}");
 }
 
-#[test]
-fn work() {
-    require_mosquitto!();
-    let said = run("work", &Mosquitto::start());
+fn work(said: &str) {
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(
         lines[0],

@@ -1,5 +1,7 @@
-//! What a program can do with the library's types beside calling them: name, print and match them.
+//! What a program can do with the library's types beside calling them: name, print and match them, and read back
+//! what it has set.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use mqtt::broker::EmbeddedBroker;
@@ -10,7 +12,7 @@ use raft_over_mqtt::{
 };
 use testkit::{TempDir, Text};
 
-use crate::common::{SOON, mqtt, until_status};
+use crate::common::{SOON, mqtt, until, until_status, voter};
 
 /// Each type within an error has a name, so that a program can match it and hand it on.
 fn ground(error: Error) -> Option<String> {
@@ -99,4 +101,60 @@ async fn a_cluster_that_is_not_formed_names_the_missing_voters() {
     assert!(client.members().await.expect("it answers").members.len() == 2);
     assert!(client.not_formed().is_empty(), "it has answered");
     client.close().await;
+}
+
+/// A log function, and the lines that it has been given.
+fn recorder() -> (impl Fn(&str) + Send + Sync, mpsc::Receiver<String>) {
+    let (sender, lines) = mpsc::channel();
+    (move |line: &str| drop(sender.send(line.to_owned())), lines)
+}
+
+#[tokio::test]
+async fn the_log_function_is_read_replaced_and_removed_at_any_time() {
+    let broker = EmbeddedBroker::start().await.expect("a broker");
+    let dir = TempDir::new().expect("a directory");
+    let ((first, first_lines), (second, second_lines)) = (recorder(), recorder());
+    let node = voter(mqtt(&broker.url()), "gw-1", &dir).log_function(first);
+    let node = node.start().await.expect("it starts");
+    until_status(SOON, &node, |status| status.connected).await;
+    assert!(first_lines.try_iter().count() > 0);
+    node.log("one");
+    node.log_function().expect("the builder's")("two");
+    node.clone().set_log_function(second);
+    broker.shutdown().await;
+    let is_told = || {
+        second_lines
+            .try_iter()
+            .any(|line| line.contains("retrying"))
+    };
+    until(SOON, "a line of the node itself", is_told).await;
+    assert_eq!(first_lines.try_iter().collect::<Vec<_>>(), ["one", "two"]);
+    assert!(node.log_lines(0).iter().any(|line| line.message == "one"));
+
+    node.shutdown().await.expect("it stops");
+    let own = node.clone();
+    node.set_log_function(move |_| drop(own.take_log_function()));
+    assert!(node.log_function().is_some());
+    node.log("the function removes itself");
+    assert!(node.log_function().is_none());
+}
+
+#[tokio::test]
+async fn what_was_set_is_read_back_at_once() {
+    let broker = EmbeddedBroker::start().await.expect("a broker");
+    let dir = TempDir::new().expect("a directory");
+    let (election, heartbeat) = (Duration::from_secs(8), Duration::from_secs(2));
+    let node = voter(mqtt(&broker.url()), "gw-1", &dir)
+        .metric(7.0)
+        .election_timeout(election)
+        .heartbeat_interval(heartbeat);
+    let node = node.start().await.expect("it starts");
+    assert_eq!(node.election_timeout(), election);
+    assert_eq!(node.heartbeat_interval(), heartbeat);
+    assert_eq!(node.metric(), 7.0);
+    node.set_metric(3.0).await.expect("it runs");
+    assert_eq!(node.metric(), 3.0);
+    node.set_metric(f64::NAN).await.expect_err("no number");
+    assert_eq!(node.metric(), 3.0);
+    until_status(SOON, &node, |status| status.metric == 3.0).await;
 }

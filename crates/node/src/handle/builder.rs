@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use replica::{Autopilot, ClusterKey, HandOver, KeyRing, WriteAccess};
 
+use crate::brokers::common_name;
 use crate::brokers::connection::Mqtt;
 use crate::handle::node::RaftNode;
 use crate::log::LogFunction;
@@ -308,6 +309,23 @@ impl NodeBuilder {
         self
     }
 
+    /// Keeps all topics where node-raft-over-mqtt 1.2.1 has them: below `<name>/raft`, for the common name of the
+    /// client's certificate, which is empty if it has none. This sets [`prefix`](Self::prefix),
+    /// [`cluster`](Self::cluster) and [`legacy`](Self::legacy).
+    ///
+    /// It also takes names that `prefix` refuses, such as the empty one or a URL. A [`crate::Client`] cannot reach
+    /// such a cluster.
+    pub fn common_name(mut self, name: &str) -> NodeBuilder {
+        let map = common_name::prefix_map(name);
+        for options in &mut self.mqtt.brokers {
+            options.prefix_map.clone_from(&map);
+        }
+        let prefix = map.as_ref().map_or(name, |map| map.local.as_str());
+        self.prefix(prefix)
+            .cluster(common_name::CLUSTER)
+            .legacy(prefix)
+    }
+
     /// Shows the cluster in Home Assistant, as one device with leader, members and health, by MQTT
     /// discovery below this prefix, there `homeassistant` by default: docs/homeassistant.md. Off by
     /// default; to be given to all voters. [`crate::remove_from_home_assistant`] removes it.
@@ -350,7 +368,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Called with every line that the node logs, beside `tracing`.
+    /// Called with every line that the node logs, beside `tracing`. [`RaftNode::set_log_function`] replaces it later.
     pub fn log_function(mut self, log: impl Fn(&str) + Send + Sync + 'static) -> NodeBuilder {
         self.log_function = Some(Arc::new(log));
         self

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,9 +12,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::{Error, Result};
 use crate::handle::presence::PresenceManager;
-use crate::handle::shared::Shared;
+use crate::handle::shared::{Shared, lock};
 use crate::handle::status::Status;
 use crate::log::history::LogLine;
+use crate::log::{Log, LogFunction};
 use crate::metrics::Metrics;
 use crate::state::command::Command;
 use crate::state::kv::{Asks, Kv};
@@ -46,8 +47,17 @@ use crate::timeout::Timeout;
 pub struct RaftNode {
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
+    configured: Arc<Configured>,
     stopped: watch::Receiver<Option<Outcome>>,
     request_timeout: Timeout,
+}
+
+/// What the owner of a node has set, and can read back at once.
+pub(crate) struct Configured {
+    pub(crate) log: Log,
+    pub(crate) metric: Mutex<Metric>,
+    pub(crate) election_timeout: Duration,
+    pub(crate) heartbeat_interval: Duration,
 }
 
 impl fmt::Debug for RaftNode {
@@ -68,12 +78,14 @@ impl RaftNode {
     pub(crate) fn new(
         commands: mpsc::Sender<Command>,
         shared: Arc<Shared>,
+        configured: Configured,
         stopped: watch::Receiver<Option<Outcome>>,
         request_timeout: Timeout,
     ) -> RaftNode {
         RaftNode {
             commands,
             shared,
+            configured: Arc::new(configured),
             stopped,
             request_timeout,
         }
@@ -132,7 +144,7 @@ impl RaftNode {
 
     /// The node's metric: lower is better. 0 if none was set, which is worse than any that was.
     pub fn metric(&self) -> f64 {
-        self.shared.status.borrow().metric
+        lock(&self.configured.metric).value()
     }
 
     /// Changes the metric; the other nodes learn of it without an election.
@@ -140,7 +152,24 @@ impl RaftNode {
     /// # Errors
     /// When it is NaN or infinite, or the node has stopped.
     pub async fn set_metric(&self, metric: f64) -> Result<()> {
-        self.send(Command::SetMetric(Metric::new(metric)?)).await
+        let metric = Metric::new(metric)?;
+        let place = self.commands.reserve().await.map_err(|_| Error::Closed)?;
+        // Sent under the lock, so that of two callers the same one is last here and in the node.
+        let mut configured = lock(&self.configured.metric);
+        *configured = metric;
+        place.send(Command::SetMetric(metric));
+        Ok(())
+    }
+
+    /// The election timeout that the node started with: [`crate::NodeBuilder::election_timeout`]. One that was not
+    /// set is a minimum, and the node waits longer on a slow link.
+    pub fn election_timeout(&self) -> Duration {
+        self.configured.election_timeout
+    }
+
+    /// The heartbeat interval that the node started with: [`crate::NodeBuilder::heartbeat_interval`].
+    pub fn heartbeat_interval(&self) -> Duration {
+        self.configured.heartbeat_interval
     }
 
     /// Changes the cluster keys while the node runs: the first seals, all are accepted. No frame is
@@ -201,6 +230,30 @@ impl RaftNode {
     /// [`opens_sessions`](crate::NodeBuilder::opens_sessions) this waits until that is found out.
     pub async fn allows_sessions(&self) -> bool {
         self.shared.allows_sessions().await
+    }
+
+    /// Adds a line of the program to the node's log, at the level `info`. The log function has it when this returns.
+    pub fn log(&self, message: impl AsRef<str>) {
+        self.configured.log.info(message.as_ref());
+    }
+
+    /// The function that is called with every line of the node's log, if there is one.
+    pub fn log_function(&self) -> Option<LogFunction> {
+        self.configured.log.hook.get()
+    }
+
+    /// Replaces the log function, for all clones of this handle. To get the first lines too, use
+    /// [`crate::NodeBuilder::log_function`].
+    ///
+    /// The node's task calls it, so it must neither block nor panic. If it owns a clone of this handle, the node runs
+    /// until [`RaftNode::shutdown`].
+    pub fn set_log_function(&self, log: impl Fn(&str) + Send + Sync + 'static) {
+        self.configured.log.hook.replace(Some(Arc::new(log)));
+    }
+
+    /// Removes the log function and returns it. Lines still go to `tracing`.
+    pub fn take_log_function(&self) -> Option<LogFunction> {
+        self.configured.log.hook.replace(None)
     }
 
     /// The newest lines of the node's log after line `number`, 256 at most.

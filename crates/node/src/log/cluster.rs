@@ -570,9 +570,9 @@ mod tests {
         let written = Arc::clone(&lines);
         let log = Log {
             node: "a".into(),
-            hook: Some(Arc::new(move |line: &str| {
+            hook: crate::log::Hook::new(Some(Arc::new(move |line: &str| {
                 written.lock().expect("no panic").push(line.to_owned());
-            })),
+            }))),
             history: Arc::default(),
         };
         (

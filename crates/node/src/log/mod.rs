@@ -9,7 +9,7 @@ mod pair;
 mod repeats;
 mod tolerance;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use raft::Rejection;
@@ -19,13 +19,35 @@ use crate::log::history::{History, LogLine};
 
 pub(crate) use cluster::{Claim, ClusterLog, Seen};
 
-/// A hook for every line that the node logs, as node-raft-over-mqtt's `logFunction`.
-pub(crate) type LogFunction = Arc<dyn Fn(&str) + Send + Sync>;
+/// A function that is called with every line that a node logs: [`crate::RaftNode::set_log_function`].
+pub type LogFunction = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// The log function of a node. It is neither called nor dropped under the lock, so it may replace itself.
+#[derive(Default)]
+pub(crate) struct Hook(Mutex<Option<LogFunction>>);
+
+impl Hook {
+    pub(crate) fn new(function: Option<LogFunction>) -> Arc<Hook> {
+        Arc::new(Hook(Mutex::new(function)))
+    }
+
+    pub(crate) fn get(&self) -> Option<LogFunction> {
+        self.lock().clone()
+    }
+
+    pub(crate) fn replace(&self, function: Option<LogFunction>) -> Option<LogFunction> {
+        std::mem::replace(&mut self.lock(), function)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<LogFunction>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Log {
     pub(crate) node: Arc<str>,
-    pub(crate) hook: Option<LogFunction>,
+    pub(crate) hook: Arc<Hook>,
     pub(crate) history: Arc<History>,
 }
 
@@ -109,7 +131,7 @@ impl Log {
             peer: peer.map(str::to_owned),
             reason: reason.map(str::to_owned),
         });
-        if let Some(hook) = &self.hook {
+        if let Some(hook) = self.hook.get() {
             hook(message);
         }
     }

@@ -23,13 +23,13 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::files::archive::{is_unused_data_dir, unreadable};
 use crate::handle::builder::NodeBuilder;
-use crate::handle::node::RaftNode;
+use crate::handle::node::{Configured, RaftNode};
 use crate::handle::shared::{Changed, Shared};
 use crate::integrations::Integrations;
 use crate::integrations::mqtt_api::MqttApi;
 use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::integrations::withdraw::HOME_ASSISTANT;
-use crate::log::{ClusterLog, Log};
+use crate::log::{ClusterLog, Hook, Log};
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
 use crate::runtime::timing::Timing;
@@ -250,13 +250,13 @@ impl NodeBuilder {
     }
 
     /// Leaves the node to its task.
-    fn spawn(self, begun: Begun) -> RaftNode {
+    fn spawn(mut self, begun: Begun) -> RaftNode {
         let (commands, command_queue) = mpsc::channel(COMMANDS);
         let (outcome, stopped) = watch::channel(None);
         let shared = Shared::new();
         let log = Log {
             node: begun.checked.names.id.as_str().into(),
-            hook: self.log_function.clone(),
+            hook: Hook::new(self.log_function.take()),
             history: Arc::clone(&shared.history),
         };
         if let Some(chosen) = begun.checked.timing.chosen() {
@@ -270,7 +270,13 @@ impl NodeBuilder {
             shared: Arc::clone(&shared),
             log: log.clone(),
         };
-        let node = RaftNode::new(commands, shared, stopped, self.request_timeout);
+        let configured = Configured {
+            log: log.clone(),
+            metric: Mutex::new(begun.checked.metric),
+            election_timeout: begun.checked.timing.raft.election_timeout,
+            heartbeat_interval: begun.checked.timing.raft.heartbeat_interval,
+        };
+        let node = RaftNode::new(commands, shared, configured, stopped, self.request_timeout);
         tokio::spawn(async move {
             let shared = Arc::clone(&handles.shared);
             let result = self.live(begun, handles).await;

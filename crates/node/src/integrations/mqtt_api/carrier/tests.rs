@@ -37,7 +37,7 @@ fn own_session(options: &mqtt::Options) -> Arc<OwnSession> {
     let (publisher, _) = mqtt::connect(options.clone(), setup).expect("valid options");
     let log = Log {
         node: "gw-1".into(),
-        hook: None,
+        hook: Arc::default(),
         history: Arc::default(),
     };
     Arc::new(OwnSession::new(&publisher, "raft/plant-a", false, log))
