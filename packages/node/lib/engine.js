@@ -95,7 +95,7 @@ function inWords(message) {
 /** The process lives while a node does, or while a call waits. Once it is to end, only while an answer is due. */
 function keepAlive() {
   const waits = ({ background, isEndless }) => !background && !(isEnding && isEndless);
-  const isNeeded = (!isEnding && [...living].some((node) => node.keepsAlive)) || [...waiting.values()].some(waits);
+  const isNeeded = (!isEnding && [...living].some((node) => node.keepsAlive)) || some(waiting.values(), waits);
   if (!beating && (isNeeded || living.size > 0)) beating = setInterval(() => native().beat(), interval);
   if (!beating) return;
   if (isNeeded) beating.ref();
@@ -104,6 +104,15 @@ function keepAlive() {
     clearInterval(beating);
     beating = undefined;
   }
+}
+
+/**
+ * As `Array.prototype.some`, without a copy: each request asks this of all that wait.
+ * @type {<T>(values: Iterable<T>, holds: (value: T) => boolean) => boolean}
+ */
+function some(values, holds) {
+  for (const value of values) if (holds(value)) return true;
+  return false;
 }
 
 /** Notes a node or a client that runs. */
