@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::data::Sum;
 use crate::failure::Failure;
+use crate::session::SessionEvent;
 
 /// The result of a request: an answer or a failure.
 #[derive(Clone, Debug, Serialize)]
@@ -74,10 +75,7 @@ pub enum Answer {
         members: Vec<MemberInfo>,
     },
     Event(Event),
-    Message {
-        topic: String,
-        message: Data,
-    },
+    SessionEvents(Vec<SessionEvent>),
 }
 
 /// A key as it stands.

@@ -62,6 +62,16 @@ impl Engine {
     pub fn ask(&self, request: Request) -> u64 {
         let number = self.inner.last.fetch_add(1, Ordering::Relaxed) + 1;
         let inner = Arc::clone(&self.inner);
+        // Tasks do not start in the order in which they were spawned, so a call gets none.
+        if let Operation::Call { call } = &request.operation
+            && let Ok(session) = inner.handles.session(request.on)
+        {
+            lock(&inner.asked).insert(number, None);
+            session.call(call.clone(), move |done| {
+                inner.answer(number, done.map(|()| (Answer::Nothing, None)));
+            });
+            return number;
+        }
         let is_ending = matches!(request.operation, Operation::Stop | Operation::Release);
         // Held until it is noted: the task takes the note away before it answers.
         let mut asked = lock(&self.inner.asked);

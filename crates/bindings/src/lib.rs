@@ -12,6 +12,7 @@
 
 mod abandoned;
 mod answer;
+mod caller;
 mod candidate;
 mod claim;
 mod closing;
@@ -40,6 +41,7 @@ pub use failure::{Failure, Spelling};
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
 pub use request::Request;
+pub use session::SessionEvent;
 
 /// A new cluster key, as it stands in a key file.
 ///

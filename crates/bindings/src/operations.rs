@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::Qos;
 use raft_over_mqtt::{
     Client, Contender, Data, Excess, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, Value,
     Write, WriteAccess, Written,
@@ -257,32 +256,9 @@ pub(crate) async fn carry_out(
                 options, client_id,
             )?)));
         }
-        Operation::Subscribe { topic, qos: level } => {
-            handles.session(on)?.subscribe(topic, qos(level)).await?;
-            Answer::Nothing
-        }
-        Operation::Unsubscribe { topic } => {
-            handles.session(on)?.unsubscribe(&topic);
-            Answer::Nothing
-        }
-        Operation::Publish {
-            topic,
-            message,
-            qos: level,
-            retain,
-        } => {
-            let session = handles.session(on)?;
-            session
-                .publish(&topic, message.0, qos(level), retain)
-                .await?;
-            Answer::Nothing
-        }
-        Operation::Message => {
-            let message = handles.session(on)?.messages.lock().await.recv().await;
-            let (topic, message) = message.ok_or_else(|| Failure::closed("the session"))?;
-            let message = Data(message);
-            Answer::Message { topic, message }
-        }
+        // The engine itself passes calls to a session that is there.
+        Operation::Call { .. } => return Err(Failure::closed("the session")),
+        Operation::Message => Answer::SessionEvents(handles.session(on)?.next_events().await?),
     };
     Ok((answer, None))
 }
@@ -362,14 +338,6 @@ fn granted(granted: raft_over_mqtt::Granted) -> Answer {
     Answer::Lease {
         lease: granted.lease().0,
         ttl: granted.grant.ttl_ms,
-    }
-}
-
-/// QoS 2 is not spoken; 1 comes next to it.
-fn qos(level: u8) -> Qos {
-    match level {
-        0 => Qos::AtMostOnce,
-        _ => Qos::AtLeastOnce,
     }
 }
 

@@ -116,6 +116,8 @@ macro_rules! derive_options {
             witness: Option<bool>,
             /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::refound`].
             refound: Option<bool>,
+            /// For the same programs: [`NodeBuilder::common_name`].
+            common_name: Option<String>,
             requests: Option<SwitchOr<Vec<String>>>,
             /// How long the program may hang before its node gives up the lead; false: for ever.
             pub(crate) stall_timeout: Option<SwitchOr<Millis>>,
@@ -263,6 +265,9 @@ impl Options {
             Some(SwitchOr::Set(prefixes)) => {
                 node = node.requests(WriteAccess::below(prefixes.clone()))
             }
+        }
+        if let Some(name) = &self.common_name {
+            node = node.common_name(name);
         }
         if self.refound == Some(true) {
             node = node.refound();

@@ -1,96 +1,268 @@
-//! The order in which a program's messages go to the broker, across sessions.
+//! The order in which a program's calls go to the broker, across sessions.
 //!
-//! A message that had no answer when its session ended is sent again. Whatever was published after it is sent after it
-//! again too: else an older value could replace a newer one.
+//! Calls wait in one queue, and only its head is looked at, so each costs the same however many wait. Messages without
+//! an answer return to the head when their session ends: else an older value could replace a newer one. The MQTT client
+//! sends messages and subscriptions independently, so a call of another kind waits until those before it are through.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::VecDeque;
 
-use mqtt::SessionEpoch;
-use tokio::sync::Notify;
+use mqtt::{Delivery, Event, PublishError, Publisher, Qos, SessionEpoch};
+use raft_over_mqtt::Data;
+use serde::Deserialize;
 
-use crate::lock;
+use crate::caller::Caller;
+use crate::failure::Failure;
+use crate::subscriptions::{Ask, Subscriptions};
 
-/// Messages that are not done yet, by the order in which they were published.
-#[derive(Default)]
-pub(crate) struct Outbox {
-    /// The session in which each was last sent.
-    messages: Mutex<BTreeMap<u64, Option<SessionEpoch>>>,
-    changed: Notify,
+/// How often a message is sent again because the connection broke before the broker answered. Some brokers close the
+/// connection of a client that may not publish there.
+const MAX_HANG_UPS: u32 = 3;
+
+/// What a program asks of its broker.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Call {
+    kind: Kind,
+    topic: String,
+    payload: Option<Data>,
+    #[serde(default)]
+    qos: u8,
+    #[serde(default)]
+    retain: bool,
 }
 
-/// A message's place among the others, until it is dropped.
-pub(crate) struct Place<'a> {
-    outbox: &'a Outbox,
-    number: u64,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Kind {
+    Publish,
+    Subscribe,
+    Unsubscribe,
+}
+
+impl Call {
+    /// QoS 2 is not spoken; 1 comes next to it.
+    fn qos(&self) -> Qos {
+        match self.qos {
+            0 => Qos::AtMostOnce,
+            _ => Qos::AtLeastOnce,
+        }
+    }
+}
+
+/// A call that is not done yet.
+struct Pending {
+    call: Call,
+    caller: Caller,
+    /// How many sessions ended while it was the oldest message without an answer.
+    hang_ups: u32,
+}
+
+pub(crate) struct Outbox {
+    publisher: Publisher,
+    /// The session, by the events that were handled so far.
+    epoch: Option<SessionEpoch>,
+    waiting: VecDeque<Pending>,
+    /// QoS 1 messages of this session that wait for their answers, oldest first.
+    sent: VecDeque<(Pending, Delivery)>,
+    subscriptions: Subscriptions,
+    unsubscribing: Vec<Caller>,
+    /// The kind of the calls that were passed on last.
+    last_kind: Kind,
+    /// Nothing more is passed on until the MQTT client has flushed what it holds.
+    is_flushing: bool,
 }
 
 impl Outbox {
-    pub(crate) fn len(&self) -> usize {
-        lock(&self.messages).len()
+    pub(crate) fn new(publisher: Publisher) -> Outbox {
+        Outbox {
+            publisher,
+            epoch: None,
+            waiting: VecDeque::new(),
+            sent: VecDeque::new(),
+            subscriptions: Subscriptions::default(),
+            unsubscribing: Vec::new(),
+            last_kind: Kind::Subscribe,
+            is_flushing: false,
+        }
     }
 
-    pub(crate) fn enter(&self) -> Place<'_> {
-        let mut messages = lock(&self.messages);
-        let number = messages.last_key_value().map_or(0, |(last, _)| last + 1);
-        messages.insert(number, None);
-        Place {
-            outbox: self,
-            number,
+    pub(crate) fn push(&mut self, call: Call, caller: Caller) {
+        self.waiting.push_back(Pending {
+            call,
+            caller,
+            hang_ups: 0,
+        });
+    }
+
+    pub(crate) fn on_event(&mut self, event: &Event) {
+        let ask = match event {
+            Event::Connected { epoch } => {
+                self.epoch = Some(*epoch);
+                // The answer to a message that has waited must find its subscription.
+                self.last_kind = Kind::Subscribe;
+                self.subscriptions.on_connected()
+            }
+            Event::Disconnected { epoch: Some(_), .. } => return self.on_disconnected(),
+            Event::Subscribed { filter } => self.subscriptions.on_answer(filter, &Ok(())),
+            Event::SubscribeRefused { filter, detail } => self
+                .subscriptions
+                .on_answer(filter, &Err(Failure::refused(detail))),
+            _ => return,
+        };
+        self.ask(ask);
+    }
+
+    /// Waits for an answer to a message or for a flush, and handles it. Safe to cancel.
+    pub(crate) async fn progress(&mut self) {
+        let awaits_flush = self.is_flushing || !self.unsubscribing.is_empty();
+        let is_up = self.is_up();
+        let oldest = self.sent.front_mut().filter(|_| is_up);
+        tokio::select! {
+            Some(answer) = async { Some(oldest?.1.wait().await) } => self.on_answer(answer),
+            () = self.publisher.flushed(), if awaits_flush => self.on_flushed(),
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Passes on all calls whose turn has come.
+    pub(crate) fn advance(&mut self) {
+        while let Some(kind) = self.waiting.front().map(|next| next.call.kind)
+            && self.take_turn(kind)
+            && let Some(next) = self.waiting.pop_front()
+        {
+            match kind {
+                Kind::Publish => self.publish(next),
+                Kind::Subscribe => self.subscribe(next),
+                Kind::Unsubscribe => self.unsubscribe(next),
+            }
+        }
+    }
+
+    fn take_turn(&mut self, kind: Kind) -> bool {
+        if self.epoch.is_none() {
+            return kind != Kind::Publish;
+        }
+        // A message that may have ended a session goes alone, which shows whether it did.
+        let is_on_trial = self.sent.back().is_some_and(|(last, _)| last.hang_ups > 0);
+        if self.is_flushing || is_on_trial || !self.is_up() {
+            return false;
+        }
+        if kind != self.last_kind {
+            self.is_flushing = !self.publisher.is_flushed();
+            if self.is_flushing || !self.subscriptions.is_settled() {
+                return false;
+            }
+            self.on_flushed();
+            self.last_kind = kind;
+        }
+        true
+    }
+
+    /// False also while the event of the session's end is still to come.
+    fn is_up(&self) -> bool {
+        self.epoch.is_some() && self.epoch == self.publisher.epoch()
+    }
+
+    fn publish(&mut self, next: Pending) {
+        let (publisher, call) = (&self.publisher, &next.call);
+        let payload = call.payload.clone().map(|data| data.0).unwrap_or_default();
+        let (topic, qos, retain) = (call.topic.as_str(), call.qos(), call.retain);
+        let sent = match qos {
+            Qos::AtMostOnce => publisher
+                .publish(topic, payload, qos, retain)
+                .map(|()| None),
+            Qos::AtLeastOnce => publisher
+                .publish_acknowledged(topic, payload, retain)
+                .map(Some),
+        };
+        match sent {
+            Ok(Some(delivery)) => self.sent.push_back((next, delivery)),
+            Ok(None) => next.caller.tell(Ok(())),
+            Err(PublishError::Full) => {
+                self.is_flushing = true;
+                self.waiting.push_front(next);
+            }
+            Err(PublishError::Disconnected) => {
+                self.epoch = None;
+                self.waiting.push_front(next);
+            }
+            Err(error) => next.caller.tell(Err(failure(error))),
+        }
+    }
+
+    fn subscribe(&mut self, Pending { call, caller, .. }: Pending) {
+        let qos = call.qos();
+        let ask = self.subscriptions.add(call.topic, qos, caller);
+        self.ask(ask);
+    }
+
+    fn unsubscribe(&mut self, Pending { call, caller, .. }: Pending) {
+        let ask = self.subscriptions.remove(&call.topic);
+        self.publisher.unsubscribe([call.topic.as_str()]);
+        self.ask(ask);
+        match self.epoch {
+            Some(_) => self.unsubscribing.push(caller),
+            None => caller.tell(Ok(())),
+        }
+    }
+
+    fn ask(&self, filters: Ask) {
+        if !filters.is_empty() {
+            // `Subscriptions::add` has checked the filters and their number.
+            let _ = self.publisher.subscribe(filters);
+        }
+    }
+
+    fn on_answer(&mut self, answer: Result<(), PublishError>) {
+        let is_cut_off = answer == Err(PublishError::Unanswered) && !self.is_up();
+        if !is_cut_off && let Some((oldest, _)) = self.sent.pop_front() {
+            oldest.caller.tell(answer.map_err(failure));
+        }
+    }
+
+    fn on_flushed(&mut self) {
+        self.is_flushing = false;
+        for caller in self.unsubscribing.drain(..) {
+            caller.tell(Ok(()));
+        }
+    }
+
+    fn on_disconnected(&mut self) {
+        self.epoch = None;
+        let filters = self.subscriptions.on_disconnected();
+        self.publisher
+            .unsubscribe(filters.iter().map(String::as_str));
+        self.on_flushed();
+        self.take_back_unanswered();
+    }
+
+    /// Puts the oldest message without an answer, and all that followed it, back at the head of the queue.
+    fn take_back_unanswered(&mut self) {
+        while let Some(answer) = self.sent.front_mut().and_then(|(_, sent)| sent.answer())
+            && answer != Err(PublishError::Unanswered)
+        {
+            self.on_answer(answer);
+        }
+        if let Some((oldest, _)) = self.sent.front_mut() {
+            oldest.hang_ups += 1;
+        }
+        for (unanswered, _) in self.sent.drain(..).rev() {
+            match unanswered.hang_ups > MAX_HANG_UPS {
+                true => unanswered
+                    .caller
+                    .tell(Err(failure(PublishError::Unanswered))),
+                false => self.waiting.push_front(unanswered),
+            }
         }
     }
 }
 
-impl Place<'_> {
-    /// Sends the message in this session, if all that were published before it were sent there.
-    pub(crate) fn send<T>(
-        &self,
-        epoch: SessionEpoch,
-        send: impl FnOnce() -> Option<T>,
-    ) -> Option<T> {
-        let mut messages = lock(&self.outbox.messages);
-        let mut before = messages.range(..self.number);
-        if before.any(|(_, sent)| *sent != Some(epoch)) {
-            return None;
-        }
-        let sent = send()?;
-        messages.insert(self.number, Some(epoch));
-        drop(messages);
-        self.outbox.changed.notify_waiters();
-        Some(sent)
-    }
-
-    /// Waits until another message was sent or is done.
-    pub(crate) async fn others(&self) {
-        self.outbox.changed.notified().await;
-    }
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        lock(&self.outbox.messages).remove(&self.number);
-        self.outbox.changed.notify_waiters();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_sent_again_comes_before_what_followed_it() {
-        let outbox = Outbox::default();
-        let (first, second) = (outbox.enter(), outbox.enter());
-        let send =
-            |place: &Place<'_>, epoch| place.send(SessionEpoch(epoch), || Some(())).is_some();
-        assert!(!send(&second, 1), "the first was not sent yet");
-        assert!(send(&first, 1) && send(&second, 1));
-        assert!(
-            !send(&second, 2),
-            "the first has no answer, and another session began"
-        );
-        assert!(send(&first, 2) && send(&second, 2));
-        drop(first);
-        assert!(send(&second, 3));
+fn failure(error: PublishError) -> Failure {
+    match error {
+        PublishError::Refused { detail } => Failure::refused(&detail),
+        PublishError::Unanswered => Failure::new(
+            "UNKNOWN",
+            format!("{error}, and may or may not have it: check its access list and its limits"),
+        ),
+        error => Failure::option(&error.to_string()),
     }
 }

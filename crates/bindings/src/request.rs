@@ -6,6 +6,7 @@ use serde::Deserialize;
 use crate::candidate::CandidateOptions;
 use crate::data::{Millis, Range};
 use crate::options::Options;
+use crate::outbox::Call;
 
 /// A request.
 #[derive(Clone, Debug, Deserialize)]
@@ -137,19 +138,10 @@ pub(crate) enum Operation {
         #[serde(deserialize_with = "Options::read")]
         options: Box<Options>,
     },
-    Subscribe {
-        topic: String,
-        qos: u8,
+    /// Calls reach the broker in the order in which they were asked.
+    Call {
+        call: Call,
     },
-    Unsubscribe {
-        topic: String,
-    },
-    Publish {
-        topic: String,
-        message: Data,
-        qos: u8,
-        retain: bool,
-    },
-    /// The next message of a session.
+    /// The next messages and other events of a session, at least one.
     Message,
 }

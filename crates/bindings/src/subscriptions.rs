@@ -4,87 +4,103 @@
 //! that had no answer when its session ended. Connections also break by themselves. Here a filter is asked for
 //! again in the next session, alone, which shows whose fault it was.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use mqtt::Qos;
-use tokio::sync::oneshot;
+use mqtt::{MAX_SUBSCRIPTIONS, Qos};
+
+use crate::caller::{Caller, Done};
+use crate::failure::Failure;
 
 /// After so many sessions that ended while a filter was asked for alone, it counts as refused, unless the
 /// broker has granted it before.
 const MAX_HANG_UPS: u32 = 3;
 
-pub(crate) type Granted = Result<(), String>;
-
 /// What is to be asked of the broker now.
-type Ask = Vec<(String, Qos)>;
+pub(crate) type Ask = Vec<(String, Qos)>;
 
 #[derive(Default)]
 pub(crate) struct Subscriptions {
     filters: BTreeMap<String, Filter>,
     /// Those without an answer when a session ended. They are asked for one after the other.
-    suspects: VecDeque<String>,
+    suspects: BTreeSet<String>,
+    /// Those asked for in this session whose answer is still to come.
+    asked: BTreeSet<String>,
     is_connected: bool,
 }
 
 struct Filter {
     qos: Qos,
-    /// Asked for in this session; the answer is still to come.
-    is_asked: bool,
     was_granted: bool,
     hang_ups: u32,
-    callers: Vec<oneshot::Sender<Granted>>,
+    callers: Vec<Caller>,
 }
 
 impl Subscriptions {
     /// Adds a filter; its caller is told of the broker's answer.
-    pub(crate) fn add(&mut self, filter: String, qos: Qos) -> (Ask, oneshot::Receiver<Granted>) {
-        let (caller, granted) = oneshot::channel();
+    pub(crate) fn add(&mut self, filter: String, qos: Qos, caller: Caller) -> Ask {
+        if let Err(failure) = self.check(&filter) {
+            caller.tell(Err(failure));
+            return Vec::new();
+        }
         let known = self.filters.entry(filter.clone()).or_insert(Filter {
             qos,
-            is_asked: false,
             was_granted: false,
             hang_ups: 0,
             callers: Vec::new(),
         });
         known.qos = qos;
         known.callers.push(caller);
-        let is_suspect = self.suspects.contains(&filter);
-        if !self.is_connected || is_suspect {
-            return (Vec::new(), granted);
+        if !self.is_connected || self.suspects.contains(&filter) {
+            return Vec::new();
         }
-        known.is_asked = true;
-        (vec![(filter, qos)], granted)
+        self.asked.insert(filter.clone());
+        vec![(filter, qos)]
+    }
+
+    fn check(&self, filter: &str) -> Done {
+        if !mqtt::is_topic_filter(filter) {
+            return Err(Failure::option(&format!("{filter:?} is no topic filter")));
+        }
+        if self.filters.len() >= MAX_SUBSCRIPTIONS && !self.filters.contains_key(filter) {
+            return Err(Failure::option(&format!(
+                "a client has at most {MAX_SUBSCRIPTIONS} subscriptions: use `+` or `#` to cover several topics"
+            )));
+        }
+        Ok(())
     }
 
     pub(crate) fn remove(&mut self, filter: &str) -> Ask {
-        self.filters.remove(filter);
-        self.suspects.retain(|suspect| suspect != filter);
-        self.ask_next()
+        if let Some(mut known) = self.filters.remove(filter) {
+            // Nothing has failed for a program that unsubscribes before the broker is there.
+            known.tell(&Ok(()));
+        }
+        self.settle(filter)
+    }
+
+    /// Whether every filter has its answer.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.asked.is_empty() && self.suspects.is_empty()
     }
 
     /// The broker has answered.
-    pub(crate) fn on_answer(&mut self, filter: &str, granted: &Granted) -> Ask {
+    pub(crate) fn on_answer(&mut self, filter: &str, granted: &Done) -> Ask {
         if let Some(known) = self.filters.get_mut(filter) {
-            known.is_asked = false;
             known.was_granted |= granted.is_ok();
             known.hang_ups = 0;
             known.tell(granted);
         }
-        self.suspects.retain(|suspect| suspect != filter);
-        self.ask_next()
+        self.settle(filter)
     }
 
     /// All filters but suspects, which follow once the others were answered.
     pub(crate) fn on_connected(&mut self) -> Ask {
         self.is_connected = true;
-        let suspects = &self.suspects;
-        let filters = self.filters.iter_mut();
-        let trusted = filters.filter(|(filter, _)| !suspects.contains(filter));
-        let ask = trusted.map(|(filter, known)| {
-            known.is_asked = true;
-            (filter.clone(), known.qos)
-        });
-        let mut ask: Ask = ask.collect();
+        let filters = self.filters.iter();
+        let trusted = filters.filter(|(filter, _)| !self.suspects.contains(*filter));
+        let mut ask: Ask = trusted
+            .map(|(filter, known)| (filter.clone(), known.qos))
+            .collect();
+        self.asked = ask.iter().map(|(filter, _)| filter.clone()).collect();
         ask.extend(self.ask_next());
         ask
     }
@@ -92,19 +108,14 @@ impl Subscriptions {
     /// The session has ended. Returns the filters that the MQTT client is to forget: they are asked for here.
     pub(crate) fn on_disconnected(&mut self) -> Vec<String> {
         self.is_connected = false;
-        let asked = self.filters.iter().filter(|(_, known)| known.is_asked);
-        let asked: Vec<String> = asked.map(|(filter, _)| filter.clone()).collect();
-        if let [alone] = asked.as_slice() {
-            self.on_hang_up(alone);
-        }
-        for filter in asked {
-            let Some(known) = self.filters.get_mut(&filter) else {
-                continue;
-            };
-            known.is_asked = false;
-            if !self.suspects.contains(&filter) {
-                self.suspects.push_back(filter);
-            }
+        let alone = self
+            .asked
+            .first()
+            .filter(|_| self.asked.len() == 1)
+            .cloned();
+        self.suspects.append(&mut self.asked);
+        if let Some(alone) = alone {
+            self.on_hang_up(&alone);
         }
         self.filters.keys().cloned().collect()
     }
@@ -117,41 +128,54 @@ impl Subscriptions {
         if known.hang_ups < MAX_HANG_UPS || known.was_granted {
             return;
         }
-        known.tell(&Err(
-            "the broker closes the connection instead of answering".to_owned(),
-        ));
+        known.tell(&Err(Failure::refused(
+            "the broker closes the connection instead of answering",
+        )));
         self.filters.remove(filter);
-        self.suspects.retain(|suspect| suspect != filter);
+        self.suspects.remove(filter);
+    }
+
+    fn settle(&mut self, filter: &str) -> Ask {
+        self.asked.remove(filter);
+        self.suspects.remove(filter);
+        self.ask_next()
     }
 
     /// The next suspect, once nothing else waits for an answer.
     fn ask_next(&mut self) -> Ask {
-        let waits = self.filters.values().any(|known| known.is_asked);
-        let next = self.suspects.front();
-        let next = next.filter(|_| self.is_connected && !waits);
-        let known = next.and_then(|next| Some((next, self.filters.get_mut(next)?)));
-        let ask = known.map(|(filter, known)| {
-            known.is_asked = true;
-            (filter.clone(), known.qos)
-        });
-        ask.into_iter().collect()
+        let next = self.suspects.first();
+        let next = next.filter(|_| self.is_connected && self.asked.is_empty());
+        let Some((filter, known)) = next.and_then(|next| self.filters.get_key_value(next)) else {
+            return Vec::new();
+        };
+        self.asked.insert(filter.clone());
+        vec![(filter.clone(), known.qos)]
     }
 }
 
 impl Filter {
-    fn tell(&mut self, granted: &Granted) {
+    fn tell(&mut self, granted: &Done) {
         for caller in self.callers.drain(..) {
-            // The caller may have given up.
-            let _ = caller.send(granted.clone());
+            caller.tell(granted.clone());
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
 
-    const QOS: Qos = Qos::AtLeastOnce;
+    /// Adds a filter. The channel tells whether it was granted.
+    fn add(subscriptions: &mut Subscriptions, filter: &str) -> (Ask, mpsc::Receiver<bool>) {
+        let (tell, granted) = mpsc::channel();
+        let caller = Caller::new(move |done| {
+            let _ = tell.send(done.is_ok());
+        });
+        let ask = subscriptions.add(filter.to_owned(), Qos::AtLeastOnce, caller);
+        (ask, granted)
+    }
 
     fn names(ask: Ask) -> Vec<String> {
         ask.into_iter().map(|(filter, _)| filter).collect()
@@ -183,7 +207,7 @@ mod tests {
     #[test]
     fn a_filter_without_an_answer_is_asked_for_again() {
         let mut subscriptions = Subscriptions::default();
-        let (ask, mut granted) = subscriptions.add("a".to_owned(), QOS);
+        let (ask, granted) = add(&mut subscriptions, "a");
         assert!(ask.is_empty(), "there is no session yet");
         for _ in 0..MAX_HANG_UPS - 1 {
             assert_eq!(names(subscriptions.on_connected()), ["a"]);
@@ -191,7 +215,7 @@ mod tests {
         }
         assert_eq!(names(subscriptions.on_connected()), ["a"]);
         subscriptions.on_answer("a", &Ok(()));
-        assert_eq!(granted.try_recv(), Ok(Ok(())));
+        assert_eq!(granted.try_recv(), Ok(true));
         // What was granted once is asked for again however often the connection breaks.
         for _ in 0..2 * MAX_HANG_UPS {
             subscriptions.on_disconnected();
@@ -204,15 +228,15 @@ mod tests {
         let mut subscriptions = Subscriptions::default();
         let mut callers = Vec::new();
         for filter in ["a", "forbidden", "z"] {
-            callers.push(subscriptions.add(filter.to_owned(), QOS).1);
+            callers.push(add(&mut subscriptions, filter).1);
         }
         let ask = subscriptions.on_connected();
         let mut granted = run(&mut subscriptions, ask);
         granted.sort();
         assert_eq!(granted, ["a", "z"]);
         let told: Vec<bool> = callers
-            .iter_mut()
-            .map(|caller| caller.try_recv().expect("an answer").is_ok())
+            .iter()
+            .map(|caller| caller.try_recv().expect("an answer"))
             .collect();
         assert_eq!(told, [true, false, true]);
     }
@@ -221,7 +245,7 @@ mod tests {
     fn a_filter_that_was_given_up_is_not_asked_for() {
         let mut subscriptions = Subscriptions::default();
         for filter in ["a", "b"] {
-            drop(subscriptions.add(filter.to_owned(), QOS));
+            drop(add(&mut subscriptions, filter));
         }
         subscriptions.on_connected();
         subscriptions.on_disconnected();

@@ -22,10 +22,22 @@ const SOON = 200;
 /** Failures that no other attempt mends. */
 const LASTING = new Set(['OPTION', 'NATIVE']);
 
-/** What the cluster's topics are below, beside those of 1.2.1, so that the same access list lets both in. */
-const CLUSTER = 'raft';
-
 const sha256 = (text) => createHash('sha256').update(text).digest('hex');
+
+/**
+ * Text, a number, or an object that has a text of its own, such as a Buffer or a UUID.
+ * @param {unknown} id
+ */
+function isId(id) {
+  const hasText = typeof id === 'object' && id?.toString && id.toString !== Object.prototype.toString;
+  return (hasText || ['string', 'number', 'bigint'].includes(typeof id)) && String(id) !== '';
+}
+
+/**
+ * Infinite metrics stand for the best and the worst.
+ * @param {number} metric
+ */
+const finite = (metric) => Math.min(Math.max(metric, -Number.MAX_VALUE), Number.MAX_VALUE);
 
 /** The id as a node may have it. Others are marked, so that no two become one. */
 function nodeName(id) {
@@ -36,6 +48,8 @@ function nodeName(id) {
 
 /** The nodes that are there. */
 class NodePresenceManager {
+  static PRESENCE = 'raft/presence';
+
   #node;
 
   constructor(node) {
@@ -49,6 +63,9 @@ class NodePresenceManager {
   getActiveNodesCount() {
     return this.#node.nodes().length;
   }
+
+  /** A node is announced for as long as it runs, so nothing is left to do. */
+  startPresencePublishing() {}
 
   /** A node that vanishes counts for three of these, in milliseconds. */
   get presenceInterval() {
@@ -65,6 +82,7 @@ class ClassicNode extends RaftNode {
 
   #client;
   #id;
+  #presenceManager = new NodePresenceManager(this);
   #given = {};
   #logFunction;
   #isToRestart = false;
@@ -90,13 +108,13 @@ class ClassicNode extends RaftNode {
 
   constructor(client, id) {
     super({});
+    if (ClassicNode.#instance) throw wrong('this process has a node already: RaftNode.initialize returns it');
     if (!(client instanceof MQTTClient)) throw wrong('the first argument must be an MQTTClient');
-    if (!['string', 'number', 'bigint'].includes(typeof id) || id === '') {
+    if (!isId(id)) {
       throw wrong('a node needs an id of its own: text or a number');
     }
     this.#client = client;
     this.#id = String(id);
-    this.presenceManager = new NodePresenceManager(this);
     this.on('log', (line) => this.log(line));
     this.on('change', ({ leader }) => {
       if (leader !== null) this.#reported = undefined;
@@ -115,22 +133,20 @@ class ClassicNode extends RaftNode {
     const options = {
       ...this.#client.options,
       id: nodeName(this.#id),
-      prefix: commonName,
-      cluster: CLUSTER,
+      commonName,
       // As in 1.2.1, the nodes that are left get a leader, whatever became of the others and of their disks.
       refound: true,
       // As in 1.2.1, the best metric leads within seconds, however often it changes.
       handOver: { hold: 3_500, tenure: 0 },
       // Of two nodes, either goes on at once, and with the keys.
       tiebreaker: 'broker',
-      legacy: commonName,
       dataDir: this.#chooseDataDir(),
       // The broker lets in clients with a certificate, and every client that it lets in may take part, as ever. Without
       // TLS a key that is the same wherever the common name is keeps no secret, but nodes take it.
       ...(this.#client.isTls
         ? { trustBroker: true }
         : { clusterKey: `mqraft-key-1:${sha256(`node-raft-over-mqtt 2 ${commonName}`)}` }),
-      metric: this.metric,
+      metric: finite(this.metric),
     };
     // The old ratio, where only one is given.
     const election = electionTimeout ?? heartbeatInterval * 4;
@@ -243,6 +259,10 @@ class ClassicNode extends RaftNode {
     }
   }
 
+  get presenceManager() {
+    return this.#presenceManager;
+  }
+
   get electionTimeout() {
     return this._get('electionTimeout');
   }
@@ -266,9 +286,8 @@ class ClassicNode extends RaftNode {
 
   set metric(metric) {
     if (typeof metric !== 'number' || Number.isNaN(metric)) throw wrong('metric must be a number');
-    // Infinite ones stand for the best and the worst.
-    this.#given.metric = Math.min(Math.max(metric, -Number.MAX_VALUE), Number.MAX_VALUE);
-    if (this.#isStarted) this.setMetric(this.#given.metric).catch(() => {});
+    this.#given.metric = metric;
+    if (this.#isStarted) this.setMetric(finite(metric)).catch(() => {});
   }
 
   /** The leader's metric; null while there is none. */

@@ -348,6 +348,8 @@ export interface NodeEvents {
 
 /** A node of a cluster: it votes, holds the state and may lead. */
 export class RaftNode extends State<NodeEvents> {
+  static readonly TOPICS: { ELECTION: string; HEARTBEAT: string; VOTE: string };
+  static readonly STATES: { FOLLOWER: string; CANDIDATE: string; LEADER: string };
   constructor(options: NodeOptions);
   static start(options: NodeOptions): Promise<RaftNode>;
   /** The node of a program that was written for node-raft-over-mqtt 1.2.1; one for each process. */
@@ -396,7 +398,7 @@ export interface CertificateManager {
   readonly MQTTClient: MQTTClient;
   readonly commonName: string;
   /** Each is the name of a PEM file, or its content. */
-  loadCertificates(ca: Data, certificate: Data, key: Data): CertificateManager;
+  loadCertificates(ca: Data | URL, certificate: Data | URL, key: Data | URL): CertificateManager;
   getCertificates(): { ca: Buffer; cert: Buffer; key: Buffer };
 }
 
@@ -409,22 +411,70 @@ interface MessageOptions {
   nosuffix?: boolean;
 }
 
+/** `null` and `undefined` are an empty message. */
+type Payload = string | ArrayBufferView | ArrayBuffer | null | undefined;
+
+/** A message as MQTT.js shows it. */
+export interface PublishPacket {
+  cmd: 'publish';
+  topic: string;
+  payload: Buffer;
+  qos: 0 | 1;
+  retain: boolean;
+  dup: boolean;
+  length: number;
+  messageId?: number;
+}
+
+export interface MQTTSessionEvents {
+  connect: [packet: { cmd: 'connack'; sessionPresent: boolean; returnCode: number }];
+  message: [topic: string, message: Buffer, packet: PublishPacket];
+  offline: [];
+  close: [];
+  reconnect: [];
+  error: [error: RaftError];
+  end: [];
+}
+
+/** The session of a program's own messages, with these members of MQTT.js. It takes topics as they are. */
+export interface MQTTSession extends EventEmitter<MQTTSessionEvents> {
+  readonly connected: boolean;
+  readonly disconnecting: boolean;
+  publish(topic: string, message: Payload, options?: MessageOptions, callback?: Done): this;
+  subscribe(
+    topic: string | string[] | Record<string, { qos?: 0 | 1 | 2 }>,
+    options?: MessageOptions,
+    callback?: (error: Error | null, granted?: { topic: string; qos: number }[]) => void,
+  ): this;
+  unsubscribe(topic: string | string[], options?: MessageOptions, callback?: Done): this;
+  /** Without `force` it first waits for all calls before it. The node goes on. */
+  end(force?: boolean, callback?: () => void): this;
+  end(callback: () => void): this;
+}
+
 export class MQTTClient {
+  static readonly NOSUFFIX: 'nosuffix';
   static readonly Protocol: { readonly WS: 'ws'; readonly WSS: 'wss'; readonly MQTT: 'mqtt'; readonly MQTTS: 'mqtts' };
   host: string;
   port: number;
   hostProtocol: 'ws' | 'wss' | 'mqtt' | 'mqtts';
   protocol: 'ws' | 'wss' | 'mqtt' | 'mqtts';
   readonly certificateManager: CertificateManager;
+  /** Null before `connect()`. */
+  readonly client: MQTTSession | null;
   connect(): this;
   subscribe(
     topic: string | string[] | Record<string, { qos?: 0 | 1 | 2 }>,
     options?: MessageOptions,
     callback?: (error: Error | null, granted?: { topic: string; qos: number }[], topic?: string | string[]) => void,
   ): this;
-  unsubscribe(topic: string | string[], options?: MessageOptions, callback?: Done): this;
-  publish(topic: string, message: Data, options?: MessageOptions, callback?: Done): this;
-  onMessage(callback: (topic: string, message: Buffer) => void): this;
+  unsubscribe(
+    topic: string | string[],
+    options?: MessageOptions,
+    callback?: (error: Error | null, topic: string | string[]) => void,
+  ): this;
+  publish(topic: string, message: Payload, options?: MessageOptions, callback?: Done): this;
+  onMessage(callback: (topic: string, message: Buffer, packet: PublishPacket) => void): this;
 }
 
 /** A node with the interface of 1.2.1 and all that {@link RaftNode} has. */
@@ -439,5 +489,6 @@ export interface ClassicNode extends RaftNode {
     readonly raftNode: ClassicNode;
     presenceInterval: number;
     getActiveNodesCount(): number;
+    startPresencePublishing(): void;
   };
 }

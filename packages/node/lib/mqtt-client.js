@@ -4,23 +4,29 @@
 const { X509Certificate, createPrivateKey } = require('node:crypto');
 const fs = require('node:fs');
 const path = require('node:path');
+const { fileURLToPath } = require('node:url');
 const { isPem } = require('./arguments.js');
-const { ask, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
+const { MQTTSession, optionsAndCallback, subscriptionsOf } = require('./mqtt-session.js');
 
 const Protocol = Object.freeze({ WS: 'ws', WSS: 'wss', MQTT: 'mqtt', MQTTS: 'mqtts' });
 
 /** The certificates by which the broker knows its clients. */
 class CertificateManager {
+  #client;
   #files;
   #certificates;
   #commonName = '';
 
   constructor(client) {
-    this.MQTTClient = client;
+    this.#client = client;
   }
 
-  /** The common name of the client's certificate: all topics begin with it. */
+  get MQTTClient() {
+    return this.#client;
+  }
+
+  /** The first common name of the client's certificate, or empty: all topics begin with it and a slash. */
   get commonName() {
     return this.#commonName;
   }
@@ -40,7 +46,7 @@ class CertificateManager {
     if (!client.checkPrivateKey(secret)) {
       throw fileError(`${key.name} is the key of another certificate than ${certificate.name}`);
     }
-    this.#commonName = client.toLegacyObject().subject?.CN ?? '';
+    this.#commonName = [client.toLegacyObject().subject?.CN ?? ''].flat()[0];
     this.#files = files;
     this.#certificates = certificates;
     return this;
@@ -56,6 +62,8 @@ const fileError = (message, cause) => Object.assign(new RaftError({ code: 'FILE'
 
 /** A file or PEM content: what it holds, what a node is told, and what messages call it. */
 function load(given, what) {
+  if (given instanceof URL && given.protocol === 'file:') return load(fileURLToPath(given), what);
+  if (Buffer.isBuffer(given) && fs.existsSync(given)) return load(String(given), what);
   if (isPem(given)) {
     const content = Buffer.from(given);
     return { content, option: String(content), name: `the content given as the ${what}` };
@@ -87,16 +95,22 @@ function parse(reading, file, what) {
 /** A client of an MQTT broker, as 1.2.1 has it: topics are below the common name of its certificate. */
 class MQTTClient {
   static Protocol = Protocol;
+  static NOSUFFIX = 'nosuffix';
 
   #host = 'your-mqtt-broker-host';
   #port = 8883;
   #protocol = Protocol.MQTTS;
+  #certificateManager = new CertificateManager(this);
   #isConnected = false;
-  #session;
-  #listeners = [];
+  #session = new MQTTSession(() => this.#sessionOptions());
 
-  constructor() {
-    this.certificateManager = new CertificateManager(this);
+  get certificateManager() {
+    return this.#certificateManager;
+  }
+
+  /** The session of the program's own messages; null before `connect()`. */
+  get client() {
+    return this.#isConnected ? this.#session : null;
   }
 
   get host() {
@@ -154,50 +168,37 @@ class MQTTClient {
     // Wrong settings are told here, as they were.
     void this.options;
     this.#isConnected = true;
+    if (this.#session.disconnecting) this.#session = new MQTTSession(() => this.#sessionOptions());
     return this;
   }
 
   /** Calls back with `(error, granted, topic)`. */
   subscribe(topic, options, callback) {
-    const [given, done] = typeof options === 'function' ? [{}, options] : [options ?? {}, callback];
-    const wanted =
-      typeof topic === 'object' && !Array.isArray(topic)
-        ? Object.entries(topic).map(([name, { qos = 0 } = {}]) => [name, qos])
-        : [topic].flat().map((name) => [name, given.qos ?? 0]);
-    const topics = wanted.map(([name, qos]) => ({ topic: this.#full(name, given), qos }));
-    const subscribing = this.#open().then((on) =>
-      Promise.all(topics.map((one) => ask({ op: 'subscribe', on, ...one }))),
-    );
-    const names = topics.map((one) => one.topic);
-    answer(subscribing, done, topics, names.length === 1 ? names[0] : names);
+    const [given, done] = optionsAndCallback(options, callback);
+    const wanted = subscriptionsOf(topic, given).map(({ topic, qos }) => [this.#full(topic, given), { qos }]);
+    const names = wanted.map(([name]) => name);
+    const full = names.length === 1 ? names[0] : names;
+    this.#session.subscribe(Object.fromEntries(wanted), done && ((error, granted) => done(error, granted, full)));
     return this;
   }
 
+  /** Calls back with `(error, topic)`. */
   unsubscribe(topic, options, callback) {
-    const [given, done] = typeof options === 'function' ? [{}, options] : [options ?? {}, callback];
-    const topics = [topic].flat().map((name) => this.#full(name, given));
-    const ending = this.#open().then((on) =>
-      Promise.all(topics.map((name) => ask({ op: 'unsubscribe', on, topic: name }))),
-    );
-    answer(ending, done);
+    const [given, done] = optionsAndCallback(options, callback);
+    const full = Array.isArray(topic) ? topic.map((name) => this.#full(name, given)) : this.#full(topic, given);
+    this.#session.unsubscribe(full, done && ((error) => done(error, full)));
     return this;
   }
 
   publish(topic, message, options, callback) {
-    const [given, done] = typeof options === 'function' ? [{}, options] : [options ?? {}, callback];
-    const { qos = 0, retain = false } = given;
-    const request = { op: 'publish', topic: this.#full(topic, given), message, qos, retain };
-    answer(
-      this.#open().then((on) => ask({ ...request, on })),
-      done,
-    );
+    const [given, done] = optionsAndCallback(options, callback);
+    this.#session.publish(this.#full(topic, given), message, given, done);
     return this;
   }
 
-  /** Calls `callback(topic, message)` for each message. */
+  /** Calls `callback(topic, message, packet)` for each message. */
   onMessage(callback) {
-    this.#listeners.push(callback);
-    this.#open().catch((error) => console.error('MQTT error:', error));
+    this.#session.on('message', callback);
     return this;
   }
 
@@ -205,35 +206,10 @@ class MQTTClient {
     return nosuffix ? topic : `${this.certificateManager.commonName}/${topic}`;
   }
 
-  async #open() {
+  #sessionOptions() {
     if (!this.#isConnected) throw wrong('call connect() first');
-    this.#session ??= ask({ op: 'session', options: this.options }).then(
-      ({ handle }) => {
-        this.#listen(handle);
-        return handle;
-      },
-      (error) => {
-        // The next call tries again: a file may be there by then.
-        this.#session = undefined;
-        throw error;
-      },
-    );
-    return this.#session;
+    return this.options;
   }
-
-  async #listen(on) {
-    for (;;) {
-      const { topic, message } = await ask({ op: 'message', on });
-      for (const listener of this.#listeners) tell(listener, topic, message);
-    }
-  }
-}
-
-function answer(promise, callback, ...results) {
-  promise.then(
-    () => callback && tell(callback, null, ...results),
-    (error) => (callback ? tell(callback, error) : console.error('MQTT error:', error)),
-  );
 }
 
 module.exports = { MQTTClient };

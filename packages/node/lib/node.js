@@ -8,11 +8,16 @@ const {
   optionsOf,
 } = require('./arguments.js');
 const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
-const { RaftError } = require('./errors.js');
+const { RaftError, wrong } = require('./errors.js');
+const { MQTTClient } = require('./mqtt-client.js');
 const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
 
 /** A node of a cluster: it votes, holds the state and may lead. */
 class RaftNode extends State {
+  /** The topics of 1.2.1, below the common name, and its names of the roles. */
+  static TOPICS = { ELECTION: 'raft/election', HEARTBEAT: 'raft/heartbeat', VOTE: 'raft/vote' };
+  static STATES = { FOLLOWER: 'follower', CANDIDATE: 'candidate', LEADER: 'leader' };
+
   #options;
   /** A promise of the start, once it was asked for. */
   #starting;
@@ -23,8 +28,13 @@ class RaftNode extends State {
   /** A promise of the end, once it was asked for. */
   #stopping;
 
-  constructor(options) {
+  constructor(options, id) {
     super();
+    if (options instanceof MQTTClient) {
+      if (new.target !== RaftNode) throw wrong('a node with an MQTTClient cannot be subclassed: keep it in a field');
+      // biome-ignore lint/correctness/noConstructorReturn: 1.2.1 has this form, and its node is of another class.
+      return new (require('./classic.js').ClassicNode)(options, id);
+    }
     this.#options = optionsOf(options);
     this.keepsAlive = true;
   }

@@ -187,12 +187,26 @@ async function members() {
   assert.deepEqual(heard.sort(), ['Plant 7/door: open', 'Plant 7/lamp: on']);
   await until(() => uncaught.length === 2);
   assert.deepEqual(uncaught.sort(), ['on Plant 7/door', 'on Plant 7/lamp']);
-  assert.deepEqual(await call('unsubscribe', 'door'), [null]);
+  assert.deepEqual(await call('unsubscribe', 'door'), [null, 'Plant 7/door']);
 
   // The node.
   const node = RaftNode.initialize(client, 'host:4711');
   assert.equal(RaftNode.initialize(client, 'another'), node);
+  assert.throws(() => new RaftNode(client, 'another'), { code: 'OPTION', message: /already/ });
   const { presenceManager } = node;
+  for (const [owner, member] of [
+    [node, 'presenceManager'],
+    [node, 'leaderMetric'],
+    [client, 'certificateManager'],
+    [client, 'client'],
+    [client.certificateManager, 'MQTTClient'],
+  ]) {
+    assert.equal(Reflect.set(owner, member, null), false, member);
+  }
+  assert.deepEqual(
+    [RaftNode.TOPICS.VOTE, RaftNode.STATES.LEADER, MQTTClient.NOSUFFIX],
+    ['raft/vote', 'leader', 'nosuffix'],
+  );
   assert.deepEqual(
     [node.electionTimeout, node.heartbeatInterval, node.metric, presenceManager.presenceInterval, node.leaderMetric],
     [8_000, 2_000, 1e6, 3_000, null],
@@ -218,6 +232,8 @@ async function members() {
 
   // Setters take effect while it runs.
   assert.equal(node.leaderMetric, 1e6);
+  node.metric = Infinity;
+  assert.equal(node.metric, Infinity);
   node.metric = 5;
   await until(() => node.leaderMetric === 5);
   const tokens = [];

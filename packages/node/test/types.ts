@@ -53,6 +53,8 @@ export function classic(): void {
   client.protocol = MQTTClient.Protocol.MQTTS;
   client.certificateManager.loadCertificates('authority.pem', 'certificate.pem', 'key.pem');
   client.connect().subscribe('door', { qos: 1 }, (error, granted) => error ?? granted?.[0]?.topic);
+  client.publish('door', null, { retain: true }).onMessage((_topic, _message, packet) => packet.retain);
+  client.client?.on('offline', () => client.client?.end(true));
   const node = RaftNode.initialize(client, 'node-1');
   node.logFunction = console.log;
   node.metric = node.leaderMetric ?? node.presenceManager.getActiveNodesCount();
