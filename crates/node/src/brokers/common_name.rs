@@ -10,7 +10,7 @@ use replica::{Legacy, Name, Topics};
 /// The level after the common name.
 pub(crate) const CLUSTER: &str = "raft";
 
-/// Frames are bound to their topics, so this is part of the protocol.
+/// The prefix that the node uses. Its sessions replace it in every topic.
 const PLACEHOLDER: &str = "(common name)";
 
 /// `None` for a name that is a valid prefix, and for one that no topic can hold, which the node's start refuses.
