@@ -41,7 +41,7 @@ for archive in "$release"/mqraft-*.tar.gz; do
 done
 
 dpkg-deb --extract "$release"/mqraft_*_arm64.deb "$scratch/arm64"
-timeout 120 packages/release/emulate.sh "$root-arm64" "$scratch/arm64/usr/bin/mqraft" demo --kill-leader-after 5s --exit
+timeout 120 packages/release/emulate.sh "$root-arm64" "$scratch/arm64/usr/bin/mqraft" demo --no-service --kill-leader-after 5s --exit
 echo "ok: the aarch64 program runs the demo with Debian 11's C library"
 
 timeout 900 unshare --mount --net packages/release/machines.sh "$root" "$release" "$scratch"

@@ -259,6 +259,7 @@ impl Node {
             role,
             term,
             leader,
+            metric,
             is_leader,
             ..
         } = &self.status;
@@ -272,7 +273,9 @@ impl Node {
             return None;
         }
         match (role.as_deref(), leader) {
-            (Some("leader"), _) => Some(format!("{name} became leader, term {term}")),
+            (Some("leader"), _) => Some(format!(
+                "{name} became leader, term {term}, metric {metric}"
+            )),
             (Some(_), Some(leader)) => Some(format!("{name} is following {leader}, term {term}")),
             // The steps of an election take milliseconds.
             (_, None) | (None, _) => None,

@@ -32,17 +32,22 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
+    /// Removes the picture, so that lines can be printed in its place.
+    pub(crate) fn erase(&mut self) {
+        let above = std::mem::take(&mut self.drawn).lines().count();
+        if above > 0 {
+            let _ = write!(io::stdout(), "\x1b[{above}A\r\x1b[J");
+        }
+    }
+
     /// Replaces the picture.
     pub(crate) fn draw(&mut self, picture: String) {
         if picture == self.drawn {
             return;
         }
-        let above = self.drawn.lines().count();
+        self.erase();
         self.drawn = picture;
         let mut stdout = io::stdout().lock();
-        if above > 0 {
-            let _ = write!(stdout, "\x1b[{above}A");
-        }
         // Without automatic wrapping a line of the picture is a line of the terminal.
         let _ = writeln!(
             stdout,

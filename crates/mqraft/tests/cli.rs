@@ -756,74 +756,7 @@ fn a_wiped_voter_is_not_shown_as_a_voter() {
     assert!(shown().contains(advice), "{}", shown());
 }
 
-// The demo and the small commands.
-
-/// The demo without a terminal: it kills its leader, prints both figures, sees the
-/// dead node come back, and leaves nothing behind.
-#[test]
-#[cfg(feature = "demo")]
-fn the_demo_prints_both_figures_and_cleans_up() {
-    let bench = Bench::without_broker();
-    let temp = bench.path("temp");
-    fs::create_dir(&temp).unwrap();
-    let mut command = bench.command("demo --nodes 3 --exit");
-    command.env("TMPDIR", &temp);
-    let shown = Answer::of(command, &bench).expect_exit(0).stdout;
-    for words in [
-        "first commit:",
-        "exclusive leader:",
-        "was killed",
-        "starts again",
-    ] {
-        shown.assert_contains(words);
-    }
-    assert_eq!(
-        fs::read_dir(&temp).unwrap().count(),
-        0,
-        "the data directories are gone"
-    );
-
-    let mut command = bench.command("demo --kill-leader-after 500ms --exit -o json");
-    command.env("TMPDIR", &temp);
-    let shown = Answer::of(command, &bench).expect_exit(0).stdout;
-    let events: Vec<Value> = shown
-        .lines()
-        .map(|l| serde_json::from_str(l).unwrap())
-        .collect();
-    let takeover = events
-        .iter()
-        .find(|event| event["event"] == "takeover")
-        .unwrap();
-    let (first, exclusive) = (
-        &takeover["first_commit_ms"],
-        &takeover["exclusive_leader_ms"],
-    );
-    assert!(first.as_f64().unwrap() > 0.0 && exclusive.as_f64().unwrap() > 0.0);
-}
-
-/// Ctrl-C in the middle of it ends every process; so does the death of the demo itself.
-#[test]
-#[cfg(feature = "demo")]
-fn the_demos_nodes_do_not_outlive_it() {
-    for (signal, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
-        let bench = Bench::without_broker();
-        let temp = bench.path("temp");
-        fs::create_dir(&temp).unwrap();
-        let mut command = bench.command("demo");
-        command.env("TMPDIR", &temp);
-        let mut demo = Process::start(command, &bench);
-        demo.expect_soon(|| demo.stdout().contains("kill -9"));
-        let pids = testkit::children_of(demo.child.id());
-        assert_eq!(pids.len(), 3);
-        demo.signal(signal);
-        assert_eq!(demo.exit_code(), code);
-        let all_gone = || pids.iter().all(|pid| testkit::is_dead(*pid));
-        eventually!(all_gone, "{signal:?}");
-        if code == Some(0) {
-            assert_eq!(fs::read_dir(&temp).unwrap().count(), 0);
-        }
-    }
-}
+// The small commands.
 
 #[test]
 fn help_names_the_exit_codes_and_shells_can_complete() {

@@ -8,6 +8,7 @@ mod boot;
 mod causes;
 mod cli;
 mod dashboard;
+mod demo;
 mod docs;
 mod doctor;
 mod escapes;

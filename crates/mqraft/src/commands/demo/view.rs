@@ -1,19 +1,16 @@
-//! The demo's output: a table redrawn in place on a terminal, lines everywhere else.
+//! The demo's output: a line for each event, and on a terminal a table below them that is redrawn in place.
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::counter::{Count, Counter};
 use crate::exit::Failure;
 use crate::local::Node;
 use crate::output::{self, Format, Lines};
 use crate::screen::{Mode, Screen};
 
-/// How many of the last events stand below the table.
-const SHOWN_EVENTS: usize = 10;
-
-const HEAD: [&str; 8] = [
+const HEAD: [&str; 9] = [
     "node",
     "pid",
     "role",
@@ -22,6 +19,7 @@ const HEAD: [&str; 8] = [
     "commit",
     "applied",
     "is_leader",
+    "service",
 ];
 
 pub(crate) struct View {
@@ -29,9 +27,8 @@ pub(crate) struct View {
     lines: Lines,
     flags: String,
     started: Instant,
-    /// The lines below the table.
-    events: VecDeque<String>,
-    invitation: Vec<String>,
+    /// Whether the demo has played its part, and waits for the user.
+    has_invited: bool,
     screen: Screen,
 }
 
@@ -42,8 +39,7 @@ impl View {
             lines: Lines::default(),
             flags: format!("--broker {broker} --cluster {cluster} --insecure"),
             started: Instant::now(),
-            events: VecDeque::new(),
-            invitation: Vec::new(),
+            has_invited: false,
             screen: Screen::default(),
         };
         view.say(&format!("a broker at {broker}"));
@@ -55,21 +51,48 @@ impl View {
         self.lines.check()
     }
 
+    /// Begins a part of the demo.
+    pub(super) fn heading(&mut self, heading: &str) {
+        self.print(&format!("\n{heading}"));
+    }
+
     /// Tells an event.
     pub(crate) fn say(&mut self, event: &str) {
+        self.tell(event, json!({ "event": event }));
+    }
+
+    pub(super) fn online(&mut self, nodes: &[String]) {
+        let event = json!({ "event": "presence", "online": nodes });
+        self.tell(&format!("online: {}", nodes.join(", ")), event);
+    }
+
+    /// Tells a count. After the invitation it tells only the first of each start, or the invitation would scroll away.
+    pub(super) fn count(&mut self, node: &str, Count { found, value, .. }: Count) {
+        let text = match found > 0 && value == found + 1 {
+            true => format!("{node} finds {found} in its copy of the file, and counts {value}"),
+            false if self.has_invited => return,
+            false => format!("{node} counts {value}"),
+        };
+        self.tell(
+            &text,
+            json!({ "event": "count", "node": node, "count": value }),
+        );
+    }
+
+    fn tell(&mut self, text: &str, mut event: Value) {
         let seconds = self.started.elapsed().as_secs_f64();
-        let line = format!("{seconds:7.3} s  {event}");
+        event["seconds"] = seconds.into();
         match self.mode {
-            Mode::Lines => self.lines.line(&line),
-            Mode::Json => self
-                .lines
-                .line(&json!({ "seconds": seconds, "event": event }).to_string()),
-            Mode::Live => {
-                self.events.push_back(line);
-                if self.events.len() > SHOWN_EVENTS {
-                    self.events.pop_front();
-                }
-            }
+            Mode::Json => self.lines.line(&event.to_string()),
+            Mode::Lines | Mode::Live => self.print(&format!("{seconds:7.3} s  {text}")),
+        }
+    }
+
+    /// Prints text that stays.
+    fn print(&mut self, text: &str) {
+        if self.mode != Mode::Json {
+            self.screen.erase();
+            self.lines.line(text);
         }
     }
 
@@ -96,50 +119,48 @@ impl View {
     }
 
     /// Tells what one can try now.
-    pub(crate) fn invite(&mut self, leader: Option<u32>) {
+    pub(crate) fn invite(&mut self, nodes: &[Node]) {
+        self.has_invited = true;
+        let leader = nodes.iter().find(|node| node.leads()).and_then(Node::pid);
         let pid = leader.map_or("PID".to_owned(), |pid| pid.to_string());
-        let flags = &self.flags;
-        let lines = vec![
-            "From another terminal:".to_owned(),
+        // After `cargo run`, the program is not in PATH.
+        let program = std::env::args_os()
+            .next()
+            .unwrap_or_else(|| "mqraft".into());
+        let (program, flags) = (program.display(), &self.flags);
+        let lines = [
+            "\nFrom another terminal:".to_owned(),
             format!("  kill -9 {pid}"),
-            format!("  mqraft put door open {flags}"),
-            format!("  mqraft leader --watch {flags}"),
+            format!("  {program} put door open {flags}"),
+            format!("  {program} leader --watch {flags}"),
             "Ctrl-C ends the demo.".to_owned(),
         ];
-        match self.mode {
-            Mode::Lines => lines.iter().for_each(|line| self.lines.line(line)),
-            Mode::Live => self.invitation = lines,
-            Mode::Json => {}
-        }
+        self.print(&lines.join("\n"));
     }
 
     /// Shows the table once, where it is not shown all the time.
-    pub(crate) fn snapshot(&mut self, nodes: &[Node]) {
+    pub(super) fn snapshot(&mut self, nodes: &[Node], counter: &Counter) {
         if self.mode == Mode::Lines {
-            self.lines.line(&format!("\n{}\n", table(nodes)));
+            self.print(&format!("\n{}\n", table(nodes, counter)));
         }
     }
 
-    /// Replaces the picture on the terminal.
-    pub(crate) fn draw(&mut self, nodes: &[Node]) {
-        if self.mode != Mode::Live {
-            return;
+    /// Replaces the table on the terminal.
+    pub(super) fn draw(&mut self, nodes: &[Node], counter: &Counter) {
+        if self.mode == Mode::Live {
+            self.screen.draw(format!("\n{}", table(nodes, counter)));
         }
-        let mut picture = table(nodes);
-        for line in [String::new()].iter().chain(&self.events) {
-            picture.push('\n');
-            picture.push_str(line);
-        }
-        for line in &self.invitation {
-            picture.push('\n');
-            picture.push_str(line);
-        }
-        self.screen.draw(picture);
     }
 }
 
-fn table(nodes: &[Node]) -> String {
+fn table(nodes: &[Node], counter: &Counter) -> String {
+    let row = |(machine, node): (usize, &Node)| {
+        let mut row = node.row();
+        row.resize(HEAD.len() - 1, String::new());
+        row.push(counter.state(machine));
+        row
+    };
     let head = HEAD.map(str::to_owned).to_vec();
-    let rows = std::iter::once(head).chain(nodes.iter().map(Node::row));
+    let rows = std::iter::once(head).chain(nodes.iter().enumerate().map(row));
     output::table(&rows.collect::<Vec<_>>())
 }
