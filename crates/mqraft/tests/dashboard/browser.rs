@@ -6,19 +6,23 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use testkit::http::send;
-use testkit::wait_for;
+use testkit::{TempDir, temp_dir, wait_for};
 
 pub(crate) struct Browser {
     driver: Child,
     port: u16,
     session: String,
+    /// Chromium and its driver leave folders in their temporary directory.
+    _temp: TempDir,
 }
 
 impl Browser {
     /// `None`, and why, where it is not installed.
     pub(crate) fn start() -> Option<Browser> {
+        let temp = temp_dir();
         let started = Command::new("chromedriver")
             .arg("--port=0")
+            .env("TMPDIR", temp.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn();
@@ -36,6 +40,7 @@ impl Browser {
             driver,
             port: port.expect("it says where it listens"),
             session: String::new(),
+            _temp: temp,
         };
         // Root has no sandbox, and a container little shared memory.
         let arguments = [

@@ -42,7 +42,7 @@ pub struct Process {
     pub child: Child,
     /// The arguments, for messages.
     pub words: String,
-    /// Holds the files `stdout` and `stderr`.
+    /// Holds the files `stdout` and `stderr`, and is the temporary directory of the process.
     pub out: TempDir,
 }
 
@@ -61,6 +61,10 @@ impl Process {
         let file = |name: &str| File::create(out.path().join(name)).expect("a file for output");
         let words = command.get_args().map(|word| word.to_string_lossy());
         let words = words.collect::<Vec<_>>().join(" ");
+        // A process that is killed cannot remove its temporary files.
+        if command.get_envs().all(|(name, _)| name != "TMPDIR") {
+            command.env("TMPDIR", out.path());
+        }
         command.stdin(Stdio::null());
         command.stdout(file("stdout")).stderr(file("stderr"));
         let child = adjust(&mut command).spawn();
