@@ -139,3 +139,8 @@ fn execute(general: General, command: Command) -> Result<ExitCode, Failure> {
     runtime.shutdown_background();
     done
 }
+
+/// Compiles the Rust example of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+struct Readme;

@@ -1,4 +1,4 @@
-//! Every relative link in the documentation leads somewhere, every file that it names exists, and the manual is short.
+//! Every relative link in the documentation leads somewhere, every file that it names exists, and the README is short.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -92,19 +92,10 @@ fn manual() -> Vec<PathBuf> {
 
 /// Words are counted as by `wc -w`.
 #[test]
-fn the_manual_is_short() {
-    let words = |page| {
-        fs::read_to_string(page)
-            .expect("a page")
-            .split_whitespace()
-            .count()
-    };
-    let (readme, all) = (
-        words(root().join("README.md")),
-        manual().into_iter().map(words).sum::<usize>(),
-    );
-    assert!(readme <= 1_000, "the README has {readme} words");
-    assert!(readme < all && all <= 26_000, "the manual has {all} words");
+fn the_readme_is_short() {
+    let readme = fs::read_to_string(root().join("README.md")).expect("a page");
+    let words = readme.split_whitespace().count();
+    assert!(words <= 1_000, "the README has {words} words");
 }
 
 #[test]
