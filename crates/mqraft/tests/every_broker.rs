@@ -8,7 +8,8 @@ use raft_over_mqtt::Remote;
 use serde_json::Value;
 use testkit::{
     Bench, Mosquitto, Nats, Process, RabbitMq, SlowPath, Text, VOTERS, broker_or_skip, eventually,
-    nats_or_skip, rabbitmq_or_skip, require_mosquitto, runtime, wait_for,
+    mosquitto_clients_or_skip, nats_or_skip, rabbitmq_or_skip, require, require_mosquitto, runtime,
+    wait_for,
 };
 
 const CLIENTS: usize = 4;
@@ -19,6 +20,7 @@ const SMALL_PACKETS: usize = 20_480;
 
 #[test]
 fn on_mosquitto() {
+    require!(mosquitto_clients_or_skip());
     let broker = broker_or_skip!();
     a_day_of_a_cluster("Mosquitto", broker.url());
 }
@@ -26,6 +28,7 @@ fn on_mosquitto() {
 #[test]
 fn on_mosquitto_with_small_packets() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     let limit = format!("max_packet_size {SMALL_PACKETS}");
     let broker = Mosquitto::builder().line(&limit).start();
     a_day_of_a_cluster("Mosquitto, small packets", broker.url());
@@ -33,6 +36,7 @@ fn on_mosquitto_with_small_packets() {
 
 #[test]
 fn on_a_broker_that_hangs_up_at_large_packets() {
+    require!(mosquitto_clients_or_skip());
     let broker = broker_or_skip!();
     let path = SlowPath::hanging_up_above(broker.port(), SMALL_PACKETS);
     a_day_of_a_cluster("hangs up", path.url());
@@ -40,6 +44,7 @@ fn on_a_broker_that_hangs_up_at_large_packets() {
 
 #[test]
 fn on_rabbitmq() {
+    require!(mosquitto_clients_or_skip());
     if rabbitmq_or_skip() {
         let broker = RabbitMq::start();
         a_day_of_a_cluster("RabbitMQ", broker.url());
@@ -48,6 +53,7 @@ fn on_rabbitmq() {
 
 #[test]
 fn on_nats() {
+    require!(mosquitto_clients_or_skip());
     if nats_or_skip() {
         let broker = Nats::start();
         a_day_of_a_cluster("NATS", broker.url());

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::mpsc;
 
-use testkit::{free_port, temp_dir};
+use testkit::{free_port, program_or_skip, require, temp_dir};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Plug {
@@ -70,6 +70,7 @@ fn mock(plug: Plug) -> (String, mpsc::Receiver<bool>) {
 
 #[test]
 fn a_plug_confirms_only_what_it_has_done() {
+    require!(program_or_skip("curl"));
     for name in ["shelly", "tasmota"] {
         for plug in [
             Plug::Works,

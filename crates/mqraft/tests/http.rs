@@ -9,7 +9,10 @@ use std::time::Instant;
 
 use testkit::http::{ask, get, port_of, send};
 use testkit::page::{blocks, comparable};
-use testkit::{Bench, PATIENCE, Process, bench_or_skip, eventually, require_mosquitto};
+use testkit::{
+    Bench, PATIENCE, Process, bench_or_skip, eventually, program_or_skip, require,
+    require_mosquitto,
+};
 
 const DOC: &str = include_str!("../../../docs/mqtt-api.md");
 
@@ -178,9 +181,7 @@ fn other_machines_need_a_token() {
 #[test]
 fn the_page_is_what_happens() {
     require_mosquitto!();
-    if Command::new("curl").arg("--version").output().is_err() {
-        return testkit::skip("curl is not installed");
-    }
+    require!(program_or_skip("curl"));
     let bench = Bench::start();
     let (_open, open) = lone(&bench, "open", "--request-write door/");
     let (_closed, closed) = with_token(&bench, "closed");

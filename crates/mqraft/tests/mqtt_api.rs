@@ -6,23 +6,14 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use testkit::page::{Block, blocks, comparable};
 use testkit::{
-    Bench, Mosquitto, PATIENCE, Process, Text, VOTERS, bench_or_skip, eventually, require,
-    require_mosquitto, wait_for,
+    Bench, Mosquitto, PATIENCE, Process, Text, VOTERS, bench_or_skip, eventually,
+    mosquitto_clients_or_skip, require, require_mosquitto, wait_for,
 };
 
 const DOC: &str = include_str!("../../../docs/mqtt-api.md");
 const README: &str = include_str!("../../../README.md");
 
 const FLAGS: &str = "--requests --request-write door/ --mirror door/";
-
-/// Says why, where the tools are missing; they come in a package of their own.
-fn tools_or_skip() -> bool {
-    let found = Command::new("mosquitto_rr").arg("--help").output().is_ok();
-    if !found {
-        testkit::skip("mosquitto_rr is not installed (mosquitto-clients)");
-    }
-    found
-}
 
 /// Three voters of plant-a, of which gw-1 is the best to lead.
 fn cluster(bench: &Bench, flags: &str) -> Vec<Process> {
@@ -134,7 +125,7 @@ fn check(page: &str, least: usize, bench: &mut Bench) {
 #[test]
 fn the_page_is_what_happens() {
     let mut bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let _nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     check(DOC, 7, &mut bench);
@@ -169,7 +160,7 @@ fn await_answers(bench: &Bench) {
 #[test]
 fn a_request_is_read_however_it_was_saved() {
     let mut bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let lone = bench.lone_node("gw-1");
     let _node = bench.process(&format!("{lone} --cluster plant-a --requests"));
     await_answers(&bench);
@@ -203,7 +194,7 @@ fn a_request_is_read_however_it_was_saved() {
 #[test]
 fn the_next_leader_answers_and_mirrors() {
     let mut bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let mut nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     for key in ["door/1", "door/2", "door/+"] {
@@ -251,7 +242,7 @@ fn await_leader(bench: &Bench) -> String {
 #[test]
 fn a_request_cannot_reach_beyond_its_own_topic() {
     let mut bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let port = bench.broker().port();
     let everything =
         format!("mosquitto_sub -p {port} -v -t 'raft/#' -t elsewhere -T 'raft/plant-a/rpc/#'");
@@ -304,7 +295,7 @@ fn a_request_cannot_reach_beyond_its_own_topic() {
 #[test]
 fn a_flood_is_refused_and_the_cluster_goes_on() {
     let mut bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     let term = answer_to(&bench, r#"{"op":"leader"}"#);
@@ -338,7 +329,7 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
 #[test]
 fn the_acl_of_the_page_is_enough_and_binds_the_name() {
     require_mosquitto!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let acl = DOC
         .split("```acl\n")
         .nth(1)
@@ -385,7 +376,7 @@ fn the_acl_of_the_page_is_enough_and_binds_the_name() {
 #[test]
 fn it_is_off_by_default() {
     let mut bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let node = bench.process(&format!(
         "{} {flags}",
@@ -406,7 +397,7 @@ fn it_is_off_by_default() {
 #[test]
 fn a_key_with_a_lease_is_its_holders() {
     let bench = bench_or_skip!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let lone = bench.lone_node_without_flags("gw-1");
     let _node = bench.process(&format!("{lone} {flags} {FLAGS}"));
@@ -434,7 +425,7 @@ fn a_key_with_a_lease_is_its_holders() {
 #[test]
 fn a_value_too_large_for_the_broker_does_not_hold_up_the_mirror() {
     require_mosquitto!();
-    require!(tools_or_skip());
+    require!(mosquitto_clients_or_skip());
     let broker = Mosquitto::builder().line("max_packet_size 20000").start();
     let mut bench = Bench::of(broker);
     let flags = format!("{} --cluster plant-a", bench.insecure());

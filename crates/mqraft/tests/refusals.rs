@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
-use testkit::{Bench, Mosquitto, SlowPath, broker_or_skip, eventually};
+use testkit::{
+    Bench, Mosquitto, SlowPath, broker_or_skip, eventually, mosquitto_clients_or_skip, require,
+};
 
 /// What the broker retains on this topic of the cluster.
 fn retained(bench: &Bench, topic: &str) -> String {
@@ -19,6 +21,7 @@ fn retained(bench: &Bench, topic: &str) -> String {
 /// As AWS IoT Core is reported to do: by a reason code, or in MQTT 3.1.1 without an answer.
 #[test]
 fn retained_topics_become_right_where_the_broker_takes_one_message_a_second() {
+    require!(mosquitto_clients_or_skip());
     for (code, version) in [(Some(0x97), "5"), (None, "3.1.1")] {
         let bench = Bench::of(broker_or_skip!(Mosquitto::builder().nodelay(true)));
         let path = SlowPath::throttling_retained(bench.mosquitto().port(), code);
@@ -54,6 +57,7 @@ fn retained_topics_become_right_where_the_broker_takes_one_message_a_second() {
 /// The value before it must not go on standing for the key.
 #[test]
 fn a_value_above_the_brokers_limit_costs_its_topic_alone() {
+    require!(mosquitto_clients_or_skip());
     let open = Bench::of(broker_or_skip!(Mosquitto::builder().nodelay(true)));
     let limited = Bench::of(
         Mosquitto::builder()
@@ -74,6 +78,7 @@ fn a_value_above_the_brokers_limit_costs_its_topic_alone() {
 
 #[test]
 fn the_doctor_finds_no_fault_and_leaves_nothing_where_retained_messages_are_throttled() {
+    require!(mosquitto_clients_or_skip());
     let bench = Bench::of(broker_or_skip!(Mosquitto::builder().nodelay(true)));
     let url = SlowPath::throttling_retained(bench.mosquitto().port(), Some(0x97)).url();
     let words =

@@ -5,7 +5,8 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Bench, Mosquitto, SlowPath, bench_or_skip, eventually, require_mosquitto, take_node,
+    Bench, Mosquitto, SlowPath, bench_or_skip, eventually, mosquitto_clients_or_skip, require,
+    require_mosquitto, take_node,
 };
 
 const PUMP: &str = "raft/default/services/pump";
@@ -39,6 +40,7 @@ fn await_state(bench: &Bench, state: &str) {
 
 #[test]
 fn the_topic_and_the_entities_follow_a_service_until_it_is_removed() {
+    require!(mosquitto_clients_or_skip());
     let bench = bench_or_skip!();
     let _node = bench.process(&format!(
         "{} --homeassistant-prefix ha",
@@ -74,6 +76,7 @@ fn the_topic_and_the_entities_follow_a_service_until_it_is_removed() {
 
 #[test]
 fn the_topic_says_unknown_without_a_majority() {
+    require!(mosquitto_clients_or_skip());
     let bench = bench_or_skip!();
     let mut nodes = bench.cluster_with_leader();
     let _site = bench.launch("run --name pump --id site-a -- sleep 600");
@@ -86,6 +89,7 @@ fn the_topic_says_unknown_without_a_majority() {
 
 #[test]
 fn the_last_node_says_unknown_when_it_stops() {
+    require!(mosquitto_clients_or_skip());
     let bench = bench_or_skip!();
     let mut node = bench.lone_leader();
     let _site = bench.launch("run --name pump --id site-a -- sleep 600");

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use testkit::http::port_of;
 use testkit::{
     Answer, Bench, Builder, Mosquitto, Process, SlowPath, Text, VOTERS, broker_or_skip, eventually,
-    require_mosquitto,
+    mosquitto_clients_or_skip, program_or_skip, require, require_mosquitto,
 };
 
 const PASSWORD: &str = "secret";
@@ -82,6 +82,7 @@ fn mirrored(bench: &mut Bench, key: &str) -> String {
 #[test]
 fn a_broker_that_allows_one_session_for_each_user_loses_no_leader() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     // Its own, the second that ended it, and its own again. A node tells that by when they end: if it is kept from
     // running for some milliseconds just then, it takes another round.
     let mut seen = Vec::new();
@@ -147,6 +148,7 @@ fn sessions_that_the_broker_ends_at_once_fill_no_log() {
 #[test]
 fn a_dashboard_ends_no_session_of_its_node() {
     require_mosquitto!();
+    require!(program_or_skip("curl"));
     let mut bench = users_as_client_ids();
     let nodes = cluster(&bench, "--http 127.0.0.1:0");
     put(&bench, "door");
@@ -174,6 +176,7 @@ fn a_dashboard_ends_no_session_of_its_node() {
 #[test]
 fn with_one_session_from_the_start_nothing_is_interrupted() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     let mut bench = users_as_client_ids();
     let nodes = cluster(&bench, "--requests --mirror door --one-session");
     put(&bench, "door");
@@ -190,6 +193,7 @@ fn with_one_session_from_the_start_nothing_is_interrupted() {
 #[test]
 fn a_broker_that_allows_several_sessions_is_not_taken_for_one_that_does_not() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     let mut bench = Bench::of(users().start());
     let nodes = cluster(&bench, "--requests");
     put(&bench, "door");

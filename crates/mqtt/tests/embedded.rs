@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::common::{options, start, start_with, will};
 use mqtt::broker::EmbeddedBroker;
 use mqtt::{Bytes, DisconnectReason, Qos, Version};
-use testkit::require_mosquitto;
+use testkit::{mosquitto_clients_or_skip, require, require_mosquitto};
 
 #[tokio::test]
 async fn messages_and_wills_pass_and_a_new_broker_on_the_port_is_found() {
@@ -139,6 +139,7 @@ async fn a_burst_arrives_whole_and_in_order() {
 #[test]
 fn the_clients_of_mosquitto_are_served() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let broker = runtime.block_on(EmbeddedBroker::start()).unwrap();
     let port = broker.port().to_string();

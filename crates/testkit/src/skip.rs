@@ -1,6 +1,7 @@
 //! Tests that need something that this machine lacks.
 
 use std::io::Write;
+use std::process::Command;
 
 /// With this variable set to 1, no test may skip.
 const REQUIRE_ALL: &str = "MQRAFT_REQUIRE_ALL";
@@ -19,12 +20,54 @@ pub fn skip(why: &str) {
     let Some(list) = std::env::var_os("MQRAFT_SKIPPED") else {
         return;
     };
-    let thread = std::thread::current();
-    let line = format!("{}\t{why}\n", thread.name().unwrap_or("a test"));
+    let line = format!("{}\t{}\n", test_name(), why.replace('\n', " "));
     let list = std::fs::OpenOptions::new().append(true).open(list);
     // One write, which other tests cannot split.
     let written = list.and_then(|mut list| list.write_all(line.as_bytes()));
     written.expect("MQRAFT_SKIPPED names a file that can be written");
+}
+
+/// nextest knows the name in any thread; `cargo test` gives it to the test's first thread.
+fn test_name() -> String {
+    let thread = std::thread::current();
+    std::env::var("NEXTEST_TEST_NAME")
+        .unwrap_or_else(|_| thread.name().unwrap_or("a test").to_owned())
+}
+
+/// True if the shell command `probe` succeeds; else skips the test, which `needs` what is missing.
+fn probe_or_skip(probe: &str, needs: &str) -> bool {
+    let probed = Command::new("/bin/sh").args(["-c", probe]).output();
+    let is_present = probed.is_ok_and(|probed| probed.status.success());
+    if !is_present {
+        skip(&format!("no {needs} in PATH"));
+    }
+    is_present
+}
+
+/// True if the program is in `PATH`; else [`skip`]s and returns false.
+pub fn program_or_skip(name: &str) -> bool {
+    probe_or_skip(&format!("command -v {name}"), name)
+}
+
+/// [`program_or_skip`] for `mosquitto_pub`, `mosquitto_sub` and `mosquitto_rr`, which are packaged apart from the broker.
+pub fn mosquitto_clients_or_skip() -> bool {
+    probe_or_skip(
+        "command -v mosquitto_rr",
+        "mosquitto_rr (mosquitto-clients)",
+    )
+}
+
+/// [`program_or_skip`] for a Python that the package supports, with its whole standard library.
+pub fn python_or_skip() -> bool {
+    let probe =
+        "python3 -c 'import asyncio, mmap, sqlite3, sys; sys.exit(sys.version_info < (3, 10))'";
+    probe_or_skip(probe, "Python 3.10 or later")
+}
+
+/// [`program_or_skip`] for a Node.js that the package supports: 20.3 brought Node-API 9.
+pub fn node_js_or_skip() -> bool {
+    let probe = "node -e 'process.exit(parseInt(process.versions.node) >= 20 && process.versions.napi >= 9 ? 0 : 1)'";
+    probe_or_skip(probe, "Node.js 20.3 or later")
 }
 
 /// Returns from the test unless a check such as [`nats_or_skip`](crate::nats_or_skip) holds.

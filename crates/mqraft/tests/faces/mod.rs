@@ -11,7 +11,7 @@ mod requests;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use testkit::{Bench, Process, http};
+use testkit::{Bench, Process, bench_or_skip, http, mosquitto_clients_or_skip, require};
 
 /// An `error` of JSON, with its HTTP status, its exit code and its code in the packages.
 const ERRORS: [(&str, u16, i32, &str); 3] = [
@@ -124,7 +124,8 @@ fn over_mqtt(bench: &Bench, request: &Value) -> Value {
 
 #[test]
 fn every_face_answers_the_table_alike() {
-    let bench = Bench::start();
+    require!(mosquitto_clients_or_skip());
+    let bench = bench_or_skip!();
     let Some([node_js, python]) = packages::faces(&bench) else {
         return;
     };

@@ -5,20 +5,18 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use testkit::{Bench, skip, todays_program};
+use testkit::{Bench, node_js_or_skip, python_or_skip, skip, todays_program};
 
 use super::Face;
 
 /// Node.js and Python; `None` if their libraries are not built.
 pub(super) fn faces(bench: &Bench) -> Option<[Face<'static>; 2]> {
     let library = |name| todays_program().with_file_name(format!("libraft_over_mqtt_{name}.so"));
-    let is_installed = |program| Command::new(program).arg("--version").output().is_ok();
-    if !library("node").exists()
-        || !library("python").exists()
-        || !is_installed("node")
-        || !is_installed("python3")
-    {
-        skip("needs node, python3 and the packages' libraries, which scripts/test.sh builds");
+    if !node_js_or_skip() || !python_or_skip() {
+        return None;
+    }
+    if !library("node").exists() || !library("python").exists() {
+        skip("needs the packages' libraries, which scripts/test.sh builds");
         return None;
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::Tiebreaker;
-use testkit::{Lan, number_from_env, require_mosquitto, skip};
+use testkit::{Lan, mosquitto_clients_or_skip, number_from_env, require, require_mosquitto, skip};
 
 use lane::{Lane, Outcome};
 
@@ -35,6 +35,7 @@ const BOUND: Duration = Duration::from_secs(4);
 #[test]
 fn a_pair_never_runs_twice_and_works_again() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Lan, Process, Rng, children_of, number_from_env, require_mosquitto, skip};
+use testkit::{
+    Lan, Process, Rng, children_of, mosquitto_clients_or_skip, number_from_env, require,
+    require_mosquitto, skip,
+};
 
 use crate::addresses::Monitor;
 use crate::mosquitto::{self, ADDRESSES};
@@ -104,6 +107,7 @@ fn signal_all(site: &Site, machine: usize, signal: &str) {
 #[test]
 fn an_address_is_never_on_two_machines_and_comes_back() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{Bench, Process, SlowPath, require_mosquitto};
+use testkit::{Bench, Process, SlowPath, python_or_skip, require, require_mosquitto};
 
 /// Prints the notes that it finds, and adds one when it starts and when it is told to end.
 const PROGRAM: &str = r#"cd $MQRAFT_NODE; trap 'echo ended >> notes; exit 0' TERM INT
@@ -146,6 +146,7 @@ fn a_machine_that_cannot_restore_the_files_starts_nothing_and_gives_way() {
 #[test]
 fn writes_through_a_mapping_are_copied_although_they_change_no_time() {
     require_mosquitto!();
+    require!(python_or_skip());
     let (_node, bench) = cluster();
     let program = r#"exec python3 -c '
 import mmap, time
