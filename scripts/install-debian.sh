@@ -10,6 +10,11 @@ for wanted in "$@"; do
 done
 [ ${#missing[@]} -gt 0 ] || exit 0
 
+if [ "$EUID" != 0 ]; then
+  echo "Installing needs root. Leave out --install, or first: sudo apt-get install ${missing[*]}" >&2
+  exit 2
+fi
+
 # apt refuses to run twice at once.
 exec 9>/run/mqraft-install.lock
 flock 9

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # usage: scripts/test.sh [--install] [ARGUMENTS OF cargo nextest run…]
 #
-# Runs all tests, or those that the arguments choose. The last line says which of them could not run here, and why.
-# `--install` also installs nextest and, from Debian's packages (needs root), the programs that the tests start.
+# Runs all tests, or those that the arguments choose. It needs only Rust and a C compiler: tests that lack root or a
+# program are skipped, and named at the end. With MQRAFT_REQUIRE_ALL=1 they fail instead.
+# `--install` first installs the programs that the tests start from Debian's packages, which needs root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,32 +14,43 @@ if [ "${1:-}" = --install ]; then
     nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
     node:nodejs python3:python3 xz:xz-utils &
   installer=$!
-  command -v cargo-nextest >/dev/null || cargo install --locked --debug cargo-nextest
-fi
-if ! command -v cargo-nextest >/dev/null; then
-  echo "The tests run under nextest, which is not installed: cargo install --locked cargo-nextest" >&2
-  exit 2
 fi
 
+# Where nextest is missing, or older than .config/nextest.toml asks for, it is built once, beside the project's build.
+tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tools
+PATH=$tools/bin:$PATH
+if ! cargo-nextest nextest show-config version >/dev/null 2>&1; then
+  echo "The tests run under nextest. Building it in $tools, which takes a few minutes."
+  CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --debug --no-default-features --root "$tools" cargo-nextest@0.9.143
+  hash -r
+fi
+
+# A test that is interrupted cannot remove its files. Brokers that give up root must be able to reach theirs.
+scratch=$(mktemp -d)
+chmod 755 "$scratch"
+trap 'wait; rm -rf "$scratch"' EXIT
 # Tests that need what is not here add a line: their name, a tab, and why.
-MQRAFT_SKIPPED=$(mktemp)
-export MQRAFT_SKIPPED
-trap 'wait; rm -f "$MQRAFT_SKIPPED"' EXIT
+export MQRAFT_SKIPPED=$scratch/skipped
+touch "$MQRAFT_SKIPPED"
 
 # nextest does not build the packages' native libraries, which a test loads.
 cargo build --locked --workspace --lib --examples --tests
 [ -z "$installer" ] || wait "$installer"
 
 result=0
-cargo nextest run --workspace --locked "$@" || result=$?
+TMPDIR=$scratch cargo-nextest nextest run --workspace --locked "$@" || result=$?
 # nextest does not run the examples in the documentation.
 if [ $# = 0 ]; then
   cargo test --workspace --locked --doc --quiet || result=$?
 fi
 if [ -s "$MQRAFT_SKIPPED" ]; then
-  printf '\nTests that could not run here, and why:\n'
-  cut -f 2- "$MQRAFT_SKIPPED" | sort | uniq -c | sort -rn
+  sort -u -t $'\t' -k 2 -k 1,1 -o "$MQRAFT_SKIPPED" "$MQRAFT_SKIPPED"
+  awk -F '\t' '$2 != why { why = $2; print "\nSkipped: " why } { print "  " $1 }' "$MQRAFT_SKIPPED"
+  printf '\nThe tests named above were skipped, although nextest counts them as passed:\n'
+  cut -f 2- "$MQRAFT_SKIPPED" | uniq -c | sort -rn
+  echo "To run them on Debian, as root: scripts/test.sh --install"
 elif [ "$result" = 0 ]; then
   printf '\nNo test lacked anything that it needs.\n'
 fi
+if [ "$result" = 0 ]; then echo "No test failed."; else echo "FAILED: see the summary above."; fi
 exit "$result"
