@@ -21,7 +21,8 @@ tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tools
 PATH=$tools/bin:$PATH
 if ! cargo-nextest nextest show-config version >/dev/null 2>&1; then
   echo "The tests run under nextest. Building it in $tools, which takes a few minutes."
-  CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --debug --no-default-features --root "$tools" cargo-nextest@0.9.143
+  CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --debug --root "$tools" cargo-nextest@0.9.143 \
+    --no-default-features --features default-no-update
   hash -r
 fi
 
