@@ -280,9 +280,13 @@ async fn json(api: &JsonApi, request: &str) -> Result<Answer, Failure> {
 }
 
 fn contend(kv: &Kv, claim: raft_over_mqtt::Claim, ttl: Option<Millis>) -> Contender {
+    let usual = match claim {
+        raft_over_mqtt::Claim::Lock { .. } => LOCK_TTL,
+        raft_over_mqtt::Claim::Election { .. } => kv.election_ttl(),
+    };
     match ttl {
         Some(ttl) => kv.contend(claim, ttl.0),
-        None => kv.contend(claim, LOCK_TTL).or_longer(),
+        None => kv.contend(claim, usual).or_longer(),
     }
 }
 

@@ -6,7 +6,9 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 
 use raft_over_mqtt::input::redact;
-use raft_over_mqtt::{Error, HandOver, KeyFile, KeyRing, Mqtt, NodeBuilder, RaftNode, WriteAccess};
+use raft_over_mqtt::{
+    Error, Failover, HandOver, KeyFile, KeyRing, Mqtt, NodeBuilder, RaftNode, WriteAccess,
+};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
 
@@ -289,8 +291,12 @@ impl Options {
         let keys = self.keys()?;
         let prefix = self.prefix.clone();
         let cluster = self.cluster.clone();
+        let mut mqtt = self.mqtt()?;
+        if let Some(time) = self.failover {
+            mqtt = mqtt.failover(Failover::new(time.0).map_err(Error::from)?);
+        }
         Ok((
-            self.mqtt()?,
+            mqtt,
             prefix.unwrap_or_else(|| raft_over_mqtt::DEFAULT_PREFIX.to_owned()),
             cluster.unwrap_or_else(|| raft_over_mqtt::DEFAULT_CLUSTER.to_owned()),
             keys,

@@ -133,6 +133,7 @@ contender.rs  while_elected       whileElected
 contender.rs  while_elected_as    whileElected
 contender.rs  as_candidate        candidate
 contender.rs  with_renewals       - for `mqraft run --failover`
+contender.rs  election_ttl        - the default of `ttl`
 contender.rs  contend             lock
 contender.rs  next                lock
 contender.rs  or_longer           - the default of `ttl`

@@ -26,6 +26,13 @@ const RARE_PROBE: Duration = Duration::from_millis(200);
 /// The default MQTT keep-alive. No broker notices a silent client much sooner.
 const LEAST_KEEP_ALIVE: Duration = Duration::from_secs(5);
 
+/// How often a claim is renewed within its time to live.
+const LEAST_RENEWALS: u32 = 3;
+const MOST_RENEWALS: u32 = 6;
+
+/// The time that a holder should have to find a new leader and to renew its claim there.
+const RENEWAL: Duration = Duration::from_secs(1);
+
 /// How long a service may be down after its machine vanishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover(Duration);
@@ -44,6 +51,12 @@ pub enum FailoverError {
 }
 
 impl Failover {
+    /// The share of the time in which a leader that has vanished is replaced, in percent.
+    pub const ELECTION_PERCENT: u32 = 30;
+
+    /// The share of the time that a service's claim lasts, in percent. A new leader counts it anew after its election.
+    pub const CLAIM_PERCENT: u32 = 65;
+
     /// Checks the time.
     ///
     /// # Errors
@@ -76,7 +89,24 @@ impl Failover {
     }
 
     fn longest_silence(self) -> Duration {
-        self.0 * 3 / 10 - ELECTION.max(self.0 / 50)
+        self.share(Self::ELECTION_PERCENT) - ELECTION.max(self.0 / 50)
+    }
+
+    fn share(self, percent: u32) -> Duration {
+        self.0 * percent / 100
+    }
+
+    /// The time to live with which a claim passes on within the time, also from a machine that led the cluster.
+    pub fn claim_ttl(self) -> Duration {
+        self.share(Self::CLAIM_PERCENT)
+    }
+
+    /// How often a claim is renewed within `ttl`, so that it outlasts the election of a new leader.
+    pub fn claim_renewals(self, ttl: Duration) -> u32 {
+        let needed = self.share(Self::ELECTION_PERCENT) + RENEWAL;
+        (LEAST_RENEWALS..MOST_RENEWALS)
+            .find(|renewals| ttl - ttl / *renewals >= needed)
+            .unwrap_or(MOST_RENEWALS)
     }
 
     /// The leader's lease. A successor that has waited for it is exclusive within the time.
@@ -132,6 +162,17 @@ mod tests {
                 heartbeat <= timeout / 2 || heartbeat + REPEAT <= timeout,
                 "{time:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_claim_outlasts_an_election_and_ends_within_the_time_after_one() {
+        for (seconds, renewals) in [(1, 6), (2, 6), (5, 5), (10, 3), (900, 3)] {
+            let failover = Failover::new(Duration::from_secs(seconds)).unwrap();
+            let (ttl, election) = (failover.claim_ttl(), failover.election_timeout() + ELECTION);
+            assert_eq!(failover.claim_renewals(ttl), renewals, "{failover:?}");
+            assert!(ttl - ttl / renewals > election, "{failover:?}");
+            assert!(election + ttl < failover.time(), "{failover:?}");
         }
     }
 

@@ -56,6 +56,8 @@ export interface ClusterOptions extends BrokerOptions {
   trustBroker?: boolean;
   /** How long a request waits for its answer. */
   requestTimeout?: number;
+  /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
+  failover?: number;
 }
 
 export interface NodeOptions extends ClusterOptions {
@@ -75,8 +77,6 @@ export interface NodeOptions extends ClusterOptions {
   metric?: number;
   /** What others see of the node beside its name. */
   tags?: Record<string, string>;
-  /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
-  failover?: number;
   /** Lets one of two nodes go on without the other. It trusts one broker process on a third machine. */
   tiebreaker?: 'broker' | 'none';
   /** The same with a shell command, which switches the other machine off and ends with 0 once that is confirmed. */
@@ -239,6 +239,8 @@ export interface LockOptions extends Cancel {
 
 /** With `priority`, `failback` or `permanent` an election is a service, which `mqraft service` lists and moves. */
 export interface ElectionOptions extends Omit<LockOptions, 'permits'> {
+  /** How long it outlives a process that vanishes, in milliseconds; by default 65 % of `failover`, or else 5,000. */
+  ttl?: number;
   /** Of the fit standbys the one with the highest wins; 100 by default. */
   priority?: number;
   /** The service moves to a higher priority once that has been fit for so many milliseconds. By default it stays. */

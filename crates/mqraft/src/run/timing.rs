@@ -15,7 +15,7 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::{Failover, Time};
 
 use crate::exit::Failure;
 
@@ -46,8 +46,8 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 
 /// The shares of `--failover`, in percent. A machine that vanishes may have led the cluster: a new leader is elected,
 /// and then counts the time to live anew.
-const ELECTION_SHARE: u32 = 30;
-const TTL_SHARE: u32 = 65;
+const ELECTION_SHARE: u32 = Failover::ELECTION_PERCENT;
+const TTL_SHARE: u32 = Failover::CLAIM_PERCENT;
 /// For the program and its demotion together.
 const STOPPING_SHARE: u32 = 14;
 /// For the kill margin, and as much for a renewal.

@@ -46,6 +46,7 @@ pub struct Mqtt {
     is_trusted: bool,
     /// The keep-alive was set, and follows no failover time.
     has_keep_alive: bool,
+    pub(crate) failover: Option<Failover>,
 }
 
 impl Mqtt {
@@ -63,6 +64,7 @@ impl Mqtt {
             client_id: None,
             is_trusted: false,
             has_keep_alive: false,
+            failover: None,
         })
     }
 
@@ -72,6 +74,7 @@ impl Mqtt {
         self.client_id = self.client_id.or(others.client_id);
         self.is_trusted &= others.is_trusted;
         self.has_keep_alive |= others.has_keep_alive;
+        self.failover = self.failover.or(others.failover);
         self
     }
 
@@ -80,6 +83,7 @@ impl Mqtt {
         let (client_id, is_trusted) = (self.client_id, self.is_trusted);
         let has_keep_alive = self.has_keep_alive;
         let one = move |options| Mqtt {
+            failover: self.failover,
             brokers: vec![options],
             client_id: client_id.clone(),
             is_trusted,
@@ -212,9 +216,10 @@ impl Mqtt {
         self.each(|options| options.keep_alive = keep_alive)
     }
 
-    /// Lets reconnects follow a failover time, and the keep-alive unless it was set. For a client:
-    /// [`NodeBuilder::failover`](crate::NodeBuilder::failover) does it for a node.
-    pub fn failover(self, failover: Failover) -> Mqtt {
+    /// Lets reconnects and [`Kv::election_ttl`](crate::Kv::election_ttl) follow a failover time, and the keep-alive
+    /// unless it was set. For a client: [`NodeBuilder::failover`](crate::NodeBuilder::failover) does it for a node.
+    pub fn failover(mut self, failover: Failover) -> Mqtt {
+        self.failover = Some(failover);
         let has_keep_alive = self.has_keep_alive;
         self.each(|options| {
             options.backoff_max = options.backoff_max.min(failover.time() / 4);
@@ -284,6 +289,7 @@ impl Mqtt {
     /// Each of them by itself.
     pub(crate) fn each_alone(&self) -> impl Iterator<Item = Mqtt> {
         let alone = |options: &mqtt::Options| Mqtt {
+            failover: self.failover,
             brokers: vec![options.clone()],
             client_id: self.client_id.clone(),
             is_trusted: self.is_trusted,

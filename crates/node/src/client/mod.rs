@@ -62,6 +62,7 @@ pub struct Client {
     timeout: Timeout,
     commit_time: CommitTime,
     gatherings: SharedGatherings,
+    failover: Option<replica::Failover>,
     first_answer: Option<FirstAnswer>,
     spare_ranges: Arc<Semaphore>,
     surveyor: Surveyor,
@@ -95,6 +96,7 @@ impl Client {
         Box::pin(async move {
             let survey = Survey::new(prefix, checked("cluster", cluster)?, ring.clone());
             let surveyor = Surveyor::new(mqtt.clone(), survey);
+            let failover = mqtt.failover;
             let engine = Engine::connect(mqtt, prefix, cluster, ring, timeout).await?;
             let (asks, asked) = mpsc::channel(ASKS);
             let (orders, ordered) = mpsc::unbounded_channel();
@@ -109,6 +111,7 @@ impl Client {
                 timeout,
                 commit_time,
                 gatherings,
+                failover,
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
                 surveyor,
@@ -133,6 +136,7 @@ impl Client {
             .with_spare_ranges(&self.spare_ranges)
             .with_commit_time(&self.commit_time)
             .with_gatherings(&self.gatherings)
+            .with_failover(self.failover)
     }
 
     /// The timeout that it was connected with, made longer if that [follows the link](Timeout::or_longer).

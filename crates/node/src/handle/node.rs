@@ -377,6 +377,7 @@ impl RaftNode {
         kv.of_clusters(&self.shared.clusters_left)
             .with_commit_time(&self.shared.commit_time)
             .with_gatherings(&self.shared.gatherings)
+            .with_failover(self.shared.failover.get().copied())
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

@@ -38,6 +38,7 @@ pub(crate) struct Shared {
     pub(crate) counters: Arc<Counters>,
     pub(crate) commit_time: CommitTime,
     pub(crate) gatherings: SharedGatherings,
+    pub(crate) failover: std::sync::OnceLock<replica::Failover>,
     /// How many clusters the node has left, each of which had ended, for another one.
     pub(crate) clusters_left: Arc<AtomicU64>,
     pub(crate) history: Arc<History>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use replica::Failover;
 
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;
@@ -20,6 +21,9 @@ const MAX_GRANT_TIMEOUTS: u32 = 4;
 
 /// The highest number of renewals within a time to live.
 const MAX_RENEWALS: u32 = 20;
+
+/// The time to live of an election where no failover time is set.
+const ELECTION_TTL: Duration = Duration::from_secs(5);
 
 /// A lock or an election to contend for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,8 +115,8 @@ impl Contender {
         Contender { candidate, ..self }
     }
 
-    /// Renews each session so many times within its time to live, 3 to 20; the default is 3. With more renewals a claim
-    /// outlasts a longer outage, and costs more messages.
+    /// Renews each session so many times within its time to live, 3 to 20; the default is 3, and up to 6 for an
+    /// election under a short failover time. With more renewals a claim outlasts a longer outage, and costs more messages.
     #[must_use]
     pub fn with_renewals(self, renewals: u32) -> Contender {
         let renewals = renewals.clamp(RENEWALS, MAX_RENEWALS);
@@ -212,14 +216,24 @@ impl Session {
 }
 
 impl Kv {
+    /// The `ttl` with which another candidate wins within the failover time of this [node](crate::NodeBuilder::failover)
+    /// or [client](crate::Mqtt::failover), as under `mqraft run`. Without a failover time it is 5 s.
+    pub fn election_ttl(&self) -> Duration {
+        self.failover.map_or(ELECTION_TTL, Failover::claim_ttl)
+    }
+
     /// Contends for a lock or an election. If this process vanishes, the others wait for `ttl` at most.
     pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
+        let renewals = match (&claim, self.failover) {
+            (Claim::Election { .. }, Some(failover)) => failover.claim_renewals(ttl),
+            _ => RENEWALS,
+        };
         Contender {
             kv: self.clone(),
             claim,
             ttl,
             ttl_follows_link: false,
-            renewals: RENEWALS,
+            renewals,
             candidate: None,
             retries: true,
             session: None,
@@ -237,11 +251,9 @@ impl Kv {
     /// others see of the winner in [`Kv::elected`]. If this process vanishes, they wait for `ttl` at most.
     ///
     /// ```no_run
-    /// use std::time::Duration;
-    ///
     /// # async fn collect(token: raft_over_mqtt::LockToken) {}
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
-    /// let ttl = Duration::from_secs(5);
+    /// let ttl = node.kv().election_ttl(); // follows the failover time
     /// node.kv()
     ///     .while_elected("collector", "gw-1", ttl, |held| async move {
     ///         collect(held.token()).await // on one node at a time
@@ -273,7 +285,6 @@ impl Kv {
     /// future of `work` is also dropped when the candidate has to give way, and the next one starts after that.
     ///
     /// ```no_run
-    /// use std::time::Duration;
     /// use raft_over_mqtt::{Candidacy, Candidate};
     ///
     /// # async fn collect() {}
@@ -281,7 +292,7 @@ impl Kv {
     /// let mut candidacy = Candidacy::new("gw-1");
     /// candidacy.priority = 150;
     /// let candidate = Candidate::new(candidacy); // a clone can call `set_unfit` or `step_down`
-    /// kv.while_elected_as("collector", &candidate, Duration::from_secs(5), |_| collect()).await
+    /// kv.while_elected_as("collector", &candidate, kv.election_ttl(), |_| collect()).await
     /// # }
     /// ```
     ///

@@ -262,6 +262,9 @@ impl NodeBuilder {
         if let Some(chosen) = begun.checked.timing.chosen() {
             log.info(&chosen);
         }
+        if let Some(failover) = begun.checked.timing.mqtt.failover {
+            shared.failover.get_or_init(|| failover);
+        }
         let handles = Handles {
             commands: command_queue,
             kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout)

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::Time;
 use replica::{
-    Action, ActionResult, Condition, Cursor, Done, KeyEvent, KeyRange, KeyValue, LeaderTask,
-    LeaseGrant, LeaseId, LeaseStatus, Operation, RangeReading, RangeRequest, Reading, Transacted,
-    Transaction, Value, Watched, Write, Written,
+    Action, ActionResult, Condition, Cursor, Done, Failover, KeyEvent, KeyRange, KeyValue,
+    LeaderTask, LeaseGrant, LeaseId, LeaseStatus, Operation, RangeReading, RangeRequest, Reading,
+    Transacted, Transaction, Value, Watched, Write, Written,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -59,6 +59,8 @@ pub struct Kv {
     follows_link: bool,
     commit_time: CommitTime,
     pub(crate) gatherings: SharedGatherings,
+    /// The failover time of its node or client.
+    pub(crate) failover: Option<Failover>,
     first_answer: Option<FirstAnswer>,
     /// How many clusters its node has left for another one. A client has one cluster.
     clusters_left: Option<Arc<AtomicU64>>,
@@ -148,6 +150,7 @@ impl Kv {
             follows_link: timeout.follows_link(),
             commit_time: CommitTime::default(),
             gatherings: SharedGatherings::default(),
+            failover: None,
             first_answer: None,
             clusters_left: None,
             cluster: None,
@@ -158,6 +161,10 @@ impl Kv {
     pub(crate) fn with_gatherings(self, gatherings: &SharedGatherings) -> Kv {
         let gatherings = gatherings.clone();
         Kv { gatherings, ..self }
+    }
+
+    pub(crate) fn with_failover(self, failover: Option<Failover>) -> Kv {
+        Kv { failover, ..self }
     }
 
     pub(crate) fn with_commit_time(self, commit_time: &CommitTime) -> Kv {

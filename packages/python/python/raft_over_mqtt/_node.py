@@ -102,6 +102,7 @@ class RaftClient(State):
         insecure: bool | None = None,
         trust_broker: bool | None = None,
         request_timeout: float | None = None,
+        failover: float | None = None,
         username: str | None = None,
         password: str | None = None,
         password_file: StrPath | None = None,

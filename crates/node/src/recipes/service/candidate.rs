@@ -12,7 +12,6 @@ use crate::clock;
 /// [`Contender::as_candidate`](crate::Contender::as_candidate). Clones are handles to the same candidate.
 ///
 /// ```no_run
-/// use std::time::Duration;
 /// use raft_over_mqtt::{Candidacy, Candidate, Claim, Cluster};
 ///
 /// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
@@ -20,7 +19,7 @@ use crate::clock;
 /// candidacy.priority = 150;
 /// let candidate = Candidate::new(candidacy);
 /// let claim = Claim::Election { name: "collector".into(), value: "gw-1".into() };
-/// let mut contender = cluster.contend(claim, Duration::from_secs(5)).as_candidate(&candidate);
+/// let mut contender = cluster.contend(claim, cluster.kv().election_ttl()).as_candidate(&candidate);
 /// loop {
 ///     let held = contender.next().await?;
 ///     // Work here. Elsewhere: candidate.set_unfit(Some("the adapter is gone")), candidate.step_down().
