@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidacy, Candidate, Order, Outcome};
+use raft_over_mqtt::{Candidacy, Candidate, Client, Failover, Order, Outcome};
 use testkit::{Mosquitto, require_mosquitto};
 
 use crate::common::{SOON, mqtt, until, voter, within};
@@ -58,4 +58,52 @@ async fn the_work_ends_before_it_begins_on_the_next_candidate() {
         ended = stand(&a, 'a') => panic!("{ended:?}"),
         ended = stand(&b, 'b') => panic!("{ended:?}"),
     }
+}
+
+#[tokio::test]
+async fn the_ttl_of_elections_follows_the_failover_time_of_a_node_or_client() {
+    require_mosquitto!();
+    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (mqtt, secs) = (mqtt(&broker.url()), Duration::from_secs);
+    let node = voter(mqtt.clone(), "gw-1", &dir).failover(secs(20));
+    let node = node.start().await.expect("the node starts");
+    assert_eq!(node.kv().election_ttl(), secs(13));
+    let slow = mqtt.clone().failover(Failover::new(secs(40)).unwrap());
+    for (mqtt, ttl) in [(slow, 26), (mqtt, 5)] {
+        let client = Client::connect(mqtt, "raft", "default", None, SOON).await;
+        assert_eq!(client.expect("a client").kv().election_ttl(), secs(ttl));
+    }
+}
+
+#[tokio::test]
+async fn work_that_keeps_panicking_lets_others_come_first() {
+    require_mosquitto!();
+    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
+    let kv = node.start().await.expect("the node starts").kv();
+    let candidate = Candidate::new(Candidacy::new("a"));
+    let stand = || {
+        let (kv, candidate) = (kv.clone(), candidate.clone());
+        let work = |_| async { panic!("the work fails") };
+        tokio::spawn(async move {
+            kv.while_elected_as::<_, _, ()>("pump", &candidate, SOON, work)
+                .await
+        })
+    };
+    for _ in 0..2 {
+        assert!(within(SOON, stand()).await.unwrap_err().is_panic());
+    }
+    let sees_why = |_| async {
+        let _standing = stand();
+        loop {
+            let services = kv.services().await.expect("a leader");
+            let mut standbys = services.iter().flat_map(|service| &service.standbys);
+            if standbys.any(|it| it.why.as_deref() == Some("its last 2 runs ended early")) {
+                return;
+            }
+        }
+    };
+    within(SOON, kv.while_elected("pump", "b", SOON, sees_why))
+        .await
+        .expect("a win");
 }

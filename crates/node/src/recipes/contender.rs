@@ -283,6 +283,7 @@ impl Kv {
 
     /// [`Kv::while_elected`] for a [`Candidate`] of a service, whose machine is what others see of the winner. The
     /// future of `work` is also dropped when the candidate has to give way, and the next one starts after that.
+    /// Work that ends with an error should call [`Candidate::crashed`] first, so that a crash loop gets no failback.
     ///
     /// ```no_run
     /// use raft_over_mqtt::{Candidacy, Candidate};
@@ -322,6 +323,7 @@ impl Contender {
     ) -> Result<W::Output> {
         loop {
             let held = Arc::new(self.next().await?);
+            let _on_panic = self.candidate.as_ref().map(CrashOnPanic);
             let working = work(Arc::clone(&held));
             let done = tokio::select! {
                 biased;
@@ -336,6 +338,18 @@ impl Contender {
             if let Some(done) = done {
                 return Ok(done);
             }
+        }
+    }
+}
+
+/// Counts a panic of the work as a crash. A candidate that outlives it would else take it for a lost link.
+struct CrashOnPanic<'a>(&'a Candidate);
+
+impl Drop for CrashOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.crashed("its work panicked");
+            drop(self.0.shut_down());
         }
     }
 }

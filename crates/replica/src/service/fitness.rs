@@ -18,7 +18,7 @@ const CRASHES: u32 = 3;
 const STARTED_WELL: Duration = Duration::from_secs(60);
 
 /// The shortest run that counts as proof that the program works.
-const LEAST_PROOF: Duration = Duration::from_secs(5);
+pub(super) const LEAST_PROOF: Duration = Duration::from_secs(5);
 
 /// A run is proof only if it is so many times longer than the runs that failed.
 const PROOF_FACTOR: u32 = 3;
@@ -81,12 +81,12 @@ impl Failures {
             Fitness::Fit => self.forgive(),
             _ if self.fit_at.is_some() => {}
             _ => {
-                self.fit_at = Some(now + FIRST_PAUSE * (1 << self.gave_way.min(DOUBLINGS)));
+                self.fit_at = Some(now + pause(self.gave_way));
                 self.gave_way = self.gave_way.saturating_add(1);
             }
         }
         if self.fitness == Fitness::Failed && self.retry_at.is_none() {
-            self.retry_at = Some(now + FIRST_PAUSE * (1 << self.in_vain.min(DOUBLINGS)));
+            self.retry_at = Some(now + pause(self.in_vain));
             self.in_vain = self.in_vain.saturating_add(1);
         }
     }
@@ -162,4 +162,9 @@ impl Failures {
         }
         (self.longest_run * PROOF_FACTOR).clamp(LEAST_PROOF, STARTED_WELL)
     }
+}
+
+/// The pause of a machine that has had so many pauses before.
+pub(super) fn pause(earlier: u32) -> Duration {
+    FIRST_PAUSE * (1 << earlier.min(DOUBLINGS))
 }

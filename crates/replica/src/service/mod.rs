@@ -8,10 +8,12 @@
 //! - `view`: those keys, read;
 //! - `health`: when the results of checks make a program unhealthy;
 //! - `fitness`: how failures of a program count against a machine, and when they are forgiven;
+//! - `crash_loop`: the same for candidates that crash themselves, and forget it;
 //! - `placement`: one candidate's decisions;
 //! - `status`, `fault`: a service as operators see it;
 //! - `order`: an operator's orders, and whether one has been carried out.
 
+mod crash_loop;
 mod fault;
 mod fitness;
 mod health;

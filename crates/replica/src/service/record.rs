@@ -1,5 +1,7 @@
 //! The keys of services, and their values: JSON with optional fields, so that older and newer machines read each other.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -168,6 +170,9 @@ pub struct CandidateRecord {
     /// Why the holder's files are no longer copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) files_fault: Option<String>,
+    /// The crashes that it knows of. `None` from an earlier version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) streaks: Option<Streaks>,
 }
 
 impl Default for CandidateRecord {
@@ -183,8 +188,21 @@ impl Default for CandidateRecord {
             leaving: None,
             kept_token: None,
             files_fault: None,
+            streaks: None,
         }
     }
+}
+
+/// The streak of each machine, by its name.
+pub(super) type Streaks = BTreeMap<String, Streak>;
+
+/// How often a machine's candidate has crashed under a claim, without a long run in between.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Streak {
+    pub(super) crashes: u32,
+    /// The machine's claims up to this token are counted.
+    pub(super) token: u64,
 }
 
 /// An operator's standing order for a service.

@@ -9,8 +9,8 @@ use crate::check::Checker::Convergence;
 /// Longer than any cut, with the lease and a start after it.
 const RECONNECTED: Duration = Duration::from_secs(30);
 
-/// Longer than the longest pause of a machine that has failed.
-const SETTLED: Duration = Duration::from_secs(35 * 60);
+/// Longer than the longest pause of a machine that has failed, and the run after it that ends its streak of crashes.
+const SETTLED: Duration = Duration::from_secs(45 * 60);
 
 const WATCHED: Duration = Duration::from_secs(30 * 60);
 

@@ -107,8 +107,11 @@ impl Candidate {
 
     /// Tells the other machines that this one is about to end, so that they can name the reason of the move. The future
     /// ends once they have been told, or the claim has ended; the telling does not wait for it.
+    ///
+    /// After [`Candidate::crashed`], or within 5 s of the start, this counts as a crash of the candidate, as the death of
+    /// its process does. From the second in a row, the machine's failback is delayed.
     pub fn shut_down(&self) -> impl Future<Output = ()> + use<> {
-        self.tell(|placement, _| placement.shut_down());
+        self.tell(Placement::shut_down_at);
         let mut has_told = self.shared.has_told.subscribe();
         async move { drop(has_told.wait_for(|has_told| *has_told).await) }
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::fitness::Failures;
+use super::crash_loop::CrashLoops;
+use super::fitness::{Failures, LEAST_PROOF};
 use super::record::{
     CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, StartRecord, one_line,
 };
@@ -92,6 +93,9 @@ pub struct Placement {
     unfit: Option<String>,
     files_fault: Option<String>,
     failures: Failures,
+    crash_loops: CrashLoops,
+    /// The token of this session's latest entry in the queue.
+    token: Option<u64>,
     /// `None` on a standby.
     run: Option<Run>,
     leaving: Option<MoveReason>,
@@ -130,6 +134,8 @@ impl Placement {
     /// A candidate that has no session yet.
     pub fn new(candidacy: Candidacy) -> Placement {
         Placement {
+            crash_loops: CrashLoops::new(&candidacy.machine),
+            token: None,
             candidacy,
             unfit: None,
             files_fault: None,
@@ -155,6 +161,9 @@ impl Placement {
 
     /// A new session begins: whatever the last one held is gone.
     pub fn begin_session(&mut self, now: Time) {
+        if let Some(token) = self.token.take() {
+            self.crash_loops.ended(token, false);
+        }
         let record = self.record();
         if self.run.is_some() {
             self.failures.left(now);
@@ -238,6 +247,16 @@ impl Placement {
         }
     }
 
+    /// As [`Placement::shut_down`], and counts as a crash if the program has failed or has only just started: not every
+    /// program can say that an error ends it.
+    pub fn shut_down_at(&mut self, now: Time) {
+        if let (Some(run), Some(token), None) = (self.run, self.token, self.leaving) {
+            let has_crashed = run.health == Health::Failing || now < run.started + LEAST_PROOF;
+            self.crash_loops.ended(token, has_crashed);
+        }
+        self.shut_down();
+    }
+
     /// The program that had this token was left running when its claim ended. `None`: it has ended since.
     pub fn set_kept(&mut self, token: Option<u64>) {
         self.kept_token = token;
@@ -262,20 +281,27 @@ impl Placement {
     /// The record to publish.
     pub fn record(&self) -> CandidateRecord {
         let failback = self.candidacy.failback;
+        let doubt = self.crash_loops.doubt();
         CandidateRecord {
             machine: self.candidacy.machine.clone(),
             priority: self.candidacy.priority,
             failback_ms: failback.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             fitness: match self.unfit {
                 Some(_) => Fitness::Unfit,
+                None if doubt.is_some() => self.failures.fitness.min(Fitness::Doubtful),
                 None => self.failures.fitness,
             },
-            why: self.unfit.clone().or_else(|| self.failures.why.clone()),
+            why: self
+                .unfit
+                .clone()
+                .or_else(|| self.failures.why.clone())
+                .or(doubt),
             health: self.run.map(|run| run.health),
             failures: self.failures.total,
             leaving: self.leaving,
             kept_token: self.kept_token,
             files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
+            streaks: Some(self.crash_loops.streaks.clone()),
         }
     }
 
@@ -295,6 +321,7 @@ impl Placement {
                 self.failures.waits(works_since, now)
             }
         };
+        self.follow_crashes(view, seat, now);
         let bar = self.bar(view);
         match seat {
             Seat::Outside if bar.is_some() => Decision::Stay,
@@ -304,6 +331,9 @@ impl Placement {
             Seat::Holding(token) => {
                 if self.leaving.is_none() {
                     self.leaving = bar.or_else(|| self.reason_to_move(view, token, now));
+                }
+                if self.leaving.is_some() {
+                    self.crash_loops.gives_way(view, token);
                 }
                 self.leaving.map_or(Decision::Stay, Decision::GiveWay)
             }
@@ -342,7 +372,9 @@ impl Placement {
             .filter(is_last)
             .map(|seen| &seen.record);
         let reason = seen.map(|seen| seen.leaving.unwrap_or(MoveReason::Lost));
-        let has_cause = matches!(reason, Some(MoveReason::Failed | MoveReason::Unfit));
+        let has_cause = matches!(reason, Some(MoveReason::Failed | MoveReason::Unfit))
+            || reason == Some(MoveReason::ShutDown)
+                && seen.is_some_and(|seen| seen.health == Some(Health::Failing));
         let from = seen.map(|seen| seen.machine.clone());
         StartRecord {
             machine: self.candidacy.machine.clone(),
@@ -428,6 +460,22 @@ impl Placement {
                 .holder
                 .iter_mut()
                 .for_each(|seen| seen.works_since = None),
+        }
+    }
+
+    fn follow_crashes(&mut self, view: &ServiceView, seat: Seat, now: Time) {
+        if let Seat::Waiting(token) | Seat::Holding(token) = seat {
+            self.token = Some(token);
+        }
+        self.crash_loops.observe(view);
+        let due = match self.run {
+            // The run that ends in a crash does not forgive that crash.
+            Some(_) if self.leaving.is_some() => None,
+            Some(run) => self.crash_loops.runs(run.started, now),
+            None => self.crash_loops.waits(now),
+        };
+        if let Some(at) = due {
+            self.wake_at(at);
         }
     }
 

@@ -6,6 +6,8 @@ use super::*;
 use crate::service::{ServiceKey, ServiceKeys, ServiceOrder, ServiceState, ServiceStatus};
 use crate::state::{KeyEvent, KeyValue};
 
+mod crash_loops;
+
 const NAME: &str = "s";
 const SECOND: Duration = Duration::from_secs(1);
 
