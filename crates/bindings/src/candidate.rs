@@ -1,13 +1,16 @@
-//! A candidate of a service, as another language makes and holds it.
+//! A candidate of a service, as another language makes and holds it; and elections of a program that hangs.
 
 use std::sync::Arc;
 
-use raft_over_mqtt::{Candidacy, Candidate, DEFAULT_PRIORITY, Data, Queue};
+use raft_over_mqtt::{
+    Candidacy, Candidate, Contender, DEFAULT_PRIORITY, Data, Held, KeyRange, Kv, Queue,
+};
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::data::Millis;
 use crate::failure::Failure;
+use crate::stall::Stall;
 
 /// The options of a candidate, as in [`Candidacy`].
 #[derive(Clone, Debug, Deserialize)]
@@ -56,4 +59,35 @@ impl Entrant {
             _guard: self.turns.lock_owned().await,
         }
     }
+}
+
+/// Waits until the election is won. While the program hangs it stays out of the queue.
+pub(crate) async fn stand(mut contender: Contender, stall: &Stall) -> Result<Held, Failure> {
+    loop {
+        stall.ended().await;
+        tokio::select! {
+            biased;
+            () = stall.begun() => {}
+            held = contender.next() => return Ok(held?),
+        }
+    }
+}
+
+/// Waits until the winner's program hangs while another candidate waits. With no other, ending its work gains nothing.
+pub(crate) async fn must_give_way(kv: Kv, election: String, stall: Stall) {
+    loop {
+        stall.begun().await;
+        if has_standby(&kv, &election).await && stall.lasts() {
+            return;
+        }
+        stall.pause().await;
+    }
+}
+
+async fn has_standby(kv: &Kv, election: &str) -> bool {
+    let Ok(queue) = Queue::Election.prefix(election) else {
+        return false;
+    };
+    let entries = kv.list(KeyRange::Prefix(queue)).await;
+    entries.is_ok_and(|entries| entries.pairs.len() > 1)
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, Held, Leadership};
+use raft_over_mqtt::{Candidate, Error, Held, Leadership};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -27,6 +27,7 @@ pub(crate) struct Claim {
     release: oneshot::Sender<Released>,
     holding: Weak<dyn Holding>,
     will_release: Arc<AtomicBool>,
+    candidate: Option<Candidate>,
 }
 
 /// The leadership or place that the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
@@ -60,11 +61,18 @@ impl Claim {
         claim
     }
 
-    pub(crate) fn on_place(held: Held, mut turn: Option<Turn>, notice: Notice) -> Claim {
+    /// Once `hung` ends, the place is given up without waiting for the program.
+    pub(crate) fn on_place(
+        held: Held,
+        mut turn: Option<Turn>,
+        notice: Notice,
+        hung: impl Future<Output = ()> + Send + 'static,
+    ) -> Claim {
         let token = held.token().value();
         let held = Arc::new(held);
         let holding = Arc::downgrade(&held);
-        let (claim, lost, release) = Claim::new(token, holding);
+        let (mut claim, lost, release) = Claim::new(token, holding);
+        claim.candidate = turn.as_ref().map(|turn| turn.candidate.clone());
         let will_release = Arc::clone(&claim.will_release);
         tokio::spawn(async move {
             let losing = async {
@@ -90,6 +98,12 @@ impl Claim {
             let asked = tokio::select! {
                 asked = until_released(losing, overtime, &lost, release) => asked,
                 () = unattended => None,
+                () = hung => {
+                    if let Some(turn) = &turn {
+                        turn.candidate.crashed("its event loop hung");
+                    }
+                    None
+                }
             };
             lost.send_replace(true);
             if let Some(turn) = &turn {
@@ -120,6 +134,7 @@ impl Claim {
             release,
             holding,
             will_release: Arc::default(),
+            candidate: None,
         };
         (claim, is_lost, released)
     }
@@ -137,6 +152,14 @@ impl Claim {
     /// The program releases it after its work, so a candidate that has to give way waits for that, however long.
     pub(crate) fn will_release(&self) {
         self.will_release.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts against a candidate, unless the loss of the claim may be the cause. The error's text may hold a secret, and
+    /// is not passed on.
+    pub(crate) fn crashed(&self) {
+        if let Some(candidate) = self.candidate.as_ref().filter(|_| self.is_held()) {
+            candidate.crashed("its program failed");
+        }
     }
 
     /// Tells when it is lost or given back.

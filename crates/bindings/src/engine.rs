@@ -11,9 +11,10 @@ use crate::answer::{Answer, Reply};
 use crate::claim::Claim;
 use crate::failure::{Failure, Spelling};
 use crate::handles::{Handle, Handles};
-use crate::node::{Heart, NodeState};
+use crate::node::NodeState;
 use crate::operations::carry_out;
 use crate::request::{Operation, Request};
+use crate::stall::Heart;
 use crate::{lock, runtime};
 
 /// Carries out requests for one program, or for one thread or event loop of it.
@@ -128,13 +129,20 @@ impl Engine {
         }
     }
 
+    /// The work under a claim has failed, and its release follows. No request, since the process may be exiting.
+    pub fn crashed(&self, claim: u64) {
+        if let Some(Handle::Claim(claim)) = self.inner.handles.get(claim) {
+            lock(&claim).iter().for_each(Claim::crashed);
+        }
+    }
+
     /// Forgets a watch or a claim that is no longer used.
     pub fn close(&self, handle: u64) {
         let _inside = self.runtime.enter();
         self.inner.handles.remove(handle);
     }
 
-    /// A sign of life of the program. Without one for a while its nodes give up the lead.
+    /// A sign of life of the program. Without one for a while it gives up the lead and its elections.
     pub fn beat(&self) {
         self.inner.heart.beat();
     }

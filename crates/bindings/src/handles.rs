@@ -13,12 +13,14 @@ use crate::lock;
 use crate::node::Node;
 use crate::session::Session;
 use crate::silence::Silence;
+use crate::stall::Stall;
 
 /// The way to a cluster through a node or a client, and its end.
 pub(crate) struct Access {
     api: Arc<JsonApi>,
     closing: Closing,
     silence: Silence,
+    stall: Stall,
 }
 
 impl Access {
@@ -47,11 +49,12 @@ pub(crate) enum Handle {
 }
 
 impl Handle {
-    pub(crate) fn cluster(cluster: impl Into<Cluster>, node: Option<Node>) -> Handle {
+    pub(crate) fn cluster(cluster: impl Into<Cluster>, node: Option<Node>, stall: Stall) -> Handle {
         let access = Access {
             api: Arc::new(JsonApi::new(cluster)),
             closing: Closing::default(),
             silence: Silence::default(),
+            stall,
         };
         Handle::Cluster(Arc::new(access), node.map(Arc::new))
     }
@@ -102,6 +105,13 @@ impl Handles {
     pub(crate) fn notice(&self, number: u64) -> Result<Notice, Failure> {
         match self.get(number) {
             Some(Handle::Cluster(access, _)) => Ok(access.closing.notice()),
+            _ => Err(Failure::closed("the node or client")),
+        }
+    }
+
+    pub(crate) fn stall(&self, number: u64) -> Result<Stall, Failure> {
+        match self.get(number) {
+            Some(Handle::Cluster(access, _)) => Ok(access.stall.clone()),
             _ => Err(Failure::closed("the node or client")),
         }
     }

@@ -30,6 +30,7 @@ mod secrets;
 mod session;
 pub mod signals;
 mod silence;
+mod stall;
 mod subscriptions;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

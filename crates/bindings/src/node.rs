@@ -1,6 +1,5 @@
 //! A running node: its events, and how it gives up the lead when its program hangs.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,17 +11,11 @@ use tokio::task::JoinSet;
 use crate::answer::{Event, NodeInfo, StatusInfo};
 use crate::failure::Failure;
 use crate::lock;
-use crate::options::{Options, SwitchOr};
+use crate::options::Options;
+use crate::stall::Stall;
 
 /// How many events may wait for a slow program. Beyond it log lines and changes are left out.
 const EVENTS: usize = 1_024;
-
-/// How long a program may hang before its node gives up the lead: as long as the followers of
-/// node-raft-over-mqtt 1.2.1 waited for a heartbeat that a hanging program did not send.
-const STALL_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// How often it is looked whether the program is alive.
-const LOOKS: u32 = 8;
 
 /// A node that another language has started.
 pub(crate) struct Node {
@@ -46,36 +39,8 @@ pub struct NodeState {
     pub nodes: Vec<NodeInfo>,
 }
 
-/// Signs of life of the program.
-#[derive(Default)]
-pub(crate) struct Heart {
-    beats: AtomicU64,
-}
-
-impl Heart {
-    pub(crate) fn beat(&self) {
-        self.beats.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Waits until the program gave no sign for so long. It is counted in looks, since a machine or a process
-    /// that was paused has not hung: its program gets as much time afterwards as before.
-    async fn stalled(&self, timeout: Duration) {
-        let (mut last, mut silent) = (self.beats.load(Ordering::Relaxed), 0);
-        while silent < LOOKS {
-            tokio::time::sleep(timeout / LOOKS).await;
-            let beats = self.beats.load(Ordering::Relaxed);
-            silent = if beats == last { silent + 1 } else { 0 };
-            last = beats;
-        }
-    }
-
-    fn count(&self) -> u64 {
-        self.beats.load(Ordering::Relaxed)
-    }
-}
-
 impl Node {
-    pub(crate) async fn start(options: &Options, heart: Arc<Heart>) -> Result<Node, Failure> {
+    pub(crate) async fn start(options: &Options, stall: Stall) -> Result<Node, Failure> {
         let (events, told) = mpsc::channel(EVENTS);
         let raft = options.node()?.start().await?;
         let metric = Arc::new(Mutex::new(options.metric));
@@ -83,21 +48,13 @@ impl Node {
         tasks.spawn(tell_lead(raft.clone(), events.clone()));
         let logs = options.log == Some(true);
         tasks.spawn(tell_changes(raft.clone(), events.clone(), logs));
-        let stall_timeout = match options.stall_timeout {
-            None | Some(SwitchOr::Switch(true)) => Some(STALL_TIMEOUT),
-            Some(SwitchOr::Switch(false)) => None,
-            Some(SwitchOr::Set(time)) => Some(time.0),
+        let guard = LeadGuard {
+            raft: raft.clone(),
+            metric: Arc::clone(&metric),
+            stall,
+            events,
         };
-        if let Some(timeout) = stall_timeout.filter(|timeout| !timeout.is_zero()) {
-            let stall = Stall {
-                raft: raft.clone(),
-                metric: Arc::clone(&metric),
-                heart,
-                events,
-                timeout,
-            };
-            tasks.spawn(stall.watch());
-        }
+        tasks.spawn(guard.watch());
         Ok(Node {
             raft,
             events: AsyncMutex::new(told),
@@ -190,18 +147,17 @@ const SOON: Duration = Duration::from_millis(300);
 pub(crate) const RELINQUISH: Duration = Duration::from_secs(10);
 
 /// Gives up the lead of a program that hangs: its work stands still, and another could do it.
-struct Stall {
+struct LeadGuard {
     raft: RaftNode,
     metric: Arc<Mutex<Option<f64>>>,
-    heart: Arc<Heart>,
+    stall: Stall,
     events: mpsc::Sender<Event>,
-    timeout: Duration,
 }
 
-impl Stall {
+impl LeadGuard {
     async fn watch(self) {
         loop {
-            self.heart.stalled(self.timeout).await;
+            self.stall.begun().await;
             let _ = self.events.try_send(Event::Stalled { stalled: true });
             self.step_aside().await;
             let _ = self.events.try_send(Event::Stalled { stalled: false });
@@ -210,19 +166,19 @@ impl Stall {
 
     /// Leads no more until the program gives a sign of life.
     async fn step_aside(&self) {
-        let (before, metric) = (self.heart.count(), *lock(&self.metric));
+        let metric = *lock(&self.metric);
         // Otherwise the next leader would hand back to a better one.
         if metric.is_some() {
             let _ = self.raft.set_metric(f64::MAX).await;
         }
         // What the program acts under it cannot give up now; what this library does, it gives up soon.
         let _ = self.raft.set_relinquish_timeout(SOON).await;
-        while self.heart.count() == before {
+        while self.stall.lasts() {
             if self.raft.role() == Some(Role::Leader) {
                 // Refused while no other voter can lead: then it is asked again.
                 let _ = self.raft.transfer(None).await;
             }
-            tokio::time::sleep(self.timeout / LOOKS).await;
+            self.stall.pause().await;
         }
         let _ = self.raft.set_relinquish_timeout(RELINQUISH).await;
         let metric = *lock(&self.metric);

@@ -1,5 +1,6 @@
 //! Each operation of another language as a call of the library.
 
+use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,15 +11,16 @@ use raft_over_mqtt::{
 };
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
-use crate::candidate::Entrant;
+use crate::candidate::{Entrant, must_give_way, stand};
 use crate::claim::Claim;
 use crate::data::{Millis, Sum};
 use crate::failure::Failure;
 use crate::handles::{Handle, Handles};
 use crate::lock;
-use crate::node::{Heart, Node};
+use crate::node::Node;
 use crate::request::{Operation, Request};
 use crate::session::Session;
+use crate::stall::{Heart, Stall};
 
 /// How long a lock outlives a program that vanishes, by default.
 const LOCK_TTL: Duration = Duration::from_secs(5);
@@ -50,13 +52,16 @@ pub(crate) async fn carry_out(
     let made = |handle| Ok((Answer::Handle { handle: number }, Some(handle)));
     let answer = match operation {
         Operation::Start { options } => {
-            let node = Node::start(&options, Arc::clone(heart)).await?;
-            return made(Handle::cluster(node.raft.clone(), Some(node)));
+            let stall = Stall::watch(heart, options.stall_timeout());
+            let node = Node::start(&options, stall.clone()).await?;
+            return made(Handle::cluster(node.raft.clone(), Some(node), stall));
         }
         Operation::Connect { options } => {
             let (mqtt, prefix, cluster, keys) = options.client()?;
             let client = Client::connect(mqtt, &prefix, &cluster, keys, options.request_timeout());
-            return made(Handle::cluster(client.await?, None));
+            let client = client.await?;
+            let stall = Stall::watch(heart, options.stall_timeout());
+            return made(Handle::cluster(client, None, stall));
         }
         Operation::RemoveAbandoned { folder } => {
             let _ = tokio::task::spawn_blocking(move || crate::abandoned::remove(&folder)).await;
@@ -191,7 +196,7 @@ pub(crate) async fn carry_out(
                 }
             };
             return Ok(match notice.unless_given(taking).await? {
-                Some(held) => claimed(Claim::on_place(held, None, notice), number),
+                Some(held) => claimed(Claim::on_place(held, None, notice, pending()), number),
                 None => (Answer::Nothing, None),
             });
         }
@@ -202,6 +207,8 @@ pub(crate) async fn carry_out(
             patient,
             candidate,
         } => {
+            let stall = handles.stall(on)?;
+            let hung = must_give_way(kv()?, name.clone(), stall.clone());
             let mut contender =
                 contend(&kv()?, raft_over_mqtt::Claim::Election { name, value }, ttl);
             if !patient {
@@ -214,10 +221,10 @@ pub(crate) async fn carry_out(
                     let turn = turn.insert(handles.entrant(candidate)?.turn().await);
                     contender = contender.as_candidate(&turn.candidate);
                 }
-                Ok((contender.next().await?, turn))
+                Ok((stand(contender, &stall).await?, turn))
             };
             let (held, turn) = notice.unless_given(standing).await?;
-            return Ok(claimed(Claim::on_place(held, turn, notice), number));
+            return Ok(claimed(Claim::on_place(held, turn, notice, hung), number));
         }
         Operation::Candidate(options) => return made(Handle::Candidate(Entrant::new(options)?)),
         Operation::SetUnfit { why } => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use raft_over_mqtt::input::redact;
 use raft_over_mqtt::{
@@ -15,6 +16,7 @@ use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, Se
 use crate::data::Millis;
 use crate::failure::Failure;
 use crate::secrets;
+use crate::stall::STALL_TIMEOUT;
 
 /// One broker URL or several.
 #[derive(Clone, Debug, serde::Deserialize)]
@@ -121,8 +123,8 @@ macro_rules! derive_options {
             /// For the same programs: [`NodeBuilder::common_name`].
             common_name: Option<String>,
             requests: Option<SwitchOr<Vec<String>>>,
-            /// How long the program may hang before its node gives up the lead; false: for ever.
-            pub(crate) stall_timeout: Option<SwitchOr<Millis>>,
+            /// How long the program may hang before it gives up the lead and its elections; false: for ever.
+            stall_timeout: Option<SwitchOr<Millis>>,
             /// Whether to pass on the node's log lines.
             pub(crate) log: Option<bool>,
         }
@@ -338,6 +340,15 @@ impl Options {
             options,
             client_id.unwrap_or_else(|| format!("mqtt-{process}-{drawn}")),
         ))
+    }
+
+    /// `None`: the program may hang for ever.
+    pub(crate) fn stall_timeout(&self) -> Option<Duration> {
+        match self.stall_timeout {
+            None | Some(SwitchOr::Switch(true)) => Some(STALL_TIMEOUT),
+            Some(SwitchOr::Switch(false)) => None,
+            Some(SwitchOr::Set(time)) => (!time.0.is_zero()).then_some(time.0),
+        }
     }
 
     pub(crate) fn request_timeout(&self) -> raft_over_mqtt::Timeout {

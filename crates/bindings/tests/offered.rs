@@ -147,7 +147,7 @@ service/candidate.rs step_down    stepDown
 service/candidate.rs shut_down    release
 service/candidate.rs healthy      - for the checks of `mqraft run`; a program judges itself, and calls setUnfit
 service/candidate.rs unhealthy    - as `healthy`
-service/candidate.rs crashed      - as `healthy`
+service/candidate.rs crashed      - work that throws is reported so
 service/candidate.rs restarted    - as `healthy`
 service/candidate.rs prepared     - for `mqraft run --sync-dir` and `--address`
 service/candidate.rs set_files_fault - as `prepared`

@@ -33,9 +33,15 @@ function native() {
   if (!engine) {
     const { Engine } = require('./native.js').load();
     engine = new Engine(told);
-    process.once('exit', () => engine.shutDown());
+    process.once('exit', onExit);
   }
   return engine;
+}
+
+/** @param {number} code From 128 on it stands for a signal, which is no failure of the program. */
+function onExit(code) {
+  if (code !== 0 && code < 128) for (const claim of claims) claim._crashed();
+  engine.shutDown();
 }
 
 function told({ number, failure, answer }) {

@@ -58,6 +58,8 @@ export interface ClusterOptions extends BrokerOptions {
   requestTimeout?: number;
   /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
   failover?: number;
+  /** How long the event loop may hang before the lead and elections pass on; 8,000 by default, `false`: for ever. */
+  stallTimeout?: number | boolean;
 }
 
 export interface NodeOptions extends ClusterOptions {
@@ -103,8 +105,6 @@ export interface NodeOptions extends ClusterOptions {
   mirror?: string[];
   /** For brokers that allow one session for each user or client id. */
   oneSession?: boolean;
-  /** How long the event loop may hang before the node gives up the lead; 8,000 by default, `false`: for ever. */
-  stallTimeout?: number | boolean;
   /** Whether there are `log` events; without it, if there is a listener when it starts. */
   log?: boolean;
 }

@@ -205,8 +205,9 @@ class RaftClient extends State {
   /** Aborted when it is closed: what goes on under its claims ends then. */
   _closed = this.#closed.signal;
 
-  constructor(handle) {
+  constructor(handle, stallTimeout) {
     super();
+    this.stallTimeout = typeof stallTimeout === 'number' ? stallTimeout : undefined;
     this.#handle = handle;
     begin(this);
   }
@@ -220,7 +221,7 @@ class RaftClient extends State {
       process.emitWarning(`a client is no node, and has no use for ${unused.join(', ')}`, { code: 'RAFT_OPTION' });
     }
     const { handle } = await ask({ op: 'connect', options }, { signal });
-    return new RaftClient(handle);
+    return new RaftClient(handle, options.stallTimeout);
   }
 
   _running() {

@@ -5,6 +5,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
 const { ask, claims, native } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
+const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
 
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
 const APART = 2500;
@@ -29,6 +30,8 @@ class Claim {
     this.#handle = handle;
     this.token = token;
     claims.add(this);
+    checkedOnRead(this.signal, () => this._check());
+    checkBeforeTimers();
     ask({ op: 'lost', on: handle }, { background, signal: closed }).then(
       () => this._end('it is no longer held'),
       () => this._end('its node was stopped'),
@@ -41,6 +44,16 @@ class Claim {
     this.#lost.abort(new RaftError({ code: 'LEASE_ENDED', message }));
   }
 
+  /** Ends it if it is lost, although that news has yet to arrive. */
+  _check() {
+    if (claims.has(this) && !native().isHeld(this.#handle)) this._end('it is no longer held');
+  }
+
+  /** Its work has failed. A candidate that keeps failing gets no failback. */
+  _crashed() {
+    native().crashed(this.#handle);
+  }
+
   /** Aborted when it is lost or released. */
   get signal() {
     return this.#lost.signal;
@@ -48,7 +61,7 @@ class Claim {
 
   /** Whether it is held at this moment. What takes long afterwards needs the token. */
   get isHeld() {
-    return !this.#lost.signal.aborted && native().isHeld(this.#handle);
+    return !this.signal.aborted;
   }
 
   /** Promises a call of `release()`, which a candidate that has to give way, and the end of its node, then wait for. */
@@ -87,7 +100,7 @@ class Candidate {
   }
 
   async campaign(options) {
-    return new Claim(await this.#state._ask(this.#request, options));
+    return new Claim(await this.#state._win(this.#request, options));
   }
 
   async whileElected(work, options) {
@@ -269,7 +282,7 @@ class State extends EventEmitter {
   async campaign(name, value, options) {
     const { signal, ...given } = known(options, ['ttl', ...CANDIDACY]);
     if (isService(given)) return (await this.candidate(name, value, given)).campaign({ signal });
-    return new Claim(await this._ask({ op: 'campaign', name, value, ttl: given.ttl }, { signal }));
+    return new Claim(await this._win({ op: 'campaign', name, value, ttl: given.ttl }, { signal }));
   }
 
   async candidate(name, machine, options) {
@@ -289,11 +302,20 @@ class State extends EventEmitter {
     return whileHeld(() => this._stand({ op: 'campaign', name, value, ttl: given.ttl }, { signal }), work, signal);
   }
 
+  /** Waits for a win that still holds: one may have come and gone while the event loop hung. */
+  async _win(request, options) {
+    for (;;) {
+      const won = await this._ask(request, options);
+      if (native().isHeld(won.handle)) return won;
+      native().close(won.handle);
+    }
+  }
+
   /** Stands in an election until it is won, also while no leader answers. The caller has to release the claim. */
   async _stand(request, options) {
     // A node keeps the process alive, or is told not to. For a client its work does, and a lock that is just taken not.
     const background = this.keepsAlive !== undefined;
-    const won = await this._ask({ ...request, patient: true }, options);
+    const won = await this._win({ ...request, patient: true }, options);
     const claim = new Claim(won, { background, closed: this._closed });
     claim._willRelease();
     return claim;
@@ -320,12 +342,14 @@ class State extends EventEmitter {
 async function whileHeld(claiming, work, signal) {
   for (;;) {
     const claim = await claiming();
-    const until = signal ? AbortSignal.any([signal, claim.signal]) : claim.signal;
+    const until = signal ? checkedOnRead(AbortSignal.any([signal, claim.signal]), () => claim._check()) : claim.signal;
     try {
+      if (!claim.isHeld) continue;
       const done = await work(until, claim.token);
       if (!until.aborted) return done;
     } catch (error) {
       if (error?.code === 'LEASE_ENDED') await sleep(APART, undefined, { signal: claim.signal }).catch(() => {});
+      if (!until.aborted) claim._crashed();
       if (!claim.signal.aborted) throw error;
     } finally {
       // What cannot be released now ends with its lease.

@@ -85,6 +85,12 @@ impl Engine {
         self.engine.is_held(claim as u64)
     }
 
+    /// The work under a claim has failed.
+    #[napi]
+    pub fn crashed(&self, claim: f64) {
+        self.engine.crashed(claim as u64);
+    }
+
     /// Forgets a watch or a claim that is no longer used.
     #[napi]
     pub fn close(&self, handle: f64) {

@@ -118,6 +118,13 @@ impl Engine {
         Ok(self.engine.is_held(claim))
     }
 
+    /// The work under a claim has failed. The failure of a process that was forked off does not count.
+    fn crashed(&self, claim: u64) {
+        if self.process == std::process::id() {
+            self.engine.crashed(claim);
+        }
+    }
+
     /// Forgets a watch or a claim that is no longer used.
     fn close(&self, handle: u64) -> PyResult<()> {
         self.check()?;

@@ -2,10 +2,11 @@
 
 import asyncio
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import until
-from raft_over_mqtt import LeaseEnded, OptionError, RaftNode, sync
+from raft_over_mqtt import LeaseEnded, OptionError, RaftClient, RaftNode, sync
 
 
 def test_a_candidate_fails_back_is_unfit_and_steps_down(cluster, tmp_path):
@@ -62,3 +63,69 @@ def test_a_forgotten_claim_passes_on_by_itself_and_one_in_a_block_does_not(clust
             assert not forgotten.is_held
             assert node.elected("slow") == (b"a", claim.token)
         until("the end of the block releases it", lambda: node.elected("slow") is None)
+
+
+@pytest.fixture
+def node(cluster, tmp_path):
+    """A node on another event loop than the test's."""
+    with sync.RaftNode(**cluster, id="x", voters=["x"], data_dir=tmp_path / "x") as node:
+        node.wait_for_leader()
+        yield node
+
+
+def service(node):
+    return node.request({"op": "services", "name": "pump"})["services"][0]
+
+
+def test_a_client_that_vanishes_is_replaced_within_its_failover_time(node, cluster, run):
+    program = run("candidate.py", {**cluster, "failover": 2})
+    until("it has won", lambda: program.lines)
+    program.process.kill()
+    # Without the failover time it takes more than 3.3 s.
+    until("its claim has ended", lambda: node.elected("pump") is None, deadline=3)
+
+
+@pytest.mark.parametrize("priority", [None, 100])
+def test_a_candidate_that_hangs_gives_way_does_no_further_step_and_stands_again(node, cluster, priority):
+    log = []
+
+    async def work(claim):
+        log.append("works")
+        if len(log) > 1:
+            return
+        # It blocks this event loop until another candidate has won.
+        other = ThreadPoolExecutor().submit(node.campaign, "pump", "b", priority=priority)
+        with other.result(timeout=6):
+            assert not claim.is_held
+        await asyncio.sleep(0)
+        log.append("goes on")
+
+    async def main():
+        async with RaftClient(**cluster, stall_timeout=0.9) as client:
+            await client.while_elected("pump", "a", work, priority=priority, ttl=60)
+
+    asyncio.run(main())
+    assert log == ["works", "works"]
+
+
+@pytest.mark.parametrize("where", ["sync work", "async work", "beside the work"])
+def test_a_program_that_raises_is_reported_as_failed(node, cluster, where):
+    others = []
+
+    def fail(_claim):
+        others.append(ThreadPoolExecutor().submit(node.campaign, "pump", "b", priority=100))
+        until("it is listed", lambda: node.request({"op": "services"})["services"])
+        until("the other waits", lambda: service(node)["standbys"])
+        raise KeyError
+
+    async def main():
+        async with RaftClient(**cluster) as client:
+            if where == "async work":
+                await client.while_elected("pump", "a", lambda claim: asyncio.to_thread(fail, claim), priority=100)
+            fail(await client.campaign("pump", "a", priority=100))
+
+    with pytest.raises(KeyError):
+        node.while_elected("pump", "a", fail, priority=100) if where == "sync work" else asyncio.run(main())
+    with others[0].result(timeout=20):
+        move = until("it has moved", lambda: service(node)["last_move"])
+        assert move["text"] == "it was shut down on a: its program failed"

@@ -70,9 +70,10 @@ class Bridge:
         self.engine.beat()
         loop.call_later(self._interval, self._beat, loop)
 
-    def beat_for(self, stall_timeout: float) -> None:
-        """Beats often enough for a node that takes the loop to hang after so many seconds."""
-        self._interval = min(self._interval, stall_timeout / 3)
+    def beat_for(self, stall_timeout: float | None) -> None:
+        """Beats often enough for a node or client that takes the loop to hang after so many seconds."""
+        if stall_timeout and stall_timeout > 0:
+            self._interval = min(self._interval, stall_timeout / 3)
 
     @property
     def is_forked(self) -> bool:

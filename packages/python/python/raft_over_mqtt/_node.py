@@ -103,6 +103,7 @@ class RaftClient(State):
         trust_broker: bool | None = None,
         request_timeout: float | None = None,
         failover: float | None = None,
+        stall_timeout: float | None = None,
         username: str | None = None,
         password: str | None = None,
         password_file: StrPath | None = None,
@@ -121,10 +122,12 @@ class RaftClient(State):
         given = {name: value for name, value in given.items() if name not in ("self", "__class__")}
         given["broker"] = broker if isinstance(broker, str) else list(broker)
         self._given = _options(given)
+        self._stall_timeout = stall_timeout
 
     async def connect(self) -> None:
         """Connect to the broker."""
         way = bridge()
+        way.beat_for(self._stall_timeout)
         self._handle = (await way.ask("connect", options=self._given))["handle"]
         self._way = way
         hand_over_at_end()
@@ -142,9 +145,10 @@ class RaftClient(State):
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Close."""
+        self._ends_with(error)
         with hiding_nothing(kind):
             await self.close()
 
@@ -217,7 +221,7 @@ class RaftNode(State):
         `voters` found the cluster and vote: the same list on each, and the first start needs all of them. With `auto`
         in its place the node joins the cluster that is there, or founds it; with `join` it founds none. All nodes have
         the same `cluster_key`: :func:`generate_key` makes one. A program that hangs for `stall_timeout` seconds, 8 by
-        default, gives up the lead; 0 turns that off.
+        default, gives up the lead and its elections; 0 turns that off.
 
         One of two nodes goes on without the other with `tiebreaker="broker"`, or with a `fence` command that switches
         the other machine off: docs/pair.md says what each trusts.
@@ -253,8 +257,7 @@ class RaftNode(State):
     async def start(self) -> None:
         """Start it. It is there when this returns, and its cluster perhaps later: `wait_for_leader`."""
         way = bridge()
-        if self._stall_timeout and self._stall_timeout > 0:
-            way.beat_for(self._stall_timeout)
+        way.beat_for(self._stall_timeout)
         handle = (await way.ask("start", options=self._given))["handle"]
         self._way, self._handle, self._failure = way, handle, None
         self._found_store()
@@ -327,9 +330,10 @@ class RaftNode(State):
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Stop it."""
+        self._ends_with(error)
         with hiding_nothing(kind):
             await self.stop()
 

@@ -131,6 +131,11 @@ class Claim:
     def _was_lost(self) -> bool:
         return not self._is_released and not self.is_held
 
+    def _ends_with(self, error: BaseException | None) -> None:
+        """Reports work that has failed: a candidate that keeps failing gets no failback."""
+        if isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
+            self._way.engine.crashed(self._handle)
+
     def _leave(self) -> None:
         """Releases it and does not wait for that."""
         self._way.release(self._handle)
@@ -197,7 +202,9 @@ class Claiming(Awaitable[Claim]):
         return claim
 
     async def _watch(self, claim: Claim, holder: asyncio.Task[Any] | None) -> None:
-        await claim.lost()
+        # The block may have hung before this task began.
+        if claim.is_held:
+            await claim.lost()
         self._is_lost = True
         if holder is not None:
             _cancel(holder)
@@ -209,6 +216,7 @@ class Claiming(Awaitable[Claim]):
         claim, watcher, task = self._claim, self._watcher, asyncio.current_task()
         assert claim is not None and watcher is not None
         watcher.cancel()
+        claim._ends_with(error)
         is_cancelled = self._is_lost
         # The block may have ended before its watcher was told.
         self._is_lost = self._is_lost or claim._was_lost()
@@ -245,7 +253,7 @@ class Candidate:
         return self._campaign(patient=False)
 
     def _campaign(self, *, patient: bool) -> Claiming:
-        return Claiming(lambda: self._state._claim("campaign", **self._request, patient=patient))
+        return Claiming(lambda: self._state._win(**self._request, patient=patient))
 
     async def while_elected(self, work: Callable[[Claim], Awaitable[T]]) -> T:
         """Run `work` while it is the winner, as `while_elected` of a node."""
@@ -327,6 +335,12 @@ class State:
     _handle: int | None = None
     #: Why it has stopped by itself.
     _failure: Failure | None = None
+    #: Its elections that were held at its latest win.
+    _wins: Sequence[Claim] = ()
+
+    def _ends_with(self, error: BaseException | None) -> None:
+        for claim in self._wins:
+            claim._ends_with(error)
 
     def _running(self) -> tuple[Bridge, int]:
         if self._way is None or self._handle is None:
@@ -431,6 +445,13 @@ class State:
         way, _ = self._running()
         return Claim(way, await self._ask(op, **request))
 
+    async def _win(self, **request: Any) -> Claim:
+        """Wait for a win that still holds: one may have come and gone while the event loop hung."""
+        while not (claim := await self._claim("campaign", **request)).is_held:
+            claim._leave()
+        self._wins = [claim, *(other for other in self._wins if other.is_held)]
+        return claim
+
     def lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claiming:
         """Wait for a lock, first come, first served: `async with node.lock("press-7")`.
 
@@ -477,6 +498,7 @@ class State:
     ) -> Claiming:
         """Stand in a named election until it is won; `value` is what others see of the winner.
 
+        It outlives a process that vanishes by `ttl` seconds: by default 65 % of `failover`, or else 5.
         With `priority` or `failback` it stands as a :meth:`candidate`.
         """
         if priority is None and failback is None:
@@ -490,7 +512,7 @@ class State:
 
     def _campaign(self, name: str, value: Data, ttl: float | None, *, patient: bool) -> Claiming:
         request = {"name": name, "value": value, "ttl": milliseconds(ttl), "patient": patient}
-        return Claiming(lambda: self._claim("campaign", **request))
+        return Claiming(lambda: self._win(**request))
 
     async def while_elected(
         self,

@@ -141,9 +141,10 @@ class Claim:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Release it. If it was lost, :class:`LeaseEnded` is raised, unless the block has failed."""
+        self._claim._ends_with(error)
         with hiding_nothing(kind):
             if self._claim._was_lost():
                 # There is nothing to wait for, and without a broker the answer would take long.
@@ -168,7 +169,11 @@ def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T]) -> T:
             while claim.is_held and time.monotonic() < end:
                 time.sleep(0.05)
             if claim.is_held:
+                claim._claim._ends_with(error)
                 raise
+        except BaseException as error:
+            claim._claim._ends_with(error)
+            raise
         finally:
             # What cannot be released now ends with its lease.
             with contextlib.suppress(RaftError):
@@ -383,9 +388,10 @@ class RaftClient(_State[_node.RaftClient]):
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Close it."""
+        self._inner._ends_with(error)
         with hiding_nothing(kind):
             self.close()
 
@@ -449,9 +455,10 @@ class RaftNode(_State[_node.RaftNode]):
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Stop it."""
+        self._inner._ends_with(error)
         with hiding_nothing(kind):
             self.stop()
 
