@@ -145,8 +145,13 @@ fn the_best_metric_leads_when_the_list_of_learners_is_full() {
         }
     }
     // Also the nodes that were removed from the list go on when they are back.
-    (0..60).for_each(|old| fleet.world.restart(&format!("n{old}")));
-    fleet.world.run(3 * SECOND);
-    let mut nodes = fleet.world.nodes.values();
-    assert!(nodes.all(|node| !node.replica.has_stopped()));
+    let members = fleet.world.node("a").replica.members().members;
+    let mut removed: Vec<String> = fleet.world.nodes.keys().map(|n| n.to_string()).collect();
+    removed.retain(|who| members.iter().all(|member| member.name != *who));
+    assert_eq!(removed.len(), 2);
+    for who in removed {
+        fleet.world.restart(&who);
+        fleet.world.run(3 * SECOND);
+        assert!(!fleet.world.node(&who).replica.has_stopped());
+    }
 }
