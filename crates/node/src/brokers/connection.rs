@@ -230,6 +230,18 @@ impl Mqtt {
         })
     }
 
+    /// Shortens a keep-alive that was not set, so that the broker publishes the will sooner. The session still waits as
+    /// long as before for a slow broker.
+    pub(crate) fn with_early_will(self, keep_alive: Duration) -> Mqtt {
+        if self.has_keep_alive {
+            return self;
+        }
+        self.each(|options| {
+            options.progress_timeout.get_or_insert(options.keep_alive);
+            options.keep_alive = options.keep_alive.min(keep_alive);
+        })
+    }
+
     /// MQTT 5 only or 3.1.1 only; by default 5 is tried first.
     pub fn version(self, version: Version) -> Mqtt {
         self.each(|options| options.version = version)

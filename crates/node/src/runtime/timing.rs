@@ -13,6 +13,9 @@ use crate::handle::builder::NodeBuilder;
 const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(50)..=Duration::from_secs(600);
 
+/// The keep-alive of a node that may found anew, if no times were set. The others wait for its will when it freezes.
+const REFOUNDING_KEEP_ALIVE: Duration = Duration::from_secs(3);
+
 /// The timing of a node, checked.
 pub(super) struct Timing {
     pub(super) raft: raft::Options,
@@ -49,7 +52,14 @@ impl Timing {
             }
             raft.heartbeat_interval = heartbeat_interval;
         }
-        let mqtt = failover.into_iter().fold(node.mqtt.clone(), Mqtt::failover);
+        let mqtt = node.mqtt.clone();
+        let mqtt = match failover {
+            Some(failover) => mqtt.failover(failover),
+            None if node.refounds && node.follows_link => {
+                mqtt.with_early_will(REFOUNDING_KEEP_ALIVE)
+            }
+            None => mqtt,
+        };
         Ok(Timing {
             raft,
             followed,
@@ -98,6 +108,18 @@ mod tests {
         Timing::of(&set(RaftNode::initialize(mqtt, "a")))
             .unwrap()
             .chosen()
+    }
+
+    #[test]
+    fn a_node_that_may_found_anew_has_a_short_keep_alive_unless_one_was_set() {
+        let (mqtt, secs) = (Mqtt::new("mqtt://127.0.0.1").unwrap(), Duration::from_secs);
+        let times = |mqtt| {
+            let timing = Timing::of(&RaftNode::initialize(mqtt, "a").refound()).unwrap();
+            let options = timing.mqtt.first();
+            (options.keep_alive, options.progress_timeout)
+        };
+        assert_eq!(times(mqtt.clone()), (secs(3), Some(secs(5))));
+        assert_eq!(times(mqtt.keep_alive(secs(9))), (secs(9), None));
     }
 
     #[test]
