@@ -230,16 +230,17 @@ impl Mqtt {
         })
     }
 
-    /// Shortens a keep-alive that was not set, so that the broker publishes the will sooner. The session still waits as
-    /// long as before for a slow broker.
-    pub(crate) fn with_early_will(self, keep_alive: Duration) -> Mqtt {
-        if self.has_keep_alive {
-            return self;
+    /// Gives a silent session up after this time at the latest. A later change of the keep-alive does not affect it.
+    pub(crate) fn limit_silence(self, limit: Duration) -> Mqtt {
+        self.each(|options| options.progress_timeout = Some(options.keep_alive.min(limit)))
+    }
+
+    /// Sets the keep-alive unless the user has.
+    pub(crate) fn default_keep_alive(self, keep_alive: Duration) -> Mqtt {
+        match self.has_keep_alive {
+            true => self,
+            false => self.keep_alive(keep_alive),
         }
-        self.each(|options| {
-            options.progress_timeout.get_or_insert(options.keep_alive);
-            options.keep_alive = options.keep_alive.min(keep_alive);
-        })
     }
 
     /// MQTT 5 only or 3.1.1 only; by default 5 is tried first.

@@ -16,6 +16,10 @@ const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
 /// The keep-alive of a node that may found anew, if no times were set. The others wait for its will when it freezes.
 const REFOUNDING_KEEP_ALIVE: Duration = Duration::from_secs(3);
 
+/// How much longer than a lease such a node trusts a silent session. A sole voter leads until it gives its session up,
+/// and must have done so before another node has waited 5 s for it, founded anew and waited out a lease.
+const REFOUNDING_SILENCE: Duration = Duration::from_secs(4);
+
 /// The timing of a node, checked.
 pub(super) struct Timing {
     pub(super) raft: raft::Options,
@@ -52,14 +56,13 @@ impl Timing {
             }
             raft.heartbeat_interval = heartbeat_interval;
         }
-        let mqtt = node.mqtt.clone();
-        let mqtt = match failover {
-            Some(failover) => mqtt.failover(failover),
-            None if node.refounds && node.follows_link => {
-                mqtt.with_early_will(REFOUNDING_KEEP_ALIVE)
+        let mut mqtt = failover.into_iter().fold(node.mqtt.clone(), Mqtt::failover);
+        if node.refounds {
+            mqtt = mqtt.limit_silence(REFOUNDING_SILENCE + election_timeout);
+            if failover.is_none() && node.follows_link {
+                mqtt = mqtt.default_keep_alive(REFOUNDING_KEEP_ALIVE);
             }
-            None => mqtt,
-        };
+        }
         Ok(Timing {
             raft,
             followed,
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_may_found_anew_has_a_short_keep_alive_unless_one_was_set() {
+    fn a_node_that_may_found_anew_notices_silence_early() {
         let (mqtt, secs) = (Mqtt::new("mqtt://127.0.0.1").unwrap(), Duration::from_secs);
         let times = |mqtt| {
             let timing = Timing::of(&RaftNode::initialize(mqtt, "a").refound()).unwrap();
@@ -119,7 +122,7 @@ mod tests {
             (options.keep_alive, options.progress_timeout)
         };
         assert_eq!(times(mqtt.clone()), (secs(3), Some(secs(5))));
-        assert_eq!(times(mqtt.keep_alive(secs(9))), (secs(9), None));
+        assert_eq!(times(mqtt.keep_alive(secs(9))), (secs(9), Some(secs(5))));
     }
 
     #[test]
