@@ -151,10 +151,10 @@ impl Replica {
         self.least_useful(learners.filter(|key| !configuration.is_witness(*key)))
     }
 
-    /// Whether this node, which is no member any more, only made room for a better one. An operator's removal leaves a
-    /// free place.
+    /// Whether this node, which is no member any more, only made room for a better one. An operator's removal of a
+    /// learner leaves a free place.
     pub(super) fn was_displaced(&self, configuration: &Configuration) -> bool {
-        self.grows() && is_full(configuration)
+        self.grows() && !self.membership.was_voter && is_full(configuration)
     }
 }
 

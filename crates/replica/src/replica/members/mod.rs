@@ -38,6 +38,8 @@ pub(super) struct Membership {
     answered: std::collections::VecDeque<(ClientId, RequestNumber)>,
     /// The node has been a member while this process ran, or was when it began.
     was_member: bool,
+    /// It had a vote in the last committed configuration that it was a member of.
+    was_voter: bool,
     /// A member that is online may run an older build.
     pub(super) mixed: bool,
 }
@@ -371,6 +373,7 @@ impl Replica {
         let is_settled = raft.commit_index() >= raft.configuration_index();
         if is_member && is_settled {
             self.membership.was_member = true;
+            self.membership.was_voter = newest.is_voter(me);
             return;
         }
         let committed = raft.committed_configuration();
