@@ -94,8 +94,9 @@ describe('programs for 1.2.1', { concurrency: true }, () => {
     await Promise.all([a, b].map((one) => end(one, 'SIGKILL')));
     await until('the last leads', () => leads(c), 40_000);
     const all = [start('a'), start('b'), c];
-    const joined = ({ texts }) => texts.some((line) => line.includes('joining the cluster of'));
-    await until('one of the clusters ends', () => all.some(joined), 40_000);
+    const ends = ({ texts }) => texts.filter((line) => line.includes('with a new node id'));
+    const before = ends(c).length;
+    await until('one of the clusters ends', () => all.flatMap(ends).length > before, 40_000);
     await until('one leads', () => all.some(leads));
     const reigns = all.flatMap(({ lines }) => {
       const changes = lines.filter((line) => line.since || line.until);

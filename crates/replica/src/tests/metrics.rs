@@ -80,6 +80,31 @@ fn a_silent_voter_loses_its_vote_before_a_working_one() {
 }
 
 #[test]
+fn a_better_node_that_froze_has_to_answer_for_the_hold_time() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    fleet.set_metric("a", 1.0);
+    fleet.run(1);
+    fleet.world.vanish("a");
+    fleet.run(9);
+    fleet.world.nodes.get_mut("a").unwrap().down = false;
+    for leader in ["b", "b", "b", "a"] {
+        fleet.run(1);
+        assert_eq!(fleet.leaders(), [leader]);
+    }
+}
+
+#[test]
+fn a_better_node_of_a_cluster_that_was_given_up_soon_leads() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    fleet.set_metric("a", 1.0);
+    ["a", "b"].iter().for_each(|who| fleet.world.kill(who));
+    fleet.run(12);
+    fleet.world.restart("a");
+    fleet.run(6);
+    assert_eq!(fleet.leaders(), ["a"]);
+}
+
+#[test]
 fn jitter_moves_neither_the_lead_nor_a_vote() {
     for period in [200, 1_000].map(Duration::from_millis) {
         let names = &NAMES[..4];

@@ -155,11 +155,11 @@ fn nodes_that_died_with_the_broker_are_not_counted_without_a_leader() {
     }
 }
 
-/// `MQRAFT_FLEETS` sets the number of seeds.
+const SEEDS: u64 = 60;
+
 #[test]
 fn after_random_faults_the_best_metric_leads_and_never_two() {
-    let seeds = std::env::var("MQRAFT_FLEETS").map_or(20, |count| count.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in 0..SEEDS {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&u64::to_be_bytes(seed));
         let mut dice = Nonces::new(&bytes);

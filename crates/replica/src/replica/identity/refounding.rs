@@ -42,7 +42,7 @@ const PAUSE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Refounding {
-    is_on: bool,
+    pub(super) is_on: bool,
     /// The births of this session that no will has ended.
     births: BTreeMap<Name, Birth>,
     connected_at: Time,
@@ -115,10 +115,10 @@ impl Replica {
         self.lobby.set_cluster_given_up();
     }
 
-    /// Notices that this leader's process stood still before the step at `now`.
+    /// Notices that a sole voter's process stood still before the step at `now`.
     pub(crate) fn detect_pause(&mut self, now: Time) {
         let is_late = || now.since(self.now) > PAUSE + self.campaign_timeout();
-        if self.refounding.is_on && self.leads() && is_late() {
+        if self.refounding.is_on && self.leads() && is_late() && self.voters().len() == 1 {
             self.refounding.listening = Some((now, PAUSE));
         }
     }
@@ -182,7 +182,12 @@ impl Replica {
         let reconnected =
             self.refounding.connected_at + self.time_limit(RECONNECT_TIME, WAIT_COMMITS);
         let lease_ended = majority_lost_at + old_lease.saturating_sub(new_lease);
-        restarted.max(reconnected).max(lease_ended)
+        // Where another cluster already has a leader, reviving this one would only interrupt it.
+        let waited = match self.conflicts.strangers.leaders().next() {
+            Some(_) => majority_lost_at + self.time_limit(LISTEN, WAIT_COMMITS),
+            None => restarted.max(reconnected),
+        };
+        waited.max(lease_ended)
     }
 
     fn may_refound(&self) -> bool {

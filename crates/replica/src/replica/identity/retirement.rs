@@ -295,6 +295,9 @@ impl Replica {
         let ours_may_end = ours.is_auto() && self.is_free_of_keys();
         let theirs_may_end = theirs.is_auto() && standing.is_bare;
         let outcome = match rank {
+            Rank::Unled if self.refounding.is_on && theirs_may_end && self.is_led() => {
+                Outcome::Theirs
+            }
             Rank::Unled => Outcome::Neither,
             _ if ours_may_end && (rank == Rank::Second || self.is_stranded()) => Outcome::Ours,
             // The other cluster joins none that has no leader.

@@ -116,9 +116,11 @@ impl Advantages {
         }
     }
 
-    /// Makes a node's hold time begin again with the next update.
-    pub(crate) fn restart(&mut self, key: NodeKey) {
-        self.current.retain(|(other, _)| *other != key);
+    /// Makes the hold time of some nodes begin again.
+    pub(crate) fn restart(&mut self, is_meant: impl Fn(NodeKey) -> bool, now: Time) {
+        for (_, advantage) in self.current.iter_mut().filter(|(key, _)| is_meant(*key)) {
+            (advantage.since, advantage.steady_since) = (now, now);
+        }
     }
 
     /// The nodes that are better, best first, each with the time at which its advantage has lasted.

@@ -87,7 +87,7 @@ impl HandOverState {
         if let Some(former) = self.leader.replace(leader) {
             self.note(now);
             // It has failed, or had a reason to hand over, and must not get the lead back at once.
-            self.advantages.restart(former);
+            self.advantages.restart(|key| key == former, now);
         }
         self.since = now;
         self.failures = 0;
@@ -133,6 +133,7 @@ impl Replica {
             self.hand_over.deadline = self.join_by_metric();
             return;
         }
+        self.restart_silent_voters();
         if !self.may_change_voters() {
             return;
         }
@@ -143,6 +144,19 @@ impl Replica {
             Some((key, _)) if self.is_voter(key) => self.hand_over(key, TransferReason::Metric),
             Some((key, _)) => self.give_vote(key),
             None => self.move_vote_by_metric(plan),
+        }
+    }
+
+    /// A voter that froze, or lost its link, has to answer for a whole hold time before it gets the lead.
+    fn restart_silent_voters(&mut self) {
+        let Some(raft) = &self.raft else { return };
+        // A new leader has heard no voter yet.
+        if self.now >= self.hand_over.since + raft.campaign_timeout() {
+            let is_silent = |key| {
+                raft.configuration().is_voter(key)
+                    && raft.follower(key).is_some_and(|f| !f.is_heard)
+            };
+            self.hand_over.advantages.restart(is_silent, self.now);
         }
     }
 
