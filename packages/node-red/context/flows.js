@@ -14,7 +14,7 @@ const { once } = require('node:events');
  * @property {boolean} [wasAwaited]
  */
 
-/** @type {{ RED?: any, isInitializing?: () => boolean, bindings: Set<Binding> }} */
+/** @type {{ RED?: any, isInitializing?: (keys: string[], isActive: boolean) => boolean, bindings: Set<Binding> }} */
 const runtime = { bindings: new Set() };
 
 /** The stores that use one member of a cluster. */

@@ -156,7 +156,8 @@ class ContextStore {
       const keys = [key].flat();
       // All are checked before the first is set.
       const paths = keys.map((one) => normalisePropertyExpression(one, this.#cache.scope(scope)));
-      const common = { group: keys.length > 1 ? {} : undefined, isInitial: runtime.isInitializing?.() };
+      const isInitial = runtime.isInitializing?.(keys, this.#cache.isActive);
+      const common = { group: keys.length > 1 ? {} : undefined, isInitial };
       for (const [at, path] of paths.entries()) {
         const one = at < values.length ? values[at] : null;
         // Which element an index removes depends on the array.

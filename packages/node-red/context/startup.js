@@ -1,5 +1,7 @@
 // The start of the flows: they wait for the stored context, and what they set merely because they start is told apart.
 
+const { trackOnStart } = require('./on-start.js');
+
 /** How long the flows wait for the context, in milliseconds. */
 const PATIENCE = 5_000;
 
@@ -13,10 +15,11 @@ function isOpening({ msg, source: { node, port } }) {
  * Returns a function that tells whether On Start code runs, or a node handles a message that was sent for the start:
  * by an inject node, or to say that this instance is not active.
  * @param {any} RED
- * @returns {() => boolean}
+ * @returns {(keys: string[], isActive: boolean) => boolean}
  */
 function trackInitialization(RED) {
   const [fired, injected] = [new WeakSet(), new Set()];
+  const isFirstInOnStart = trackOnStart(RED);
   let [isStarting, isInjected] = [false, false];
   RED.events.on('flows:starting', () => {
     isStarting = true;
@@ -40,7 +43,8 @@ function trackInitialization(RED) {
       isInjected = false;
     });
   });
-  return () => isStarting || isInjected;
+  // The active instance's sets are stored in any case, so it is spared the look at the call stack.
+  return (keys, isActive) => isStarting || isInjected || (!isActive && isFirstInOnStart(keys));
 }
 
 /** @type {Promise<unknown>[] | undefined} What the flows wait for, while they do. */

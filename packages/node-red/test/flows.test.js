@@ -127,6 +127,17 @@ test('no start, outage or takeover sets the context back', async (t) => {
     onStart(`flow.set('seen', global.get('count'), 'memory');
       global.set('count', global.get('count') ?? 0);
       global.set('mode', 'default');`),
+    node('slow', 'function', {
+      func: '',
+      initialize: `await new Promise((resolve) => setTimeout(resolve, 200));
+        global.set('total', 0);
+        let ticks = 0;
+        const timer = setInterval(() => {
+          global.set('polled', ++ticks);
+          flow.set('ticks', ticks, 'memory');
+          if (ticks === 2) clearInterval(timer);
+        }, 1);`,
+    }),
     node('once', 'inject', { props: [], once: true }, ['reset']),
     node('reset', 'change', { rules: [{ t: 'set', p: 'level', pt: 'global', to: '0', tot: 'num' }] }, ['isReset']),
     sink('isReset'),
@@ -139,6 +150,8 @@ test('no start, outage or takeover sets the context back', async (t) => {
   await b.end('SIGTERM');
   await leads(a);
   await a.received('isReset', [null]);
+  await a.received('ticks', 2);
+  await a.run("global.set(['total', 'polled'], [500, 'old'])");
   await a.run("global.set(['count', 'mode', 'level', 'setpoint'], [50, 'manual', 3, 21])");
 
   // A standby without a usable copy starts, gets a value, and takes over.
@@ -148,9 +161,11 @@ test('no start, outage or takeover sets the context back', async (t) => {
   if (canDelay) await b.received('seen', 50);
   await b.received('isReset', [null]);
   await b.run("global.set('setpoint', 5)");
+  await b.received('ticks', 2);
   await a.end('SIGKILL');
   await leads(b);
   assert.deepEqual(await b.run(ALL), [50, 'manual', 3, 5]);
+  assert.deepEqual(await b.run("global.get(['total', 'polled'])"), [500, 2]);
 
   // It is restarted without the broker, and deployed while its flows wait for the cluster.
   await broker.stop();
