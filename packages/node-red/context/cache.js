@@ -3,6 +3,7 @@
 const { EventEmitter } = require('node:events');
 const { prevails } = require('./edits.js');
 const { deserialize, serialize, stampOf, withoutStamp } = require('./encoding.js');
+const { Reads } = require('./reads.js');
 
 /** @typedef {import('./edits.js').Edit} Edit */
 /** @typedef {Map<string, Buffer | undefined>} Values */
@@ -48,10 +49,7 @@ class Cache extends EventEmitter {
   #isKnown = false;
   /** @type {Map<string, Map<string, Edit>>} What is not stored yet: the last edit of each path, oldest first. */
   #edits = new Map();
-  /** @type {Set<string>} What the code that runs now has read. */
-  #read = new Set();
-  /** @type {Set<string>} What flows have looked for in vain before the stored values were known. */
-  #missed = new Set();
+  #reads = new Reads();
   /** @type {Map<string, number>} When a value was last stored for its stamp alone. */
   #restamped = new Map();
   /** @type {Set<string>} What cannot be stored or read, and was logged. */
@@ -79,10 +77,7 @@ class Cache extends EventEmitter {
 
   /** @param {string} scope @param {string | number} key */
   noteRead(scope, key) {
-    // After all promises that are ready, and before the next message.
-    if (this.#read.size === 0) queueMicrotask(() => process.nextTick(() => this.#read.clear()));
-    this.#read.add(idOf(scope, key));
-    if (!this.#isKnown && !Object.hasOwn(this.scope(scope), key)) this.#missed.add(idOf(scope, key));
+    this.#reads.note(idOf(scope, key), !this.isActive);
   }
 
   /**
@@ -96,11 +91,13 @@ class Cache extends EventEmitter {
     const id = idOf(scope, key);
     const edits = this.#edits.get(id) ?? new Map();
     const edit = { time: Date.now(), wasActive: this.isActive, ...given };
-    const [whole, wasMissed] = [edits.get(WHOLE), this.#missed.delete(id)];
+    const [whole, read] = [edits.get(WHOLE), this.#reads.take(id)];
     edit.knownUntil = whole?.knownUntil;
-    if (wasMissed || this.#read.has(id)) {
-      // It is as old as what it was computed from.
-      edit.isDerived ||= !whole || whole.isDerived || whole.isRestored;
+    // It is as old as what it was computed from.
+    if (read) edit.isDerived ||= !whole || whole.isDerived || whole.isRestored;
+    // An earlier read may be that of other code, so it does not show that On Start code has seen the value.
+    if (read === 'earlier') edit.isInitial ||= whole?.isInitial && !this.isActive;
+    if (read === 'now') {
       edit.isInitial = whole
         ? whole.isInitial && (edit.isInitial || !this.isActive)
         : edit.isInitial && !this.#stored.has(id);
@@ -160,7 +157,6 @@ class Cache extends EventEmitter {
     if (outdated.size > 0) for (const id of this.#edits.keys()) if (!this.#editsOf(id).every(isKept)) stale.add(id);
     for (const id of stale) this.#rebuild(id, isKept);
     this.#isKnown = true;
-    this.#missed.clear();
   }
 
   /** @returns {Snapshot} */
@@ -267,6 +263,7 @@ class Cache extends EventEmitter {
   #noteStored(id, bytes) {
     if (bytes) this.#stored.set(id, bytes);
     else this.#stored.delete(id);
+    this.#reads.forget(id);
     this.emit('stored');
   }
 

@@ -24,6 +24,7 @@ const setBelow = (cache) =>
 const remove = (cache) => cache.edit('f', ['k'], { redo: (all) => delete all.k });
 const read = (cache) => cache.noteRead('f', 'k');
 const nextMessage = () => new Promise((resolve) => setImmediate(resolve));
+const slowRead = [read, nextMessage];
 const restart = (cache) => {
   const next = new Cache(assert.fail);
   next.restore(v8.deserialize(v8.serialize(cache.snapshot())));
@@ -41,7 +42,14 @@ for (const [story, steps, expected] of [
   ['a default for a missing key gives way', [read, nextMessage, set(0), stored(21, own)], 21],
   ['a count from an outdated value gives way', [stored(1), read, set(2), nextMessage, read, set(3), stored(50)], 50],
   ['a count from the current value stays', [stored(1), read, set(2), stored(1)], 2],
-  ['an older value that arrives late is not taken', [stored(3), read, nextMessage, set(5), stored(4)], 5],
+  ['an older value that arrives late is not taken', [stored(3), set(5), stored(4)], 5],
+  ['a slow count from the local copy gives way', [stored(10), restart, ...slowRead, set(11), stored(500, own)], 500],
+  ['so do two that overlap', [stored(10), ...slowRead, ...slowRead, set(11), set(11), stored(500)], 500],
+  ['and one from a default', [stored(500), set(0, initial), ...slowRead, set(1), stored(500)], 500],
+  ['a read by other code lets On Start reset nothing', [stored(500), ...slowRead, set(0, initial), stored(500)], 500],
+  ['a set after a read of the current value stays', [stored(21), ...slowRead, set(5), stored(21)], 5],
+  ['so does one after a default', [read, set(0, initial), nextMessage, set(5), stored(21, own)], 5],
+  ['a read ends with the value that it found', [stored(2), ...slowRead, stored(3), set(5), stored(4)], 5],
   ['a removal by the active instance is taken', [stored(3), set(5), stored(undefined)], undefined],
   ["a standby's On Start resets nothing", [stored(50), set(0, initial), read, set(1), stored(50)], 50],
   ["the active one's does", [stored(50, own), set(0, initial), stored(50, own)], 0],
