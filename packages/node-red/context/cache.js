@@ -13,6 +13,9 @@ const { Reads } = require('./reads.js');
 const MAX_VALUE = 8 * 1024 * 1024;
 const MAX_ID = 700;
 
+/** With more edited paths a key counts as one edit. With more edited keys a standby forgets those that came and went. */
+const MAX_EDITS = 1_000;
+
 /** How often a value that is set again as it is gets a new stamp, in milliseconds. */
 const RESTAMP = 60_000;
 
@@ -106,6 +109,7 @@ class Cache extends EventEmitter {
     if (path === WHOLE) edits.clear();
     edits.delete(path);
     this.#edits.set(id, edits.set(path, edit));
+    this.#limit(id);
     this.emit('change');
   }
 
@@ -161,13 +165,10 @@ class Cache extends EventEmitter {
 
   /** @returns {Snapshot} */
   snapshot() {
-    const unsent = [...this.#unsent()].map(([id, bytes]) => {
-      const edits = this.#editsOf(id);
-      const isDerived = !this.#edits.get(id).has(WHOLE) || edits.some((edit) => edit.isDerived);
-      const all = summary(edits);
-      const isCurrent = all.wasActive || !(isDerived || all.isInitial);
-      return [id, bytes, { ...all, isDerived, knownUntil: isCurrent ? all.time : edits[0].knownUntil }];
-    });
+    // The next start may have other flows, and Node-RED tells which scopes are used only at a deployment.
+    const unsent = [...this.#unsent()]
+      .filter(([id]) => !this.#editsOf(id).every(({ isCleanup }) => isCleanup))
+      .map(([id, bytes]) => [id, bytes, this.#asWhole(id)]);
     return { stored: this.#isKnown ? this.#stored : undefined, unsent };
   }
 
@@ -179,6 +180,28 @@ class Cache extends EventEmitter {
       this.#edits.set(id, new Map([[WHOLE, { ...edit, isRestored: true, redo: () => this.#assign(id, bytes) }]]));
     }
     for (const id of new Set([...this.#stored.keys(), ...this.#edits.keys()])) this.#rebuild(id, () => true);
+  }
+
+  /** The edits of a key as one that replaces it. @param {string} id @returns {Omit<Edit, 'redo'>} */
+  #asWhole(id) {
+    const edits = this.#editsOf(id);
+    const isDerived = !this.#edits.get(id).has(WHOLE) || edits.some((edit) => edit.isDerived);
+    const all = summary(edits);
+    const isCurrent = all.wasActive || !(isDerived || all.isInitial);
+    return { ...all, isDerived, knownUntil: isCurrent ? all.time : edits[0].knownUntil };
+  }
+
+  /** Keeps the edits from outgrowing the context, while nothing stores them. @param {string} id */
+  #limit(id) {
+    const [scope, key] = split(id);
+    const value = this.scope(scope)[key];
+    if (this.#edits.get(id).size > MAX_EDITS) {
+      const isInitial = !this.isActive && this.#editsOf(id).some((edit) => edit.isInitial);
+      const redo = (all) => (value === undefined ? delete all[key] : Object.assign(all, { [key]: value }));
+      this.#edits.set(id, new Map([[WHOLE, { ...this.#asWhole(id), isInitial, isDerived: true, redo }]]));
+    }
+    const isNowhere = value === undefined && !this.#stored.has(id);
+    if (isNowhere && !this.isActive && this.#edits.size > MAX_EDITS) this.#edits.delete(id);
   }
 
   /** @param {string} id */

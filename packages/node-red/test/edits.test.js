@@ -3,6 +3,7 @@
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
 const v8 = require('node:v8');
+const { util } = require('@node-red/util');
 const { Cache } = require('node-red-contrib-raft-over-mqtt/context/cache.js');
 const { serialize } = require('node-red-contrib-raft-over-mqtt/context/encoding.js');
 
@@ -22,6 +23,14 @@ const set =
 const setBelow = (cache) =>
   cache.edit('f', ['k', 'b'], { redo: (all) => Object.assign(all, { k: { ...all.k, b: 5 } }) });
 const remove = (cache) => cache.edit('f', ['k'], { redo: (all) => delete all.k });
+const churn = (above) => (cache) => {
+  for (let at = 0; at < 3_000; at++) {
+    const path = [...above, `id${at}`];
+    for (const value of [at, undefined]) {
+      cache.edit('f', path, { redo: (all) => util.setObjectProperty(all, path.join('.'), value) });
+    }
+  }
+};
 const read = (cache) => cache.noteRead('f', 'k');
 const nextMessage = () => new Promise((resolve) => setImmediate(resolve));
 const slowRead = [read, nextMessage];
@@ -62,6 +71,14 @@ for (const [story, steps, expected] of [
     [set(3, active), restart, read, set(4, initial), restart, stored(2, own)],
     4,
   ],
+  [
+    'a tab that is back after a restart has its context',
+    [stored(7), (cache) => cache.remove('f'), restart, stored(7)],
+    7,
+  ],
+  ['many paths are kept', [stored({ a: 1 }), setBelow, churn(['k']), stored({ a: 1 })], { a: 1, b: 5 }],
+  ['but give way as one edit', [stored({ a: 1 }), setBelow, churn(['k']), stored({ a: 2 })], { a: 2 }],
+  ['and do not make a default count', [stored({ a: 1 }), set({}, initial), churn(['k']), stored({ a: 1 })], { a: 1 }],
   ['an old local copy sets nothing back', [stored(1), set(2, active), restart, stored(3, { time: LATER, ...own })], 3],
   [
     'keys of one set give way together',
@@ -75,3 +92,9 @@ for (const [story, steps, expected] of [
     assert.deepEqual(cache.scope('f'), expected === undefined ? {} : { k: expected });
   });
 }
+
+test('keys that come and go do not pile up on a standby', () => {
+  const cache = new Cache(assert.fail);
+  churn([])(cache);
+  assert.equal(cache.snapshot().unsent.length, 1_000);
+});
