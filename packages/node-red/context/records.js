@@ -48,7 +48,7 @@ class Records {
   }
 
   /**
-   * Everything that is stored, and then each change, until there is another writer.
+   * Everything that is stored, and then each change, until there is another writer or `written` first appears.
    * @returns {AsyncGenerator<Update>}
    */
   async *follow() {
@@ -60,7 +60,7 @@ class Records {
     const changed = new Set();
     for await (const change of this.#state.watch({ prefix: this.#prefix }, { from: revision + 1, ...this.#options })) {
       const [kind, id] = this.#note(change.key, change.value);
-      if (kind === 'writer') return;
+      if (kind === 'writer' || (kind === 'written' && !isMarked)) return;
       if (kind === 'value') changed.add(id);
       if (kind !== (isMarked ? 'written' : 'value')) continue;
       if (isMarked && (change.revision < written.modified || String(change.value) === PARTLY)) continue;

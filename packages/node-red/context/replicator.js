@@ -1,6 +1,6 @@
 // Keeps a cache and the cluster alike: a standby reads, and the active instance writes.
 
-const { createHash, randomUUID } = require('node:crypto');
+const { createHash, randomBytes } = require('node:crypto');
 const { once } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { Records, memberOf } = require('./records.js');
@@ -25,7 +25,8 @@ class Replicator {
   #prefix;
   #interval;
   #log;
-  #id = randomUUID();
+  /** So short that the writer's name is no longer than the UUID of an earlier release, and fits a full state. */
+  #id = randomBytes(14).toString('base64url');
   /** Whether no other instance is known to have written since this one took over. */
   #wasWriter = false;
   /** @type {string | undefined} The last writer other than this process. */

@@ -53,6 +53,8 @@ class Writer {
   #records;
   /** The revision at which this instance became the writer. */
   #revision = 0;
+  /** Whether the key `written` exists. An earlier release may have left no room for it. */
+  #isMarked = false;
 
   /** @param {import('./records.js').State} state @param {string} prefix @param {AbortSignal} signal */
   constructor(state, prefix, signal) {
@@ -74,9 +76,12 @@ class Writer {
    */
   async takeOver(name, predecessor) {
     this.#revision = predecessor.modified;
+    this.#isMarked = Boolean(await this.#state.entry(`${this.#prefix}written`, this.#options));
     const claim = [{ put: `${this.#prefix}writer`, value: Buffer.from(name) }];
     // An earlier release has written on without regard to a journal, which must not undo that.
-    this.#revision = await (memberOf(predecessor.name) === undefined ? this.#write(claim) : this.#transact(claim));
+    const discard = { delete: `${this.#prefix}journal/`, prefix: true };
+    const isEarlier = memberOf(predecessor.name) === undefined;
+    this.#revision = await (isEarlier ? this.#write([...claim, discard]) : this.#transact(claim));
     await this.#recover();
     const everything = await this.#records.read();
     const used = new Set([...everything.all].map((id) => this.#records.uploadOf(id).upload));
@@ -184,7 +189,14 @@ class Writer {
   /** @param {Action[]} actions */
   async #write(actions, isPartly = false) {
     const value = Buffer.from(isPartly ? PARTLY : String(Date.now()));
-    return this.#transact([...actions, { put: `${this.#prefix}written`, value }]);
+    try {
+      const revision = await this.#transact([...actions, { put: `${this.#prefix}written`, value }]);
+      this.#isMarked = true;
+      return revision;
+    } catch (error) {
+      if (error.code !== 'FULL' || this.#isMarked || isPartly) throw error;
+      return this.#transact(actions);
+    }
   }
 
   /** @param {Action[]} actions */

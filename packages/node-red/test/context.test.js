@@ -1,8 +1,9 @@
 // The context store as `mqraft run` starts it, on a real cluster and broker. red.test.js has it in real flows.
 
 const assert = require('node:assert/strict');
-const { randomBytes } = require('node:crypto');
+const { randomBytes, randomUUID } = require('node:crypto');
 const { after, test } = require('node:test');
+const v8 = require('node:v8');
 const memory = require('@node-red/runtime/lib/nodes/context/memory.js');
 const { util } = require('@node-red/util');
 const { RaftNode } = require('node-raft-over-mqtt');
@@ -128,4 +129,25 @@ test('changes during an outage are stored after it, and those of a deposed insta
   await logged(/this instance is not the active one/);
   assert.deepEqual(await keys('value'), ['node-red/red/value/f/count']);
   assert.equal((await start('gw-3')).get('f', 'count'), 2);
+});
+
+test('it takes a full state over from the last release, and can make room', { timeout: 120_000 }, async (t) => {
+  const { raft, start, keys, stored } = await site(t);
+  await raft.put('node-red/red/writer', randomUUID());
+  await raft.put('node-red/red/value/f/count', v8.serialize(500));
+  const fits = (key, size) =>
+    raft.put(key, Buffer.alloc(size)).then(
+      () => true,
+      (error) => assert.equal(error.code, 'FULL'),
+    );
+  for (let [at, size] = [0, 60_000]; size > 0; at++) if (!(await fits(`filler/${at}`, size))) size >>= 1;
+
+  const store = await start('gw-1');
+  assert.equal(store.get('f', 'count'), 500);
+  store.set('f', 'count', undefined);
+  await until('it is removed', async () => (await keys('value')).length === 0);
+  await raft.delete('filler/0');
+  store.set('f', 'next', 1);
+  await stored('f/next');
+  assert.ok(await raft.get('node-red/red/written'));
 });
