@@ -40,8 +40,8 @@ const summary = (edits) => ({
 });
 
 /**
- * Emits `change` when there is something to store, and `stored` when the cluster's values have changed. An `id` names a
- * top-level key of a scope.
+ * Emits `change` when there is something to store, `flushed` when that is done, and `stored` when the cluster's values
+ * have changed. An `id` names a top-level key of a scope.
  */
 class Cache extends EventEmitter {
   /** @type {Map<string, Record<string, unknown>>} The stored values, with the edits applied. */
@@ -136,6 +136,7 @@ class Cache extends EventEmitter {
     await write(values, isAtomic);
     for (const [id, bytes] of values) this.#noteStored(id, bytes);
     for (const id of this.#edits.keys()) this.#retain(id, (edit) => !edits.has(edit));
+    this.emit('flushed');
   }
 
   /**

@@ -13,6 +13,13 @@ const FIRST = 1_000;
 const pauseAfter = (bytes) => Math.max(5_000, Math.min(2 * bytes, 60_000), bytes / 10);
 
 /**
+ * Whether it has a key that the cluster never had. Once that is stored and removed, the cluster looks the same again, and
+ * a start from this copy would bring the key back.
+ * @type {(snapshot: import('./cache.js').Snapshot) => boolean}
+ */
+const hasNewKey = ({ stored, unsent }) => unsent.some(([id, bytes]) => bytes && !stored?.has(id));
+
+/**
  * Fills the cache from the file, and saves it there from time to time. Returns the function that saves it a last time.
  * @param {import('./cache.js').Cache} cache
  * @param {string} file
@@ -20,19 +27,24 @@ const pauseAfter = (bytes) => Math.max(5_000, Math.min(2 * bytes, 60_000), bytes
  * @returns {Promise<() => Promise<void>>}
  */
 async function keepLocalCopy(cache, file, warn) {
+  let isAhead = false;
   try {
     const { format, ...snapshot } = v8.deserialize(await fs.readFile(file));
     if (format !== FORMAT) throw new Error(`it has the format ${format}`);
     cache.restore(snapshot);
+    isAhead = hasNewKey(snapshot);
   } catch (error) {
     if (error.code !== 'ENOENT') warn(`cannot read ${file} (${error.message}): it is made anew from the cluster`);
   }
   let [pause, saving, hasFailed] = [FIRST, Promise.resolve(), false];
   /** @type {NodeJS.Timeout | undefined} */
   let timer;
-  const write = async () => {
+  const write = async (isStoredOnly = false) => {
     try {
-      const bytes = v8.serialize({ format: FORMAT, ...cache.snapshot() });
+      const snapshot = cache.snapshot();
+      if (isStoredOnly) snapshot.unsent = [];
+      isAhead = hasNewKey(snapshot);
+      const bytes = v8.serialize({ format: FORMAT, ...snapshot });
       pause = pauseAfter(bytes.length);
       await fs.mkdir(path.dirname(file), { recursive: true });
       await fs.writeFile(`${file}.new`, bytes, { mode: 0o600, flush: true });
@@ -46,14 +58,21 @@ async function keepLocalCopy(cache, file, warn) {
   const save = () => {
     clearTimeout(timer);
     timer = undefined;
-    saving = saving.then(write);
+    saving = saving.then(() => write());
   };
   const saveLater = () => {
     timer ??= setTimeout(save, pause).unref();
   };
-  cache.on('change', saveLater).on('stored', saveLater);
+  const onFlushed = () => {
+    if (!isAhead) return;
+    isAhead = false;
+    // Without the changes since, or a flow that keeps making keys would cause a save at every flush.
+    saving = saving.then(() => write(true));
+    saveLater();
+  };
+  cache.on('change', saveLater).on('stored', saveLater).on('flushed', onFlushed);
   return async () => {
-    cache.off('change', saveLater).off('stored', saveLater);
+    cache.off('change', saveLater).off('stored', saveLater).off('flushed', onFlushed);
     if (timer || hasFailed) save();
     await saving;
   };

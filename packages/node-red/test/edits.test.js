@@ -1,11 +1,16 @@
 // Which value an instance keeps when its own `set` meets the cluster's.
 
 const assert = require('node:assert/strict');
-const { test } = require('node:test');
+const fs = require('node:fs');
+const { after, test } = require('node:test');
 const v8 = require('node:v8');
 const { util } = require('@node-red/util');
 const { Cache } = require('node-red-contrib-raft-over-mqtt/context/cache.js');
 const { serialize } = require('node-red-contrib-raft-over-mqtt/context/encoding.js');
+const { keepLocalCopy } = require('node-red-contrib-raft-over-mqtt/context/local-copy.js');
+const { endAll, temporary, until } = require('./support.js');
+
+after(endAll);
 
 const [EARLIER, LATER] = [Date.now() - 3_600_000, Date.now() + 3_600_000];
 
@@ -97,4 +102,26 @@ test('keys that come and go do not pile up on a standby', () => {
   const cache = new Cache(assert.fail);
   churn([])(cache);
   assert.equal(cache.snapshot().unsent.length, 1_000);
+});
+
+test('a key that was stored and removed does not come back from the local copy after a crash', async (t) => {
+  const file = `${temporary()}/copy`;
+  const [first, second, third] = [1, 2, 3].map(() => new Cache(assert.fail));
+  const close = await keepLocalCopy(first, file, assert.fail);
+  set(1, active)(first);
+  await close();
+  const saved = fs.readFileSync(file);
+
+  // The crash comes before the next regular save.
+  const timers = t.mock.method(globalThis, 'setTimeout', () => ({ unref: () => ({}) }));
+  await keepLocalCopy(second, file, assert.fail);
+  await second.flush(async () => {});
+  remove(second);
+  await second.flush(async () => {});
+  timers.mock.restore();
+  await until('the copy is saved', () => !fs.readFileSync(file).equals(saved));
+
+  t.after(await keepLocalCopy(third, file, assert.fail));
+  stored(undefined, own)(third);
+  assert.deepEqual(third.scope('f'), {});
 });
