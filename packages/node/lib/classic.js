@@ -61,7 +61,8 @@ class NodePresenceManager {
   }
 
   getActiveNodesCount() {
-    return this.#node.nodes().length;
+    // Without a broker the list is only the last one known, and 1.2.1 counts no node.
+    return this.#node.status()?.connected ? this.#node.nodes().length : 0;
   }
 
   /** A node is announced for as long as it runs, so nothing is left to do. */

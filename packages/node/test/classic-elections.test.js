@@ -141,6 +141,16 @@ describe('the example program of 1.2.1', { concurrency: 6 }, () => {
     }
   }
 
+  test('a node that outlives the broker and the others counts none of them, and then leads', async (context) => {
+    const site = await Site.of(3, false);
+    await site.broker.stop();
+    await site.kill(...site.running.slice(1));
+    await until('it counts no node', () => state(site.running[0]).online === 0 && !site.leader);
+    await site.broker.start();
+    await site.timed('the broker returns');
+    await site.finish(context);
+  });
+
   test('the last of three leads when one is killed and one freezes', async (context) => {
     const site = await Site.of(3, false);
     const frozen = site.running.find((program) => program !== site.leader);
