@@ -8,6 +8,7 @@ const { once } = require('node:events');
  * @typedef {object} Binding
  * @property {import('./replicator.js').Replicator} replicator
  * @property {import('./replicator.js').Log} log
+ * @property {string} name the store's name
  * @property {string} [cluster] the cluster's name
  * @property {string} [election] without it, the leader writes
  * @property {ClusterContext} [user]
@@ -83,18 +84,29 @@ class ClusterContext {
   }
 }
 
+/** @type {(binding: Binding) => string | undefined} Why a store does not fit the flows, and the remedy. */
+function mismatchOf({ user, name, cluster, election }) {
+  if (!user) {
+    return `nothing is stored: add a leader or election node with ${cluster ? `the cluster "${cluster}"` : 'a cluster'}`;
+  }
+  const gates = new Set(user.gates.values());
+  if (gates.has(election)) return undefined;
+  const choices = [...gates].filter(Boolean).map((gate) => `\`election: ${JSON.stringify(gate)}\``);
+  if (!election && choices.length === 0) return undefined;
+  const problem = election
+    ? `nothing is stored, since the flows have no election "${election}"`
+    : "an election's winner stores nothing unless it also leads the cluster";
+  const remedy = choices.length > 0 ? `set ${choices.join(' or ')}` : 'add its node, or remove `election`';
+  // The default name follows `election`, so changing only that would open an empty context.
+  const keep = `with \`name: ${JSON.stringify(name)}\` it keeps its present context`;
+  return `${problem}: ${remedy} in this store's \`config\` in settings.js on all instances; ${keep}`;
+}
+
 /** Logs each store that does not fit the flows. */
 function checkBindings() {
-  for (const { user, cluster, election, log } of runtime.bindings) {
-    const gates = [...(user?.gates.values() ?? [])];
-    if (!user)
-      log.warn(
-        `nothing is stored: add a leader or election node with ${cluster ? `the cluster "${cluster}"` : 'a cluster'}`,
-      );
-    else if (gates.includes(election)) continue;
-    else if (election) log.warn(`nothing is stored: add an election node for "${election}", or correct \`election\``);
-    else if (gates.length > 0)
-      log.warn(`only the leader's changes are stored: set \`election: "${gates[0]}"\` in its config`);
+  for (const binding of runtime.bindings) {
+    const mismatch = mismatchOf(binding);
+    if (mismatch) binding.log.warn(mismatch);
   }
 }
 

@@ -106,7 +106,7 @@ class ContextStore {
     });
     this.#open = async () => {
       if (service || connect) return openAsService(replicator, connect);
-      const binding = { replicator, log, cluster, election };
+      const binding = { replicator, log, name, cluster, election };
       runtime.bindings.add(binding);
       if (runtime.RED.hooks) runtime.isInitializing ??= trackInitialization(runtime.RED);
       const { userDir } = config.settings ?? {};

@@ -117,6 +117,37 @@ test('an error at every start of the member is logged once', async (t) => {
   assert.deepEqual(lines, [...new Set(lines)]);
 });
 
+test('a store that does not fit the elections names a setting that does, and that keeps the context', async (t) => {
+  const { url: broker } = await mosquitto();
+  const gates = ['job', 'job', 'pump'].map((election, at) => node(`e${at}`, 'raft-election', { election }));
+  const start = (store, dir) => nodeRed(t, { cluster: { broker }, store, nodes: gates, dir });
+  const warnings = (red) => red.logged(/\[warn\] raft context.*settings\.js/);
+  const warns = async (red, count, pattern) => {
+    await until('it warns', () => warnings(red).length >= count);
+    assert.equal(warnings(red).length, count);
+    assert.match(warnings(red).at(-1), pattern);
+  };
+
+  let red = await start({});
+  await warns(red, 1, /unless it also leads.*set `election: "job"` or `election: "pump"` in .*`name: "default"`/);
+  await red.deploy(LEADER);
+  await leads(red);
+  await red.run("global.set('count', 41)");
+  await red.end('SIGTERM');
+  assert.equal(warnings(red).length, 1);
+
+  red = await start({ election: 'Job' }, red.dir);
+  await warns(red, 1, /no election "Job": set `election: "job"` or `election: "pump"` in /);
+  await red.deploy(LEADER);
+  await warns(red, 2, /no election "Job": add its node, or remove `election`/);
+  await red.end('SIGTERM');
+
+  fs.rmSync(path.join(red.dir, 'raft-context'), { recursive: true });
+  red = await start({ election: 'job', name: 'default' }, red.dir);
+  await red.has("global.get('count')", 41);
+  assert.deepEqual(warnings(red), []);
+});
+
 test('no start, outage or takeover sets the context back', async (t) => {
   const broker = await mosquitto();
   const options = { broker: broker.url, insecure: true, voters: ['a', 'b', 'w'] };

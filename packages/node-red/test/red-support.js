@@ -6,8 +6,12 @@ const path = require('node:path');
 const { isDeepStrictEqual } = require('node:util');
 const { freePort, installed, run, until } = require('./support.js');
 
-const SETTINGS = `module.exports = {
-  contextStorage: { default: { module: require('node-red-contrib-raft-over-mqtt/context') }, memory: { module: 'memory' } },
+/** @type {(config?: object) => string} */
+const settings = (config = {}) => `module.exports = {
+  contextStorage: {
+    default: { module: require('node-red-contrib-raft-over-mqtt/context'), config: ${JSON.stringify(config)} },
+    memory: { module: 'memory' },
+  },
   uiHost: '127.0.0.1',
   flowFile: 'flows.json',
   credentialSecret: false,
@@ -28,9 +32,9 @@ const sink = (id) =>
 /**
  * Starts it, and waits for the line `ready`. Code can call `send(ID, message)` for each node in `inputs`.
  * @param {import('node:test').TestContext} t
- * @param {{ cluster: object, nodes?: object[], inputs?: string[], dir?: string, ready?: RegExp }} options
+ * @param {{ cluster: object, store?: object, nodes?: object[], inputs?: string[], dir?: string, ready?: RegExp }} options
  */
-async function nodeRed(t, { cluster, nodes = [], inputs = [], dir = installed(), ready = /Started flows/ }) {
+async function nodeRed(t, { cluster, store, nodes = [], inputs = [], dir = installed(), ready = /Started flows/ }) {
   const func = `const send = (to, one) => node.send([null, ...${JSON.stringify(inputs)}.map((id) => (id === to ? one : null))]);
     msg.payload = { is: eval(msg.payload) }; return msg;`;
   const flow = (more) =>
@@ -43,7 +47,7 @@ async function nodeRed(t, { cluster, nodes = [], inputs = [], dir = installed(),
       ...more,
     ]);
   fs.writeFileSync(path.join(dir, 'flows.json'), flow(nodes));
-  fs.writeFileSync(path.join(dir, 'settings.js'), SETTINGS);
+  fs.writeFileSync(path.join(dir, 'settings.js'), settings(store));
   const port = await freePort();
   const red = run(path.join(dir, 'node_modules/node-red/red.js'), ['--userDir', dir, '--port', String(port)], dir);
   const end = (signal) => {
