@@ -103,7 +103,12 @@ impl Raft {
     fn least_election_timeout(&self) -> Duration {
         let own = self.options.election_timeout;
         if !self.options.follows_lease {
-            return own;
+            let settings = self.configuration().settings;
+            let is_covered_by_link = self.options.follows_link && settings.has_automatic_lease();
+            return match self.options.covers_lease && !is_covered_by_link {
+                true => own.max(settings.lease()),
+                false => own,
+            };
         }
         let under = |settings: Settings| match settings.has_automatic_lease() {
             true => Settings::default().lease(),

@@ -34,6 +34,9 @@ pub struct Options {
     /// Whether `election_timeout` yields to the cluster's lease, which tells how often the leader is heard. Off by
     /// default; on for a node whose timing follows from a failover time.
     pub follows_lease: bool,
+    /// The election timeout is at least the cluster's lease. Heartbeats always fit the lease, so this node does not
+    /// depose a leader that was given a longer timeout.
+    pub covers_lease: bool,
     /// How long a leader stays silent at most. Below half of `election_timeout`, so that one lost
     /// publish deposes no leader; a leader never exceeds two fifths of the lease either.
     pub heartbeat_interval: Duration,
@@ -87,6 +90,7 @@ impl Default for Options {
             election_timeout,
             follows_link: false,
             follows_lease: false,
+            covers_lease: false,
             heartbeat_interval: Options::heartbeat_interval(election_timeout),
             rank_delay: Duration::from_millis(20),
             min_probe: Duration::from_millis(3),

@@ -177,7 +177,7 @@ impl NodeBuilder {
 
     /// As [`auto`](Self::auto), for programs that only want a leader. If the cluster holds no keys, and a majority of
     /// its voters has been gone for 7 s, the nodes that are left empty their data directories and found a new one. An
-    /// empty node waits only 5 s for a cluster that is stopped.
+    /// empty node waits 5 s for a cluster, and then founds one.
     ///
     /// **Fencing tokens start anew in the new cluster.** A node that restarts or reconnects behind a cut bridge takes
     /// the others for gone, and may lead beside their leader until the bridge is back.

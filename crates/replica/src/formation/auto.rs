@@ -35,7 +35,8 @@ const LISTEN_LONG: Duration = Duration::from_secs(8);
 /// it looks for its cluster.
 const SIGN: Duration = Duration::from_secs(10);
 
-/// How long a node that may found anew waits for a cluster that is stopped: it may just be restarting.
+/// How long a node that may found anew waits for a cluster that it does not hear. That may be restarting, or its sole
+/// voter may not have noticed yet that the broker has lost its session, and its retained messages with it.
 const WAIT_FOR_STOPPED: Duration = Duration::from_secs(5);
 
 /// What a node that may found has heard of clusters that are there, or were.
@@ -267,7 +268,7 @@ impl Lobby {
         let since = *signs.listens_since.get_or_insert(now);
         let listens = if signs.was_cut_off {
             LISTEN_LONG
-        } else if signs.refounds && signs.leader.is_some() && !signs.has_given_up {
+        } else if signs.refounds && !signs.has_given_up {
             WAIT_FOR_STOPPED
         } else {
             LISTEN

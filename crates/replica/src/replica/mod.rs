@@ -217,7 +217,11 @@ impl Replica {
             store: Store::default().bounded(bounds),
             raft: None,
             consensus: ConsensusState::new(durable),
-            options,
+            // Programs for 1.2.1 may each set another timeout.
+            options: raft::Options {
+                covers_lease: refound || options.covers_lease,
+                ..options
+            },
             phase: Phase::Waiting,
             live: Live::default(),
             metric,

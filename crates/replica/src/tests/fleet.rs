@@ -16,6 +16,8 @@ const STEP: Duration = Duration::from_millis(20);
 
 pub(super) struct Fleet {
     pub(super) world: World,
+    /// The node that has the election timeout of 1.2.1, which is 8 s.
+    pub(super) patient: Option<&'static str>,
     /// The last node id that was given out.
     key: u128,
     configure: fn(&mut Config),
@@ -25,6 +27,7 @@ impl Fleet {
     pub(super) fn new(configure: fn(&mut Config)) -> Fleet {
         Fleet {
             world: World::empty(),
+            patient: None,
             key: 0,
             configure,
         }
@@ -51,7 +54,7 @@ impl Fleet {
     /// Starts these nodes, and waits until they have their votes.
     pub(super) fn with(mut self, names: &[&str]) -> Fleet {
         names.iter().for_each(|who| self.start(who));
-        self.run(10);
+        self.run(15);
         assert_eq!(self.leaders().len(), 1);
         self
     }
@@ -61,6 +64,12 @@ impl Fleet {
         self.key += 1;
         let mut config = config(who, self.key);
         (self.configure)(&mut config);
+        if self.patient == Some(who) {
+            config.settings.lease_ms = 8_000;
+            config.raft.election_timeout = 8 * SECOND;
+            config.raft.heartbeat_interval = raft::Options::heartbeat_interval(8 * SECOND);
+            config.raft.follows_link = false;
+        }
         if let Some(before) = self.world.nodes.get(who) {
             config.metric = before.config.metric;
         }

@@ -104,6 +104,28 @@ fn a_better_node_of_a_cluster_that_was_given_up_soon_leads() {
     assert_eq!(fleet.leaders(), ["a"]);
 }
 
+/// The lease is that of the founder, a.
+#[test]
+fn the_best_keeps_the_lead_among_nodes_with_different_election_timeouts() {
+    for (count, patient) in [(2, "a"), (2, "b"), (3, "a"), (3, "b")] {
+        let mut fleet = Fleet::for_version_1();
+        fleet.patient = Some(patient);
+        NAMES[..count].iter().for_each(|who| fleet.start(who));
+        for (best, metric) in [("a", 2.0), ("b", 1.0)] {
+            fleet.set_metric(best, metric);
+            fleet.run(25);
+            for _ in 0..30 {
+                fleet.run(1);
+                assert_eq!(
+                    fleet.leaders(),
+                    [best],
+                    "{count} nodes, {patient} is patient"
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn jitter_moves_neither_the_lead_nor_a_vote() {
     for period in [200, 1_000].map(Duration::from_millis) {

@@ -136,8 +136,24 @@ fn a_sole_voter_that_was_away_does_not_lead_beside_its_successor() {
     fleet.run(10);
     assert_eq!(fleet.leaders(), ["b"]);
     reconnect(&mut fleet, "a");
-    fleet.run(30);
-    assert_eq!(fleet.leaders().len(), 1);
+    for _ in 0..10 {
+        fleet.run(3);
+        assert_eq!(fleet.leaders(), ["a"]);
+    }
+}
+
+/// The broker has restarted without its retained messages, and the leader takes 5 s to give its silent session up.
+#[test]
+fn a_newcomer_does_not_lead_beside_a_sole_voter_with_a_dead_session() {
+    let mut fleet = Fleet::of(&["a"]);
+    fleet.world.forget_retained();
+    fleet.world.deaf_to = vec![("a", "b"), ("b", "a")];
+    fleet.start("b");
+    fleet.run(5);
+    let closed = Input::Disconnected(Link::FIRST);
+    fleet.world.step(&name("a"), vec![closed]);
+    fleet.run(2);
+    assert_eq!(fleet.leaders(), ["b"]);
 }
 
 /// The agreed list cannot change without a majority, and has learners that no follower asks otherwise.

@@ -374,11 +374,13 @@ impl Replica {
     /// Whether only an operator can tell which cluster holds the right state: the other one was formed on purpose, or
     /// nothing but the founders' names ranks the two. Claims go on in one of them, exclusive leadership in neither.
     fn awaits_operator(&self) -> bool {
+        // The other cluster holds no keys either, or it would rank first.
+        let has_nothing_to_lose = || self.refounding.is_on && self.is_free_of_keys();
         let strangers = &self.conflicts.strangers;
         strangers.all().any(|(_, _, said)| said.is_deliberate)
             || strangers
                 .leaders()
-                .any(|(_, said)| said.rank == Rank::FirstByName)
+                .any(|(_, said)| said.rank == Rank::FirstByName && !has_nothing_to_lose())
     }
 
     /// Whether no claim may begin now. Only a leader asks.
