@@ -18,7 +18,7 @@ use crate::subscriptions::{Ask, Subscriptions};
 /// connection of a client that may not publish there.
 const MAX_HANG_UPS: u32 = 3;
 
-/// What a program asks of its broker.
+/// A program's call to publish, subscribe or unsubscribe.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Call {
     kind: Kind,

@@ -22,7 +22,7 @@ pub(crate) struct Session {
     events: Mutex<mpsc::Receiver<SessionEvent>>,
 }
 
-/// What a session tells its program.
+/// An event of the MQTT session, for its program.
 #[derive(Clone, Debug, Serialize)]
 #[serde(
     tag = "event",

@@ -23,7 +23,7 @@ pub(crate) struct Subscriptions {
     filters: BTreeMap<String, Filter>,
     /// Those without an answer when a session ended. They are asked for one after the other.
     suspects: BTreeSet<String>,
-    /// Those asked for in this session whose answer is still to come.
+    /// The topic filters that await their SUBACK in this session.
     asked: BTreeSet<String>,
     is_connected: bool,
 }

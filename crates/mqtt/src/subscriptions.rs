@@ -1,7 +1,7 @@
 //! Subscriptions beside those of the setup, made and ended while a session runs.
 //!
-//! What is wanted outlives a session; what the broker has answered does not. Each session asks for all
-//! that is wanted and then for each change, one packet at a time.
+//! The wanted topic filters outlive a session; the broker's answers do not. Each session asks for all wanted
+//! filters and then for each change, one packet at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,12 +32,12 @@ pub(crate) struct Subscriptions {
 #[derive(Default)]
 struct Filters {
     wanted: BTreeMap<String, Qos>,
-    /// What the session has yet to subscribe to. A filter that is added again is asked for again, since the broker
-    /// then sends again what it retains.
+    /// The filters that the session has yet to subscribe to. One that is added again is subscribed to again, so that
+    /// the broker resends its retained messages.
     added: BTreeMap<String, Qos>,
-    /// What the session has asked for, whether it was granted or refused.
+    /// The filters that this session has requested, whether they were granted or refused.
     asked: BTreeSet<String>,
-    /// Those of `asked` that are no longer wanted.
+    /// The filters in `asked` that the session has yet to unsubscribe from.
     removed: BTreeSet<String>,
 }
 

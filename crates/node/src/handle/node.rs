@@ -52,7 +52,7 @@ pub struct RaftNode {
     request_timeout: Timeout,
 }
 
-/// What the owner of a node has set, and can read back at once.
+/// The settings that a node's owner can read back without waiting for the node's task.
 pub(crate) struct Configured {
     pub(crate) log: Log,
     pub(crate) metric: Mutex<Metric>,

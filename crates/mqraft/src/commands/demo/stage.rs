@@ -40,7 +40,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the table is drawn.
 const FRAME: Duration = Duration::from_millis(100);
 
-/// A better metric takes the lead sooner than by default, so that nobody has to wait for it.
+/// A better metric takes the lead sooner than by default, to keep the demo short.
 const NODE_FLAGS: [&str; 3] = [
     "--insecure",
     "--transfer-after=1s",
