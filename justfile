@@ -50,11 +50,11 @@ bench-sim:
 
 # 200 rounds of kill -9, SIGSTOP and broker restarts against real processes on a real broker.
 chaos rounds="50":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_CHAOS_ROUNDS={{rounds}} cargo test --release -p mqraft --test chaos -- --nocapture --test-threads 1
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_CHAOS_ROUNDS={{rounds}} cargo test --release -p mqraft --test landing faults::chaos:: -- --nocapture --test-threads 1
 
 # Restarts and upgrades a cluster node by node under a client that writes: what the client notices.
 rolling rounds="5":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_ROLLING_ROUNDS={{rounds}} cargo test --release -p mqraft --test rolling -- --nocapture --test-threads 1
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_ROLLING_ROUNDS={{rounds}} cargo test --release -p mqraft --test landing faults::rolling:: -- --nocapture --test-threads 1
 
 # Replaces the nodes of each release by today's, one by one and under load, then back, then again.
 upgrade:
@@ -62,76 +62,81 @@ upgrade:
 
 # One program on two sites (`mqraft run`) under kill -9, SIGSTOP and cuts: never two at once, and how long none.
 singleton faults="100":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_SINGLETON_FAULTS={{faults}} cargo test --release -p mqraft --test singleton -- --nocapture
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_SINGLETON_FAULTS={{faults}} cargo test --release -p mqraft --test landing faults::singleton:: -- --nocapture
 
 # Three services on three machines under random faults and operator's commands: never twice, and working again.
 services faults="500" seed="1" lanes="4":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_SERVICE_FAULTS={{faults}} MQRAFT_SERVICE_SEED={{seed}} MQRAFT_SERVICE_LANES={{lanes}} cargo test -p mqraft --test services -- --nocapture
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_SERVICE_FAULTS={{faults}} MQRAFT_SERVICE_SEED={{seed}} MQRAFT_SERVICE_LANES={{lanes}} cargo test -p mqraft --test landing faults::services:: -- --nocapture
 
 # Two machines with a tiebreaker in network namespaces (root), under random faults.
 pair faults="300" seed="1" lanes="6":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_PAIR_TIMED=1 MQRAFT_PAIR_FAULTS={{faults}} MQRAFT_PAIR_SEED={{seed}} MQRAFT_PAIR_LANES={{lanes}} cargo test -p mqraft --test pair -- --nocapture
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_PAIR_TIMED=1 MQRAFT_PAIR_FAULTS={{faults}} MQRAFT_PAIR_SEED={{seed}} MQRAFT_PAIR_LANES={{lanes}} cargo test -p mqraft --test landing faults::pair:: -- --nocapture
 
 # Ten JSON clients while the leader is paused and cut off: no request done twice, no answer that is not so.
 requests faults="50" seed="1":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_REQUEST_FAULTS={{faults}} MQRAFT_REQUEST_SEED={{seed}} cargo test --release -p mqraft --test requests -- --nocapture
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_REQUEST_FAULTS={{faults}} MQRAFT_REQUEST_SEED={{seed}} cargo test --release -p mqraft --test landing faults::requests:: -- --nocapture
 
 # Random starts of nodes without a list of voters, some killed meanwhile: on one broker, and on two that are bridged late. Always one cluster.
 founding starts="50" *only="":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_FOUNDINGS={{starts}} MQRAFT_FOUNDING_LANES=8 cargo test -p mqraft --test founding -- --nocapture --test-threads 1 {{only}}
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_FOUNDINGS={{starts}} MQRAFT_FOUNDING_LANES=8 cargo test -p mqraft --test landing faults::founding::{{only}} -- --nocapture --test-threads 1
+
+# The benchmarks start the program. Both commands name both packages, so that dependencies are built once.
+_bench profile *args:
+    cargo build --profile {{profile}} -p mqraft -p bench --bin mqraft --bench spine
+    cargo bench --profile {{profile}} -p mqraft -p bench --bench spine -- {{args}}
 
 # The product beside its floor, etcd and NATS JetStream: latency, throughput, memory, size.
 bench *args="":
-    cargo bench -p mqraft --bench spine -- {{args}}
+    @just _bench bench {{args}}
 
 # 200 times kill -9 of a leader, and as many releases: the first commit, the next exclusive leader.
 bench-failover kills="200":
-    cargo bench -p mqraft --bench spine -- failover --rounds {{kills}}
+    @just _bench bench failover --rounds {{kills}}
 
 # A leader is cut off 100 times (network namespaces: root): its last heartbeat to the next commit.
 bench-silence cuts="100":
-    cargo bench -p mqraft --bench spine -- silence --rounds {{cuts}}
+    @just _bench bench silence --rounds {{cuts}}
 
 # One of two brokers is killed under load, 20 times: the longest time without a commit.
 bench-brokers kills="20":
-    cargo bench -p mqraft --bench spine -- brokers --rounds {{kills}}
+    @just _bench bench brokers --rounds {{kills}}
 
 # Bytes that a leader sends for each byte committed: 3, 5, 7 voters, 1,000 observers.
 bench-volume:
-    cargo bench -p mqraft --bench spine -- volume
+    @just _bench bench volume
 
 # Packets a second of 30 idle nodes: 27 that are only there, and 27 that hold the state.
 bench-traffic seconds="60":
-    cargo bench -p mqraft --bench spine -- traffic --rounds {{seconds}}
+    @just _bench bench traffic --rounds {{seconds}}
 
 # A service beside keepalived, for seven faults (root; not optimised; BENCH_PROGRAM names a program that is built already).
 bench-keepalived rounds="10" *args="":
     scripts/install-debian.sh keepalived:keepalived mosquitto:mosquitto ip:iproute2
-    cargo bench --profile dev -p mqraft --bench spine -- keepalived --rounds {{rounds}} {{args}}
+    @just _bench dev keepalived --rounds {{rounds}} {{args}}
 
 # A service with `--failover 2s` and a check for so many minutes: fails if it is restarted or moved (root).
 bench-steady minutes="60":
-    cargo bench --profile dev -p mqraft --bench spine -- steady --rounds {{minutes}}
+    @just _bench dev steady --rounds {{minutes}}
 
 # Bytes a month at the interface of idle machines with `--failover 2m`, from so many seconds (root).
 bench-metered seconds="900":
-    cargo bench --profile dev -p mqraft --bench spine -- metered --rounds {{seconds}}
+    @just _bench dev metered --rounds {{seconds}}
 
 # Time, memory, pauses and traffic of `--sync-dir` at 3, 20 and 30 MB, and on a narrow link (root).
 bench-files rounds="3":
-    cargo bench --profile dev -p mqraft --bench spine -- files --rounds {{rounds}}
+    @just _bench dev files --rounds {{rounds}}
 
 # So many observers on one Mosquitto: their arrival, a quiet minute, kills, a restart of the broker.
 bench-presence observers="10000":
-    cargo bench -p mqraft --bench spine -- presence --rounds {{observers}}
+    @just _bench bench presence --rounds {{observers}}
 
 # Memory, restart, catch-up, snapshots, watches, leases, observers: at the usual size and at ten times it (`--only watches`: one of them).
 bench-size *args="":
-    cargo bench -p mqraft --bench spine -- size {{args}}
+    @just _bench bench size {{args}}
 
 # An even load for so many minutes: fails if anything grows, comes late or is lost; `--kill-every 5m` kills nodes.
 soak minutes="30" *args="":
-    cargo bench -p mqraft --bench spine -- soak --rounds {{minutes}} {{args}}
+    @just _bench bench soak --rounds {{minutes}} {{args}}
 
 # The log beside a bare fdatasync.
 bench-store:

@@ -1,0 +1,117 @@
+//! The product's figures beside their floors and beside etcd and NATS, through a real Mosquitto on loopback
+//! and real disks.
+//!
+//! ```console
+//! $ just bench             # commits, then idle
+//! $ just bench failover    # or any other of these:
+//! ```
+//!
+//! | | |
+//! |---|---|
+//! | `commits` | latency and throughput at the leader, at a follower, from other processes |
+//! | `failover` | a leader is killed, or hands over: the first commit and the next exclusive leader |
+//! | `silence` | a leader vanishes without a word: the first commit after its last heartbeat |
+//! | `brokers` | one of two brokers is killed: how long nothing is committed |
+//! | `volume` | bytes that the leader sends for each byte committed |
+//! | `traffic` | packets a second of thirty idle nodes |
+//! | `keepalived` | a service beside keepalived, fault by fault: exit code 1 if it is slower than promised, or runs twice |
+//! | `steady` | a service with `--failover 2s` for `--rounds` minutes: exit code 1 if it is restarted or moved |
+//! | `metered` | bytes a month of idle machines with `--failover 2m`: exit code 1 above 150 MB |
+//! | `files` | time, memory, pauses and traffic of `--sync-dir`: exit code 1 above what is promised |
+//! | `presence` | `--rounds` observers arrive, idle, die, and outlast a restart of the broker |
+//! | `idle` | the cost of an idle node |
+//! | `size` | memory, restarts, snapshots, watches, leases, observers: at the usual size and at ten times it |
+//! | `soak` | an even load for `--rounds` minutes: exit code 1 if anything grows, comes late or is lost |
+//!
+//! `--rounds N` sets the number of samples. `size --only watches` takes one line, and
+//! `commits --only sealed,etcd` the rows with either word;
+//! `soak --kill-every 5m` kills a node now and then. `BENCH_PROGRAM=/path/to/mqraft` starts nodes of
+//! another build. Machines are noisy: the contenders take turns within one run, and the figures are medians
+//! over the rounds.
+
+mod brokers;
+mod command;
+mod commits;
+mod counters;
+#[allow(unused_imports, reason = "its own tests are none here")]
+#[path = "../../mqraft/src/settings/duration.rs"]
+mod duration;
+mod etcd;
+mod failover;
+mod floor;
+mod idle;
+mod jetstream;
+mod peer;
+mod presence;
+mod product;
+mod service;
+mod setup;
+mod silence;
+mod size;
+mod soak;
+mod table;
+mod traffic;
+mod volume;
+
+use std::process::ExitCode;
+
+use duration::Span;
+use testkit::TempDir;
+
+fn main() -> ExitCode {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    if let ["client", url, frames, clients, millis] = words.as_slice() {
+        product::client(url, frames, clients, millis);
+        return ExitCode::SUCCESS;
+    }
+    // `cargo test --benches` runs this too; it then only shows that it compiles.
+    if !words.contains(&"--bench") || !testkit::mosquitto_or_skip() {
+        return ExitCode::SUCCESS;
+    }
+    let rounds =
+        after(&words, "--rounds").map(|word| word.parse().expect("--rounds wants a number"));
+    // Beside the build: the system's temporary directory is often in memory, where a sync is free.
+    let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("create a directory");
+    match words[0] {
+        "commits" => commits::print(dir.path(), rounds.unwrap_or(5), after(&words, "--only")),
+        "failover" => failover::print(rounds.unwrap_or(200)),
+        "silence" => silence::print(dir.path(), rounds.unwrap_or(100)),
+        "brokers" => brokers::print(dir.path(), rounds.unwrap_or(20)),
+        "volume" => volume::print(),
+        "traffic" => traffic::print(dir.path(), rounds.unwrap_or(60)),
+        "keepalived" => {
+            return service::keepalived::run(
+                dir.path(),
+                rounds.unwrap_or(10),
+                after(&words, "--only"),
+            );
+        }
+        "files" => return service::files::run(dir.path(), rounds.unwrap_or(3)),
+        "steady" => return service::steady::run(dir.path(), rounds.unwrap_or(60)),
+        "metered" => return service::metered::run(dir.path(), rounds.unwrap_or(900)),
+        "presence" => presence::print(dir.path(), rounds.unwrap_or(10_000)),
+        "idle" => idle::print(dir.path()),
+        "size" => size::print(dir.path(), rounds.unwrap_or(3), after(&words, "--only")),
+        "soak" => {
+            let every = after(&words, "--kill-every");
+            let every = every.map(|word| word.parse::<Span>().expect("a time").0);
+            if !soak::run(dir.path(), rounds.unwrap_or(30), every) {
+                return ExitCode::FAILURE;
+            }
+        }
+        "--bench" | "--rounds" => {
+            commits::print(dir.path(), rounds.unwrap_or(5), None);
+            idle::print(dir.path());
+        }
+        unknown => panic!("no figure is called {unknown}"),
+    }
+    ExitCode::SUCCESS
+}
+
+/// The word behind a flag.
+fn after<'a>(words: &[&'a str], flag: &str) -> Option<&'a str> {
+    let at = words.iter().position(|word| *word == flag)?;
+    let word = words.get(at + 1).filter(|word| !word.starts_with("--"));
+    Some(word.unwrap_or_else(|| panic!("{flag} wants a value")))
+}

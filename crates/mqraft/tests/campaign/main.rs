@@ -1,0 +1,3 @@
+//! The tests that only `.ci/campaign` builds and runs.
+
+mod upgrade;

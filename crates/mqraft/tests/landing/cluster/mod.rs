@@ -1,0 +1,11 @@
+//! How a cluster is founded, changed and recovered.
+
+mod auto;
+mod boot;
+mod failover;
+mod members;
+mod new_disks;
+mod operations;
+mod tiebreaker;
+mod two_machines;
+mod witness;

@@ -1,0 +1,17 @@
+//! The command line: its commands, their input and output, and their errors.
+
+mod bench;
+mod causes;
+mod cli;
+mod demo;
+mod escapes;
+mod export;
+mod full_pipe;
+mod init;
+mod input;
+mod overwriting;
+mod secrets;
+mod status;
+mod systemd;
+mod terminal;
+mod timeout;

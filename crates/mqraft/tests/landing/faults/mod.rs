@@ -1,0 +1,13 @@
+//! Real processes under load and random faults. The runs are short here: `.ci/campaign` and `just` lengthen them
+//! through the variables that each module names.
+
+mod chaos;
+mod flood;
+mod founding;
+mod pair;
+mod requests;
+mod rolling;
+mod services;
+mod singleton;
+#[cfg(target_os = "linux")]
+mod worker;

@@ -1,0 +1,93 @@
+//! Two machines with a tiebreaker and one service at `--failover 2s`, in network namespaces, under random faults.
+//!
+//! ```text
+//!  gw-1 ──┐                                         gw-1 + broker ──┐
+//!         ├── switch ── broker, writer                              ├── switch ── power switch, writer
+//!  gw-2 ──┘                                         gw-2 + broker ──┘
+//!       --tiebreaker broker                                      --fence
+//! ```
+//!
+//! The service never runs twice, its tokens grow, and no acknowledged write is lost. After a single fault the service
+//! works again by itself.
+
+#![cfg(target_os = "linux")]
+
+mod lane;
+mod site;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use raft_over_mqtt::Tiebreaker;
+use testkit::{Lan, mosquitto_clients_or_skip, number_from_env, require, require_mosquitto, skip};
+
+use lane::{Lane, Outcome};
+
+/// The failover time, and 2 s.
+const BOUND: Duration = Duration::from_secs(4);
+
+/// `MQRAFT_PAIR_FAULTS` says how many faults, `MQRAFT_PAIR_LANES` among how many pairs they are shared, and
+/// `MQRAFT_PAIR_SEED` is the seed of the first; every third pair has a fence. With `MQRAFT_PAIR_TIMED=1`, for a quiet
+/// machine, each single fault has to be over within [`BOUND`]. `MQRAFT_PAIR_LOGS` names a directory for the logs.
+#[test]
+fn a_pair_never_runs_twice_and_works_again() {
+    require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
+    if let Err(why) = Lan::create(0) {
+        return skip(&why);
+    }
+    let faults = number_from_env("MQRAFT_PAIR_FAULTS", 4);
+    let lanes = number_from_env("MQRAFT_PAIR_LANES", 2);
+    let seed = number_from_env("MQRAFT_PAIR_SEED", 1);
+    let begun = Instant::now();
+    let start = |lane: u64| {
+        let share = usize::try_from((faults + lane) / lanes).expect("a sensible number");
+        let tiebreaker = if lane % 3 == 1 {
+            Tiebreaker::Fence
+        } else {
+            Tiebreaker::Broker
+        };
+        let thread = std::thread::Builder::new().name(format!("seed {}", seed + lane));
+        let run = move || Lane::run(seed + lane, tiebreaker, share);
+        thread.spawn(run).expect("a thread")
+    };
+    let threads: Vec<_> = (0..lanes).map(start).collect();
+    let outcomes: Vec<Outcome> = threads.into_iter().flat_map(|lane| lane.join()).collect();
+    let longest = report(&outcomes, begun.elapsed());
+    assert_eq!(outcomes.len() as u64, lanes, "a lane has failed");
+    if number_from_env("MQRAFT_PAIR_TIMED", 0) == 1 {
+        assert!(longest <= BOUND, "a single fault took {longest:?}");
+    }
+}
+
+/// Returns the longest time until the service worked again.
+fn report(outcomes: &[Outcome], took: Duration) -> Duration {
+    let mut by_fault: BTreeMap<&str, Vec<Duration>> = BTreeMap::new();
+    for (fault, span) in outcomes.iter().flat_map(|outcome| &outcome.recoveries) {
+        by_fault.entry(fault).or_default().push(*span);
+    }
+    println!(
+        "{:40} {:>5} {:>9} {:>9}",
+        "until the service works, after", "times", "median", "longest"
+    );
+    for (fault, spans) in &mut by_fault {
+        spans.sort();
+        let [median, longest] =
+            [spans.len() / 2, spans.len() - 1].map(|at| spans[at].as_secs_f64());
+        println!(
+            "{fault:40} {:>5} {median:>7.2} s {longest:>7.2} s",
+            spans.len()
+        );
+    }
+    let sum = |count: fn(&Outcome) -> usize| outcomes.iter().map(count).sum::<usize>();
+    println!(
+        "\n{} faults in {} s, {} of them single; {} starts of the program, none beside another; {} acknowledged writes, none lost",
+        sum(|outcome| outcome.faults),
+        took.as_secs(),
+        sum(|outcome| outcome.recoveries.len()),
+        sum(|outcome| outcome.starts),
+        sum(|outcome| outcome.writes),
+    );
+    by_fault.into_values().flatten().max().unwrap_or_default()
+}

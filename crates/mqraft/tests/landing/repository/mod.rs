@@ -1,0 +1,5 @@
+//! The documentation and the architecture say what is so.
+
+mod docs;
+mod layers;
+mod tutorial;

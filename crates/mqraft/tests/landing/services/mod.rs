@@ -1,0 +1,10 @@
+//! Services: where they run, their checks and resources, and what an operator sees of them.
+
+mod address;
+mod checks;
+mod commands;
+mod fence_examples;
+mod node_services;
+mod placement;
+mod run_node;
+mod topics;
