@@ -5,10 +5,8 @@
 use bytes::Bytes;
 use fuzz::Reader;
 use libfuzzer_sys::fuzz_target;
-use replica::{
-    Action, ApiRequest, Call, KeyRange, MAX_RESPONSE_TOPIC, Name, OwnedPlace, Question, RESERVED,
-    Target, WriteAccess, answer_topic, check_response_topic, request_sender,
-};
+use replica::{Action, KeyRange, Name, RESERVED, Target};
+use integrations::{ApiRequest, Call, MAX_RESPONSE_TOPIC, OwnedPlace, Question, WriteAccess, answer_topic, check_response_topic, request_sender};
 
 const ROOT: &str = "raft/plant-a";
 

@@ -17,7 +17,9 @@ use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::help;
 use crate::output::{self, Format};
 #[cfg(target_os = "linux")]
-use crate::run::{check, kind, watchdog};
+use crate::process::{reexec, watchdog};
+#[cfg(target_os = "linux")]
+use crate::service::{check, kind};
 use crate::settings::LogFlags;
 
 /// The sources of settings, for `--help`.
@@ -110,19 +112,19 @@ pub(crate) enum Command {
     Run(Box<run::RunArgs>),
     Lock(run::LockArgs),
     #[cfg(target_os = "linux")]
-    #[command(name = watchdog::WATCHDOG, hide = true)]
+    #[command(name = reexec::WATCHDOG, hide = true)]
     Watchdog(watchdog::WatchdogArgs),
     #[cfg(target_os = "linux")]
-    #[command(name = watchdog::EXEC, hide = true)]
+    #[command(name = reexec::EXEC, hide = true)]
     Exec(watchdog::ExecArgs),
     #[cfg(target_os = "linux")]
-    #[command(name = check::CHECK, hide = true)]
+    #[command(name = reexec::CHECK, hide = true)]
     Check(check::HelperArgs),
     #[cfg(target_os = "linux")]
-    #[command(name = kind::START, hide = true)]
+    #[command(name = reexec::START, hide = true)]
     StartStage(kind::StageArgs),
     #[cfg(target_os = "linux")]
-    #[command(name = kind::STOP, hide = true)]
+    #[command(name = reexec::STOP, hide = true)]
     StopStage(kind::StageArgs),
     #[cfg(feature = "demo")]
     #[command(name = bench::OBSERVERS, hide = true)]

@@ -7,10 +7,10 @@ use std::time::Duration;
 use raft_over_mqtt::{Client, Kv, NodeStatus, Timeout};
 
 use crate::exit::{Exit, Failure};
-use crate::health;
 use crate::output::Format;
 use crate::settings::{self, Connection, ConnectionArgs, Layer, Reader};
-use crate::statuses::{STATUS_WAIT, ask_all};
+use crate::status::report;
+use crate::status::statuses::{STATUS_WAIT, ask_all};
 
 /// How many commit times a command takes to connect, to be admitted and to have its answer.
 const COMMAND_COMMITS: u32 = 5;
@@ -89,7 +89,7 @@ impl Context {
         let Err(mut failure) = done else { return done };
         let is_unanswered = failure.exit == Exit::NoAnswer;
         if is_unanswered && let Some(waits) = not_formed.iter().next() {
-            failure.message = health::not_formed(Some(waits));
+            failure.message = report::not_formed(Some(waits));
         }
         if let (Exit::NoAnswer | Exit::OutcomeUnknown, Some(reason)) = (failure.exit, disconnect) {
             failure.message += &format!("; the session with the broker had ended: {reason}");
@@ -121,7 +121,7 @@ fn add_problem(message: &mut String, statuses: &[NodeStatus]) {
     let Some(problem) = members.find_map(|status| status.trouble.as_ref()) else {
         return;
     };
-    let (voters, offline) = health::voters(statuses);
+    let (voters, offline) = report::voters(statuses);
     *message = match 2 * offline.len() >= voters.len() {
         true => problem.clone(),
         false => format!("{message}; {problem}"),

@@ -1,6 +1,6 @@
 //! The program `mqraft`: nodes, client commands and tools.
 //!
-//! It uses the library `raft-over-mqtt` and no crate below that. `cli` lists the commands, `commands` has their
+//! It uses the library `raft-over-mqtt` and the pure rules of `service`. `cli` lists the commands, `commands` has their
 //! arguments and code, `settings` merges flags, environment and file, and `exit` has the exit codes. One thread runs
 //! everything but the disk, the log and the HTTP server.
 //!
@@ -16,7 +16,6 @@ mod exit;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod habits;
-mod health;
 mod help;
 #[cfg(feature = "http")]
 mod http;
@@ -26,19 +25,17 @@ mod key_file;
 mod local;
 mod log;
 mod node;
-mod node_services;
 mod output;
 mod pasted;
 #[cfg(target_os = "linux")]
-mod run;
+mod process;
 #[cfg(feature = "demo")]
 mod screen;
 mod secret_file;
 mod service;
-mod service_table;
 mod settings;
-mod statuses;
-mod survival;
+mod status;
+mod systemd;
 
 use std::process::ExitCode;
 
@@ -74,15 +71,15 @@ pub fn main() -> ExitCode {
     let command = match command {
         // These stand between mqraft and its program or a check, and need no log and no settings.
         #[cfg(target_os = "linux")]
-        Command::Watchdog(args) => return run::watchdog::run(args),
+        Command::Watchdog(args) => return process::watchdog::run(args),
         #[cfg(target_os = "linux")]
-        Command::Exec(args) => return run::watchdog::exec(args),
+        Command::Exec(args) => return process::watchdog::exec(args),
         #[cfg(target_os = "linux")]
         Command::Check(args) => return args.run(),
         #[cfg(target_os = "linux")]
-        Command::StartStage(args) => return run::kind::start(args),
+        Command::StartStage(args) => return service::kind::start(args),
         #[cfg(target_os = "linux")]
-        Command::StopStage(args) => return run::kind::stop(args),
+        Command::StopStage(args) => return service::kind::stop(args),
         command => command,
     };
     if let Some(mistake) = habits::mistake(&words, Cli::command) {

@@ -11,8 +11,8 @@ use crate::exit::Failure;
 use crate::http;
 use crate::interrupt::listen;
 use crate::key_file::FollowedKeyFile;
-use crate::service;
 use crate::settings::{NodeSettings, unlisted};
+use crate::systemd;
 
 /// A broker that does not take the farewell must not hold up the end.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ impl Running {
             stopped = self.node.stopped() => return Ok(stopped?),
             () = std::future::ready(()) => {}
         }
-        service::stopping();
+        systemd::stopping();
         tracing::info!(node = self.id, "shutting down: {why}");
         end(&self.node, self.hand_over).await?;
         tracing::info!(node = self.id, "stopped");

@@ -72,14 +72,31 @@ mod log;
 mod metrics;
 mod recipes;
 mod runtime;
+mod service;
 mod settings;
 mod state;
-#[cfg(all(unix, feature = "sync-dir"))]
-mod sync_dir;
 #[cfg(test)]
 mod testing;
 mod timeout;
 
+pub use crate::integrations::withdraw::remove_from_home_assistant;
+pub use crate::service::candidate::Candidate;
+#[cfg(all(unix, feature = "sync-dir"))]
+pub use crate::service::files::{
+    ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
+    SyncedDir,
+};
+pub use crate::service::operator::Services;
+pub use crate::service::order::GivenOrder;
+pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
+pub use ::integrations::{KeyLine, LineError};
+pub use ::integrations::{LEGACY_ROLE, WriteAccess};
+pub use ::service::{
+    Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,
+    StandbyState,
+};
+pub use ::service::{CheckRules, Finding, Pulse, Tally, short_line};
+pub use ::service::{Order, OrderReport, Outcome};
 pub use brokers::connection::Mqtt;
 pub use brokers::topic_watch::{Heard, TopicWatch};
 pub use bytes::Bytes;
@@ -101,7 +118,6 @@ pub use handle::node::RaftNode;
 pub use handle::observer::Observer;
 pub use handle::presence::{PresenceChange, PresenceChanges, PresenceManager};
 pub use handle::status::{Broker, LegacyLed, LegacyStatus, Status};
-pub use integrations::withdraw::remove_from_home_assistant;
 pub use json_api::{JsonApi, JsonChanges, JsonReply};
 pub use log::LogFunction;
 pub use log::history::LogLine;
@@ -114,38 +130,25 @@ pub use mqtt::{
 pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
 pub use recipes::contender::{Claim, Contender, Progress};
 pub use recipes::lock::{Fence, Held, LOCK_HOLDERS, LockToken, MAX_LOCK_NAME};
-pub use recipes::service::candidate::Candidate;
-pub use recipes::service::operator::Services;
-pub use recipes::service::order::GivenOrder;
 pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
+pub use replica::Queue;
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
     ClusterKey, Comparison, Condition, Failover, FailoverError, Formation, FoundError, HandOver,
-    Incarnation, KeyError, KeyEvent, KeyRange, KeyRing, KeyValue, LEGACY_ROLE, LeaseGrant, LeaseId,
-    LeaseStatus, Member, MemberOperation, Members, Metric, MetricError, Name, NameError,
-    NodeStatus, OtherPrefixError, PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading,
+    Incarnation, KeyError, KeyEvent, KeyRange, KeyRing, KeyValue, LeaseGrant, LeaseId, LeaseStatus,
+    Member, MemberOperation, Members, Metric, MetricError, Name, NameError, NodeStatus,
+    OtherPrefixError, PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading,
     RequestError, SavedError, SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target,
-    TopicLengthError, Transacted, Transaction, Value, Write, WriteAccess, Written,
+    TopicLengthError, Transacted, Transaction, Value, Write, Written,
 };
-pub use replica::{
-    Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,
-    StandbyState,
-};
-pub use replica::{CheckRules, Finding, Pulse, Tally, short_line};
-pub use replica::{Data, MAX_REQUEST as MAX_JSON_REQUEST, Queue, TransactionDocument};
-pub use replica::{Excess, KeyLine, LEASE_TTL_MS, LineError, MAX_VALUE, Survey};
-pub use replica::{Order, OrderReport, Outcome, PairStatus, Tiebreaker};
+pub use replica::{Excess, LEASE_TTL_MS, MAX_VALUE, Survey};
+pub use replica::{PairStatus, Tiebreaker};
 pub use runtime::fence::fence_process_group;
 pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
 pub use state::import::Imported;
 pub use state::kv::{Granted, Kv, Watch};
 pub use store::{OpenError, WriteError, leave_to_owner};
-#[cfg(all(unix, feature = "sync-dir"))]
-pub use sync_dir::{
-    ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
-    SyncedDir,
-};
 pub use timeout::Timeout;
 pub use tokio::sync::watch;
 

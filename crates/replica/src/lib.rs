@@ -11,13 +11,10 @@
 //! - `pair`: the tiebreaker that lets one of two voters go on without the other;
 //! - `state`: the replicated keys, leases and history, and what makes retries harmless; its snapshots;
 //! - `client`: a caller's requests and watches until they are answered. [`Client`] is a process that is no node;
-//! - `outside`: what others than the cluster see: JSON requests, the mirror, Home Assistant, a fleet of
-//!   node-raft-over-mqtt;
-//! - `service`: where a program runs: priorities, health and an operator's orders on top of an election;
 //! - `replica`: all of it as one node.
 //!
-//! What is deliberately absent: sockets, TLS, files and threads (the `node` crate), and any
-//! rule of consensus (the `raft` crate).
+//! What is deliberately absent: sockets, TLS, files and threads (the `node` crate), any rule of consensus (`raft`),
+//! the rules of services (`service`), and the topics for other MQTT clients (`integrations`).
 
 mod channel;
 mod client;
@@ -28,13 +25,10 @@ mod formation;
 pub mod fuzzing;
 mod hash;
 mod name;
-mod outside;
 mod pair;
 mod presence;
 mod replica;
-mod service;
 mod state;
-pub mod sync_dir;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -45,7 +39,7 @@ mod wire;
 
 pub use channel::endpoint::Publish;
 pub use channel::frame::{FrameError, HEADER, MAX_FRAME, VERSION};
-pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing};
+pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing, hex};
 pub use channel::link::{Link, Session};
 pub use channel::peers::MAX_PEERS;
 pub use channel::refused::Refused;
@@ -56,26 +50,8 @@ pub use client::{
 pub use clock::{SteadyClock, SystemClocks};
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
+pub use hash::{digest, sha256};
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
-pub use outside::api_server::{
-    ApiCall, ApiEffect, ApiInput, ApiMessage, ApiServer, ApiWatch, LIFETIME as REQUEST_LIFETIME,
-    ReplyTo,
-};
-pub use outside::copies::{Arrival, Copies};
-pub use outside::homeassistant::{HomeAssistant, HomeView, Withdrawal};
-pub use outside::json_api::{
-    Answer as ApiAnswer, ApiError, ApiRequest, Call, Data, KeyLine, LineError, MAX_ANSWER,
-    MAX_CORRELATION, MAX_REQUEST, MAX_REQUEST_ID, MAX_RESPONSE_TOPIC, OwnedPlace, Question,
-    TransactionDocument, WATCH_LASTS, WATCH_SECONDS, WriteAccess, answer_topic,
-    check_response_topic, fit_answer, request_filter, request_sender,
-};
-pub use outside::legacy::{
-    LEGACY_ROLE, Legacy, LegacyEffect, LegacyEvent, LegacyLeader, MAX_LEGACY_NODES,
-    MAX_LEGACY_TERM, View as LegacyView,
-};
-pub use outside::mirror::{Mirror, MirrorRecord, Retain};
-pub use outside::rate_limit::{Admission, Allowance, Bucket, Senders};
-pub use outside::service_topics::{Knowledge, ServiceMessage, ServiceTopics};
 pub use pair::{PairEvent, PairStatus, Tiebreaker};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
@@ -87,19 +63,13 @@ pub use replica::{
     RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason,
     VoterState, Work, WriteId,
 };
-pub use service::{
-    Candidacy, CandidateRecord, DEFAULT_PRIORITY, DRAINS, Decision, Fitness, Health, Move,
-    MoveReason, Placement, SERVICES, Seat, ServiceKey, ServiceKeys, ServiceOrder, ServiceState,
-    ServiceStatus, ServiceView, Standby, StandbyState, StartRecord,
-};
-pub use service::{CheckRules, Finding, Pulse, Tally, short_line};
-pub use service::{FollowUp, Order, OrderReport, Outcome};
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };
 pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
 pub use state::pair::PAIR_OVERHEAD;
 pub use state::queue::{MAX_LOCK_NAME, Queue};
+pub use state::reserved::{DRAINS, FILES, SERVICES};
 pub use state::restore::{FoundError, Founder, Founding, INDEX_RAISE, Survivor, TERM_RAISE};
 pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
 pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};
@@ -111,12 +81,14 @@ pub use state::{
     Transacted, Transaction, Watched,
 };
 pub use tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
-pub use topic::{OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics};
+pub use topic::{
+    OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics, check_other_prefix, name_in,
+};
 pub use trouble::{Trouble, Undecided};
 pub use wire::{
     Answer, Change, Excess, Export, Formation, GatherHint, Holds, MAX_KEY, MAX_TRANSACTION,
     MAX_VALUE, Member, MemberOperation, Members, NodeStatus, Operation, Origin, Reading, Reply,
-    Request, Save, SavedMeta, Transfer, Value, Write, Written,
+    Request, Save, SavedMeta, Transfer, Value, Write, Written, key_fits, value_fits,
 };
 
 /// Another name for a successful [`Answer`].

@@ -109,7 +109,7 @@ const MAX_OTHER_PREFIX: usize = 128;
 const MAX_LEVELS: usize = 8;
 
 /// Checks what is to stand before `below` levels of others' topics.
-pub(crate) fn check_other_prefix(prefix: &str, below: usize) -> Result<(), OtherPrefixError> {
+pub fn check_other_prefix(prefix: &str, below: usize) -> Result<(), OtherPrefixError> {
     if prefix.is_empty() || prefix.len() > MAX_OTHER_PREFIX {
         return Err(OtherPrefixError::Length(prefix.len()));
     }
@@ -316,7 +316,7 @@ impl Topics {
 
 /// The name in a level of a topic. Where a broker carries no dots, nodes write `%2E` for each
 /// (docs/internals/wire.md): a bridge may bring that to a broker that does.
-pub(crate) fn name_in(level: &str) -> Option<Name> {
+pub fn name_in(level: &str) -> Option<Name> {
     match level.contains('%') {
         true => Name::new(&level.replace("%2E", ".")).ok(),
         false => Name::new(level).ok(),

@@ -15,6 +15,7 @@ PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
 
 RAFT, REPLICA, STORE, MQTT = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt"))
+SERVICE, INTEGRATIONS = Path("crates/service"), Path("crates/integrations")
 
 
 @dataclass
@@ -43,6 +44,8 @@ SUITES = {
         Suite(REPLICA),
     ],
     REPLICA: [Suite(REPLICA)],
+    SERVICE: [Suite(SERVICE)],
+    INTEGRATIONS: [Suite(INTEGRATIONS)],
     STORE: [Suite(STORE, ("--tests",), ("store", "stories", "crashes", "rot"))],
     MQTT: [Suite(MQTT)],
 }

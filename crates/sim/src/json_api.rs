@@ -6,18 +6,18 @@
 //! ```
 //!
 //! A process that leads, or believes so, opens one more session with each broker and serves the requests that
-//! come in it by a `replica::ApiServer`. Messages arrive in order. A cut link or a stopped broker delays them, and
+//! come in it by a `integrations::ApiServer`. Messages arrive in order. A cut link or a stopped broker delays them, and
 //! the broker closes a session that is silent for one and a half keepalives; a process that was paused still reads
 //! what had arrived. At times a process reconnects before its former session has ended. Until the new session is
 //! up, the broker delivers each message in both.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raft::Role;
-use replica::{
-    ApiEffect, ApiInput, ApiMessage, ApiServer, Arrival, Copies, Input, Link, TaskEnd, Token,
-    WriteAccess, request_sender,
+use integrations::{
+    ApiEffect, ApiInput, ApiMessage, ApiServer, Arrival, Copies, WriteAccess, request_sender,
 };
+use raft::Role;
+use replica::{Input, Link, TaskEnd, Token};
 
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::outsiders::{Outside, ROOT};

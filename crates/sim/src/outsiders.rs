@@ -7,10 +7,8 @@
 //! addition, no request may be taken for younger than it is.
 
 use bytes::Bytes;
-use replica::{
-    Answer, ApiMessage, Operation, Reading, ReplyTo, RequestError, Token, Value, Work, Write,
-    Written,
-};
+use integrations::{ApiMessage, ReplyTo};
+use replica::{Answer, Operation, Reading, RequestError, Token, Value, Work, Write, Written};
 use serde_json::{Value as Json, json};
 
 use crate::event::{Event, MS, Micros, SECOND};

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 use crate::settings::{ConnectionArgs, read_key_file};
-use crate::statuses::ask_all;
+use crate::status::statuses::ask_all;
 
 /// Rotates the cluster key while the cluster runs.
 #[derive(Subcommand)]

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::settings::{ConnectionArgs, Reader};
-use crate::statuses::{FIRST_WAIT, STATUS_WAIT, ask_all, leader_of};
+use crate::status::statuses::{FIRST_WAIT, STATUS_WAIT, ask_all, leader_of};
 
 /// How often `leader --watch` asks the nodes.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);

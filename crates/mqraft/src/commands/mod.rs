@@ -12,10 +12,8 @@ pub(crate) mod leader;
 pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
-pub(crate) mod program_kind;
 mod question;
 pub(crate) mod run;
-mod run_service;
 pub(crate) mod service;
 #[cfg(unix)]
 mod service_files;

@@ -12,10 +12,10 @@ use crate::context::Context;
 use crate::exit::Failure;
 use crate::interrupt::{Terminal, listen, watch_stdin};
 use crate::node::{Running, reads_files};
-use crate::node_services::Services;
 use crate::output::{self, Format};
-use crate::service;
+use crate::service::config::Services;
 use crate::settings::{NodeFlags, NodeSettings, Reader};
+use crate::systemd;
 
 #[derive(Args)]
 pub(crate) struct NodeArgs {
@@ -37,8 +37,8 @@ impl NodeArgs {
         let mut ending = Ending::new(self.until_stdin_closes, reloads)?;
         let cluster = settings.connection.cluster.clone();
         let running = Running::start(settings, witness).await?;
-        service::ready(Some(running.node.clone()));
-        tokio::spawn(service::follow(running.node.watch_status(), cluster));
+        systemd::ready(Some(running.node.clone()));
+        tokio::spawn(systemd::follow(running.node.watch_status(), cluster));
         if context.format == Format::Json {
             tokio::spawn(report(running.node.clone()));
         }
@@ -54,7 +54,7 @@ impl NodeArgs {
         };
         // The services first: the cluster may need this node to release their claims.
         if let Some(services) = services {
-            service::stopping();
+            systemd::stopping();
             services.stop().await;
         }
         match ended {

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::exit::Failure;
-use crate::health;
 use crate::output::{self, Format};
 use crate::settings::ConnectionArgs;
-use crate::statuses::{agreed, ask_all};
+use crate::status::report;
+use crate::status::statuses::{agreed, ask_all};
 
 /// Lists the nodes that are online, and the voters that are not.
 #[derive(Args)]
@@ -51,7 +51,7 @@ impl Nodes {
                 let rows = std::iter::once(head).chain(agreed.nodes.iter().map(agreed_row));
                 text += &output::table(&rows.collect::<Vec<_>>());
             }
-            [vec![text], health::problems(&statuses)]
+            [vec![text], report::problems(&statuses)]
                 .concat()
                 .join("\n")
         };
@@ -73,7 +73,7 @@ fn agreed_row(node: &AgreedNode) -> Vec<String> {
     vec![
         node.name.to_string(),
         node.role.as_str().to_owned(),
-        health::shown_metric(node.metric.is_set().then(|| node.metric.value())),
+        report::shown_metric(node.metric.is_set().then(|| node.metric.value())),
         tags.join(" "),
     ]
 }
@@ -171,7 +171,7 @@ fn members_of(statuses: &[NodeStatus]) -> Vec<Member> {
     // The node whose log has come furthest knows the newest configuration.
     let newest = statuses.iter().max_by_key(|status| status.applied_index);
     let voters: BTreeSet<&String> = newest.iter().flat_map(|status| &status.voters).collect();
-    let votes = |status: &NodeStatus| voters.contains(&status.node) && health::can_vote(status);
+    let votes = |status: &NodeStatus| voters.contains(&status.node) && report::can_vote(status);
     let present: BTreeSet<(&String, bool)> = statuses
         .iter()
         .map(|status| (&status.node, votes(status)))

@@ -1,4 +1,4 @@
-//! `mqraft run` and `mqraft lock`. The module `crate::run` does the work.
+//! `mqraft run` and `mqraft lock`. The module `crate::service` does the work.
 
 #![cfg_attr(
     not(target_os = "linux"),
@@ -13,16 +13,17 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ::service::Repeat;
 use clap::Args;
 
-use super::program_kind::KindArgs;
-use super::run_service::ServiceArgs;
 use crate::context::Context;
 use crate::exit::Failure;
+use crate::service::args::kind::KindArgs;
+use crate::service::args::placement::ServiceArgs;
 #[cfg(target_os = "linux")]
-use crate::run::check::{CheckArgs, Checks};
+use crate::service::check::{CheckArgs, Checks};
 #[cfg(target_os = "linux")]
-use crate::run::{self, Orphaned, Repeat, ResourceArgs, Settings, Wanted};
+use crate::service::{self, Orphaned, ResourceArgs, Settings, Wanted};
 use crate::settings::{
     Connection, ConnectionArgs, Layer, NodeFlags, NodeSettings, Reader, Span, places,
 };
@@ -114,7 +115,7 @@ impl RunArgs {
         if let Some(node) = self.child_of {
             crate::log::name_service(&self.name);
             if orphaned.is_none() {
-                run::end_with(node)?;
+                crate::process::parent::end_with(node)?;
             }
         }
         let mut flags = std::mem::take(&mut self.flags);
@@ -141,18 +142,18 @@ impl RunArgs {
                 .await?;
             return Ok(ExitCode::SUCCESS);
         }
-        run::kind::find(&settings.kind).await?;
+        service::kind::find(&settings.kind).await?;
         match is_node {
-            true => run::as_node(settings, NodeSettings::resolve(layer)?).await,
-            false => run::as_client(settings, Connection::resolve(&layer)?).await,
+            true => service::as_node(settings, NodeSettings::resolve(layer)?).await,
+            false => service::as_client(settings, Connection::resolve(&layer)?).await,
         }
     }
 
     /// Fails if the program, unit, container or an address cannot be used on this machine.
     pub(crate) async fn find_program(&self) -> Result<(), Failure> {
-        run::must_exist(&self.command)?;
+        crate::process::program::must_exist(&self.command)?;
         self.resources.clone().find_interfaces()?;
-        run::kind::find(&self.kind).await
+        service::kind::find(&self.kind).await
     }
 
     /// How long the program and its demotion may take to end, beside a node with these settings. Fails for times
@@ -245,6 +246,6 @@ impl LockArgs {
             until_stdin_closes: false,
             is_child_of_node: false,
         };
-        run::as_client(settings, connection).await
+        service::as_client(settings, connection).await
     }
 }

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::service_table;
 use crate::settings::{ConnectionArgs, Span};
+use crate::status::service_table;
 
 /// Lists, moves, stops and starts the programs of `mqraft run`, and drains machines.
 #[derive(Subcommand)]

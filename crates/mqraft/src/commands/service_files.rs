@@ -11,8 +11,8 @@ use serde_json::{Map, Value, json};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::service_table::{ago, now_ms};
 use crate::settings::ConnectionArgs;
+use crate::status::service_table::{ago, now_ms};
 
 /// Lists or fetches the stored copy of a service's --sync-dir.
 #[derive(Args)]

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::exit::Failure;
-use crate::health::{self, Answers, Condition};
 use crate::output::{self, Format};
-use crate::service_table;
 use crate::settings::ConnectionArgs;
-use crate::statuses::{agreed, ask_all, leader_of, services};
-use crate::survival::Survival;
+use crate::status::report::{self, Answers, Condition};
+use crate::status::service_table;
+use crate::status::statuses::{agreed, ask_all, leader_of, services};
+use crate::status::survival::Survival;
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
 #[derive(Args)]
@@ -41,7 +41,7 @@ impl Status {
         let pair_of =
             |status: &NodeStatus| Some((status.node.clone(), client.pair_status(&status.node)?));
         let pairs = statuses.iter().filter_map(pair_of).collect();
-        let (voters, offline) = health::voters(&statuses);
+        let (voters, offline) = report::voters(&statuses);
         let survival = Survival::of(&voters, &offline, &pairs);
         let mut answers = Answers {
             survival: &survival,
@@ -66,7 +66,7 @@ impl Status {
             format,
             || {
                 services_part(services.as_ref(), is_formed)
-                    + &health::page(&answers, agreed.as_ref())
+                    + &report::page(&answers, agreed.as_ref())
             },
             || {
                 json!({

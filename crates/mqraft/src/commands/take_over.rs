@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output;
 use crate::settings::ConnectionArgs;
-use crate::statuses::ask_all;
+use crate::status::statuses::ask_all;
 
 /// Lets one node of a pair go on alone where no tiebreaker can decide. Says what may be lost, and
 /// asks.

@@ -1,6 +1,6 @@
 //! The sections `[service.NAME]` of the configuration file, as they were written.
 //!
-//! Only a node looks into them (`crate::node_services`), so a mistake in one hinders no other command.
+//! Only a node looks into them (`crate::service::config`), so a mistake in one hinders no other command.
 
 use toml::Spanned;
 use toml::de::DeValue;

@@ -6,8 +6,9 @@
 //! is the broker's word taken for it.
 
 use bytes::Bytes;
+use integrations::request_filter;
 use mqtt::{DisconnectReason, Qos};
-use replica::{Name, request_filter};
+use replica::Name;
 use tokio::time::Instant;
 
 use super::{End, Examination, Finding, HELLO_PATIENCE, News, Outcome, Purpose, Step, TestSession};

@@ -4,7 +4,8 @@
 //! a program with the library's `Client`) draws its name at random, and no access list can bind it to
 //! that: it may write what any node may send. Where that is too much, ask through requests instead.
 
-use replica::{Name, Topics, request_filter};
+use integrations::request_filter;
+use replica::{Name, Topics};
 
 use crate::brokers::setup::checked;
 use crate::error::Result;

@@ -62,7 +62,7 @@ impl Examination {
         let kept = self.kept(&filters).await?.unwrap_or_default();
         let said = |topic: &str| {
             let message = kept.iter().find(|message| message.topic == topic)?;
-            Some(replica::short_line(
+            Some(service::short_line(
                 &String::from_utf8_lossy(&message.payload),
                 80,
             ))

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Autopilot, ClusterKey, HandOver, KeyRing, WriteAccess};
+use integrations::WriteAccess;
+use replica::{Autopilot, ClusterKey, HandOver, KeyRing};
 
 use crate::brokers::common_name;
 use crate::brokers::connection::Mqtt;

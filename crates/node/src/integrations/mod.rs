@@ -12,12 +12,13 @@ pub(crate) mod withdraw;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use integrations::{
+    HomeAssistant, HomeView, Legacy, LegacyEffect, LegacyEvent, LegacyView, ServiceTopics,
+};
 use mqtt::Qos;
 use raft::{Role, Time};
-use replica::{
-    ActiveNode, HomeAssistant, HomeView, Legacy, LegacyEffect, LegacyEvent, LegacyView,
-    PresenceEvent, Publish, Replica, ServiceStatus, ServiceTopics,
-};
+use replica::{ActiveNode, PresenceEvent, Publish, Replica};
+use service::ServiceStatus;
 
 use crate::brokers::links::Links;
 use crate::clock;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use integrations::{Knowledge, ServiceMessage, ServiceTopics};
 use mqtt::{Answer, Delivery, DisconnectReason, Properties, PublishError, Publisher};
 use raft::{Role, Time};
-use replica::{
-    Knowledge, Link, Replica, ServiceKeys, ServiceMessage, ServiceStatus, ServiceTopics,
-};
+use replica::{Link, Replica};
+use service::{ServiceKeys, ServiceStatus};
 
 use crate::brokers::forbidden_topics::{ForbiddenTopics, may_be_for_a_message};
 use crate::brokers::links::Links;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use integrations::Withdrawal;
 use mqtt::{Answer, PublishError, Publisher};
-use replica::{Publish, Topics, Withdrawal};
+use replica::{Publish, Topics};
 
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use replica::{ApiAnswer, ApiError, Call, LeaseId, Order};
+use integrations::{ApiAnswer, ApiError, Call};
+use replica::LeaseId;
 use serde_json::json;
+use service::Order;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::state::kv::Kv;

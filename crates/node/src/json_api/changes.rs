@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{ApiAnswer, Cursor, KeyRange};
+use integrations::ApiAnswer;
+use replica::{Cursor, KeyRange};
 use tokio::time::{Instant, timeout_at};
 
 use super::calls::api_error;

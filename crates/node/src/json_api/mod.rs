@@ -8,10 +8,9 @@ mod changes;
 mod writes;
 
 use bytes::Bytes;
+use integrations::{ApiAnswer, ApiRequest, Question, WriteAccess};
 use raft::Term;
-use replica::{
-    ApiAnswer, ApiRequest, Cursor, Metric, Question, TaskEnd, Work, WriteAccess, WriteId,
-};
+use replica::{Cursor, Metric, TaskEnd, Work, WriteId};
 
 use crate::client::Client;
 use crate::cluster::Cluster;

@@ -8,8 +8,8 @@ use replica::Failover;
 
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;
-use crate::recipes::service::candidate::Candidate;
 use crate::recipes::session::{RENEWALS, Session};
+use crate::service::candidate::Candidate;
 use crate::state::kv::Kv;
 
 /// The pause after an attempt that failed.

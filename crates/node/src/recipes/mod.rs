@@ -3,6 +3,5 @@
 pub(crate) mod barrier;
 pub(crate) mod contender;
 pub(crate) mod lock;
-pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod work;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use integrations::{Copies, HomeAssistant, Legacy};
 use raft::NodeKey;
 use replica::{
-    Config, Copies, HomeAssistant, KeyRing, Legacy, Metric, Name, Plan, Replica, Session,
-    SessionPlan, Tags, Tiebreaker, Topics,
+    Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Tags, Tiebreaker, Topics,
 };
 use store::{RealDisk, Store, StoreOptions};
 use tokio::sync::{mpsc, watch};
@@ -227,6 +227,7 @@ impl NodeBuilder {
             frame_version: self.frame_version,
             witness: self.witness,
             brokers: self.mqtt.urls(),
+            count_services: service::count_services,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
         let formation = identity.formation.as_deref();
@@ -462,7 +463,7 @@ impl NodeBuilder {
             let home = HomeAssistant::new(prefix, &topics, version, seed, now);
             home.map_err(wrong(HOME_ASSISTANT, prefix))
         });
-        let services = replica::ServiceTopics::new(&topics, names.id.clone());
+        let services = integrations::ServiceTopics::new(&topics, names.id.clone());
         Ok(Integrations::new(
             services,
             legacy.transpose()?,

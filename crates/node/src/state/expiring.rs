@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{Action, KeyLine, KeyRange, LeaseId, RangeRequest, Transaction, Write, Written};
+use integrations::KeyLine;
+use replica::{Action, KeyRange, LeaseId, RangeRequest, Transaction, Write, Written};
 
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;

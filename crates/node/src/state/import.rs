@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use integrations::KeyLine;
 use replica::{
-    Action, Condition, KeyLine, KeyRange, KeyValue, LEASE_TTL_MS, LeaseId, MAX_ACTIONS, MAX_VALUE,
-    Target, Transaction,
+    Action, Condition, KeyRange, KeyValue, LEASE_TTL_MS, LeaseId, MAX_ACTIONS, MAX_VALUE, Target,
+    Transaction,
 };
 
 use crate::error::{Error, Result};

@@ -6,6 +6,7 @@ pub(crate) mod large_buffer;
 pub(crate) mod leases;
 pub(crate) mod pair;
 pub(crate) mod queue;
+pub(crate) mod reserved;
 pub(crate) mod restore;
 pub(crate) mod sessions;
 pub(crate) mod snapshot_file;
@@ -18,16 +19,8 @@ use minicbor::{Decode, Encode};
 
 use crate::wire::Value;
 
-/// What keys that belong to the cluster itself begin with: presence, locks, elections. A range that
-/// does not begin so does not hold them, however wide it is.
-pub const RESERVED: &[u8] = b"_/";
-
-/// Under which the leader keeps the list of nodes.
-pub const NODES: &[u8] = b"_/node/";
-
-/// The prefix of the copies of services' files. They are users' data, but may hold secrets: so they take the users'
-/// room, and are hidden as the cluster's own keys are.
-pub(crate) const FILES: &[u8] = b"_/files/";
+pub(crate) use reserved::FILES;
+pub use reserved::{NODES, RESERVED};
 
 /// How many conditions, and how many actions in either branch, a transaction may have.
 pub const MAX_ACTIONS: usize = 128;
@@ -249,7 +242,8 @@ impl Transaction {
         }
     }
 
-    pub(crate) fn actions(&self) -> impl Iterator<Item = &Action> {
+    /// The actions of both branches.
+    pub fn actions(&self) -> impl Iterator<Item = &Action> {
         self.then.iter().chain(&self.otherwise)
     }
 }

@@ -8,7 +8,6 @@ use raft::{Settings, Time};
 use super::plant::Plant;
 use super::world::{HOP, World, name};
 use crate::client::requests::Token;
-use crate::outside::json_api::{ApiRequest, WriteAccess};
 use crate::replica::{Config, Input, LeaderTask, TaskEnd, Work, WriteId};
 use crate::state::{
     Action, Comparison, Condition, KeyRange, RangeReading, RangeRequest, Target, Transaction,
@@ -380,9 +379,13 @@ fn what_came_too_early_or_too_late_is_not_done() {
     assert_eq!(value(&mut world, leader), None);
 }
 
-fn json(request: &str) -> Work {
-    let request = ApiRequest::read(request.as_bytes(), &WriteAccess::everywhere());
-    request.expect("a request").question.work(None)
+fn change(key: Bytes, action: Action, unleased: Option<KeyRange>) -> Work {
+    Work::Write {
+        key,
+        transaction: Transaction::when([], [action]),
+        unleased: unleased.into_iter().collect(),
+        write_id: None,
+    }
 }
 
 #[test]
@@ -395,14 +398,18 @@ fn a_transaction_changes_no_key_with_a_lease() {
     };
     let (key, value, lease) = ("door/1".into(), "open".into(), Some(grant.lease));
     write(Write::Put { key, value, lease }).expect("written");
-    for steps in [
-        r#""then":[{"put":"door/1","value":"shut"}]"#,
-        r#""else":[{"delete":"door/","prefix":true}]"#,
+    for range in [
+        KeyRange::Key("door/1".into()),
+        KeyRange::Prefix("door/".into()),
     ] {
-        let work = json(&format!(r#"{{"op":"txn",{steps}}}"#));
-        assert_eq!(end(&mut world, leader, work), TaskEnd::Leased, "{steps}");
+        let work = change(Bytes::new(), Action::Delete(range.clone()), Some(range));
+        assert_eq!(end(&mut world, leader, work), TaskEnd::Leased);
     }
-    let beside = json(r#"{"op":"txn","then":[{"get":"door/1"},{"put":"door/2","value":"shut"}]}"#);
+    let beside = change(
+        Bytes::new(),
+        Action::put("door/2", "shut"),
+        Some(KeyRange::Key("door/2".into())),
+    );
     assert!(written(&end(&mut world, leader, beside)).0);
 }
 
@@ -419,7 +426,14 @@ fn no_lock_is_released_while_another_cluster_goes_on() {
     plant.run(5 * SECOND);
     let leads = |who: &&str| plant.world.node(who).replica.status().role == "leader";
     let leader = VOTERS.into_iter().find(leads).expect("a leader");
-    let unlock = || json(r#"{"op":"unlock","name":"press","owner":"plc"}"#);
+    let key = Bytes::from("_/lock/press/plc");
+    let unlock = || {
+        change(
+            key.clone(),
+            Action::Delete(KeyRange::Key(key.clone())),
+            None,
+        )
+    };
     assert_eq!(end(&mut plant.world, leader, unlock()), TaskEnd::Busy);
     plant.run(25 * SECOND);
     written(&end(&mut plant.world, leader, unlock()));

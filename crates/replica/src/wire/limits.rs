@@ -35,7 +35,8 @@ impl Excess {
     }
 }
 
-pub(crate) fn key_fits(key: &[u8]) -> Result<(), Excess> {
+/// Refuses a key that is too long.
+pub fn key_fits(key: &[u8]) -> Result<(), Excess> {
     let key = Excess {
         what: "a key",
         size: key.len(),
@@ -46,7 +47,8 @@ pub(crate) fn key_fits(key: &[u8]) -> Result<(), Excess> {
     key.check()
 }
 
-pub(crate) fn value_fits(value: &[u8]) -> Result<(), Excess> {
+/// Refuses a value that is too long.
+pub fn value_fits(value: &[u8]) -> Result<(), Excess> {
     let value = Excess {
         what: "a value",
         size: value.len(),
@@ -80,7 +82,7 @@ impl Transaction {
     }
 
     /// As [`Transaction::check_size`], with at most `steps` in each list.
-    pub(crate) fn check_size_within(&self, steps: usize) -> Result<(), Excess> {
+    pub fn check_size_within(&self, steps: usize) -> Result<(), Excess> {
         let whole = |what, size, unit, limit| Excess {
             what,
             size,

@@ -26,7 +26,7 @@ pub(crate) use cbor::{append_to, from_slice, several, to_vec};
 pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
 pub use limits::{Excess, MAX_TRANSACTION};
-pub(crate) use limits::{key_fits, value_fits};
+pub use limits::{key_fits, value_fits};
 pub use members::{Change, Member, MemberOperation, Members, Transfer};
 pub(crate) use pair::{Epoch, Pairing, Settled, TakeOver};
 pub use request::{

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{KeyEvent, KeyValue, LeaseId, ServiceKey, ServiceKeys};
+use replica::{KeyEvent, KeyValue, LeaseId};
+use service::{ServiceKey, ServiceKeys};
 
 use super::NAME;
 use crate::rng::Rng;

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{
-    Candidacy, CandidateRecord, Decision, LeaseId, Placement, Seat, ServiceKey, ServiceKeys,
-};
+use replica::LeaseId;
+use service::{Candidacy, CandidateRecord, Decision, Placement, Seat, ServiceKey, ServiceKeys};
 
 use super::NAME;
 use super::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! One service on a few machines: the rules of [`replica::Placement`] under faults, orders and late news.
+//! One service on a few machines: the rules of [`service::Placement`] under faults, orders and late news.
 //!
 //! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
 //! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended.
@@ -11,7 +11,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raft::Time;
-use replica::{Candidacy, LeaseId, ServiceKey, ServiceOrder};
+use replica::LeaseId;
+use service::{Candidacy, ServiceKey, ServiceOrder};
 
 use crate::check::Checker;
 use crate::rng::Rng;

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use integrations::{Allowance, Bucket};
 use mqtt::{DisconnectReason, Event, Events, Publisher, Qos, SessionEpoch, SessionSetup};
 use raft::Time;
-use replica::{Allowance, Bucket};
 use tokio::time::Instant;
 
 use super::own_session::{AFTERMATH, ListenerEvents, OwnSession, SessionEnd, may_be_a_takeover};

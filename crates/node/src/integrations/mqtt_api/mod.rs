@@ -17,12 +17,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use integrations::{ApiInput, Copies, Mirror, Retain, WriteAccess, request_filter};
 use mqtt::{Properties, PublishError, Qos, SessionEpoch};
 use raft::{Role, Time};
-use replica::{
-    ApiInput, Copies, KeyEvent, KeyRange, KeyValue, Link, Mirror, Name, Retain, WriteAccess,
-    request_filter,
-};
+use replica::{KeyEvent, KeyRange, KeyValue, Link, Name};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

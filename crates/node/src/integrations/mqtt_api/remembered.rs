@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{Action, Cursor, KeyEvent, KeyRange, MirrorRecord, Transaction};
+use integrations::MirrorRecord;
+use replica::{Action, Cursor, KeyEvent, KeyRange, Transaction};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 

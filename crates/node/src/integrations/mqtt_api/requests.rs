@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use integrations::{
+    ApiAnswer, ApiCall, ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival,
+    Copies, ReplyTo, WriteAccess, fit_answer, request_sender,
+};
 use mqtt::{Properties, PublishError};
 use raft::Time;
-use replica::{
-    ApiAnswer, ApiCall, ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival,
-    Copies, Link, Name, ReplyTo, TaskEnd, Token, WriteAccess, fit_answer, request_sender,
-};
+use replica::{Link, Name, TaskEnd, Token};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -8,14 +8,15 @@
 
 mod fence;
 mod owned;
-pub(super) mod queue;
+pub(crate) mod queue;
 
 use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{Condition, KeyEvent, KeyRange, MoveReason, Queue, Target};
+use replica::{Condition, KeyEvent, KeyRange, Queue, Target};
+use service::MoveReason;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -72,7 +73,7 @@ pub struct Held {
 
 impl Held {
     /// Holds a place that is among the first of its queue.
-    pub(super) fn new(place: Place) -> Held {
+    pub(crate) fn new(place: Place) -> Held {
         let (sender, removed) = watch::channel(false);
         let (session, key) = (&place.entry.session, place.entry.key.clone());
         let (kv, ttl) = (session.kv().clone(), session.ttl());
@@ -96,7 +97,7 @@ impl Held {
     }
 
     /// Makes it the claim of a service, whose task ends with it.
-    pub(super) fn of_service(
+    pub(crate) fn of_service(
         mut self,
         task: JoinSet<()>,
         dismissal: watch::Receiver<Option<MoveReason>>,

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use replica::{Action, Condition, KeyRange, KeyValue, LeaseId, OwnedPlace, Target};
+use integrations::OwnedPlace;
+use replica::{Action, Condition, KeyRange, KeyValue, LeaseId, Target};
 
 use super::queue::check_permits;
 use crate::error::{Error, Result};

@@ -38,16 +38,16 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A key in a queue. Dropped, it goes.
 #[derive(Debug)]
-pub(in crate::recipes) struct Entry {
+pub(crate) struct Entry {
     pub(super) session: Session,
-    pub(in crate::recipes) key: Bytes,
+    pub(crate) key: Bytes,
     /// The write of the key has ended: no copy of it is on its way any more.
     written: bool,
     left: bool,
 }
 
 impl Entry {
-    pub(in crate::recipes) async fn leave(&mut self) -> Result<()> {
+    pub(crate) async fn leave(&mut self) -> Result<()> {
         let delete = Action::Delete(KeyRange::Key(self.key.clone()));
         self.session.kv().act([], [delete]).await?;
         self.left = true;
@@ -73,7 +73,7 @@ pub(crate) fn late_after(timeout: Duration) -> Duration {
 
 /// Whether a contender waits for its turn.
 #[derive(Clone, Copy)]
-pub(in crate::recipes) enum Waits {
+pub(crate) enum Waits {
     /// As long as its session lives.
     Yes,
     /// The contender only asks whether it is among the first.
@@ -81,13 +81,13 @@ pub(in crate::recipes) enum Waits {
 }
 
 /// A place in a queue, and the contenders before it.
-pub(in crate::recipes) struct Place {
-    pub(in crate::recipes) entry: Entry,
+pub(crate) struct Place {
+    pub(crate) entry: Entry,
     prefix: Bytes,
-    pub(in crate::recipes) created: u64,
+    pub(crate) created: u64,
     pub(super) term: u64,
     /// The first revision whose changes have not been seen.
-    pub(in crate::recipes) next: u64,
+    pub(crate) next: u64,
     /// The revision at which each key came to be.
     before: BTreeMap<Bytes, u64>,
     /// The values of those that were before it when it came.
@@ -97,7 +97,7 @@ pub(in crate::recipes) struct Place {
 impl Place {
     /// Writes the key, and looks which others are before it. Where it is among the first `permits`, the
     /// transaction that writes it has shown that, and nothing more is asked.
-    pub(in crate::recipes) async fn take(
+    pub(crate) async fn take(
         session: &Session,
         prefix: Bytes,
         value: Bytes,
@@ -213,7 +213,7 @@ impl Place {
             .collect();
     }
 
-    pub(in crate::recipes) fn is_among_first(&self, permits: u32) -> bool {
+    pub(crate) fn is_among_first(&self, permits: u32) -> bool {
         self.before.len() < permits as usize
     }
 

@@ -32,7 +32,7 @@ use raft::{LogPosition, NodeKey, Payload, Raft, Time};
 use crate::formation::strangers::Rank;
 use crate::name::Name;
 use crate::replica::{Event, Phase, Replica};
-use crate::service::{DRAINS, SERVICES};
+use crate::state::reserved::{DRAINS, SERVICES};
 use crate::state::store::Store;
 use crate::state::store::claims::TOKEN_FLOOR;
 use crate::state::{Action, KeyRange, NODES};

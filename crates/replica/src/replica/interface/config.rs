@@ -11,6 +11,7 @@ use crate::formation::Plan;
 use crate::name::{Metric, Name};
 use crate::pair::Tiebreaker;
 use crate::state::bounds::Bounds;
+use crate::state::store::Store;
 use crate::tags::Tags;
 use crate::topic::PrefixError;
 
@@ -41,6 +42,8 @@ pub struct Config {
     pub failover: Option<Failover>,
     /// What lets one of two voters go on without the other. [`Tiebreaker::Broker`] needs one broker, and no more.
     pub tiebreaker: Option<Tiebreaker>,
+    /// Counts the services that a machine runs. In a pair, the machine with more services fences first. Default: none.
+    pub count_services: fn(&Store, &Name) -> usize,
     /// The cluster keys.
     pub ring: KeyRing,
     /// The program's version, shown in its status.
@@ -83,6 +86,7 @@ impl Config {
             },
             failover: None,
             tiebreaker: None,
+            count_services: |_, _| 0,
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),

@@ -37,7 +37,7 @@ pub(crate) fn record_key(name: [u8; 16]) -> Bytes {
 
 impl WriteId {
     /// The id with these hashes of name and contents.
-    pub(crate) fn of(name: [u8; 32], words: [u8; 32]) -> WriteId {
+    pub fn of(name: [u8; 32], words: [u8; 32]) -> WriteId {
         let half = |digest: [u8; 32]| digest[..16].try_into().expect("half of 32 bytes");
         WriteId {
             name: half(name),
@@ -48,13 +48,13 @@ impl WriteId {
     }
 
     /// This id, also looked for under this name.
-    pub(crate) fn or_called(self, other: [u8; 32]) -> WriteId {
+    pub fn or_called(self, other: [u8; 32]) -> WriteId {
         let other_name = Some(WriteId::of(other, other).name);
         WriteId { other_name, ..self }
     }
 
     /// This id, also recorded under this name.
-    pub(crate) fn also_recorded_as(self, other: [u8; 32]) -> WriteId {
+    pub fn also_recorded_as(self, other: [u8; 32]) -> WriteId {
         let also_recorded_as = Some(WriteId::of(other, other).name);
         WriteId {
             also_recorded_as,

@@ -20,7 +20,6 @@ use crate::pair::tiebreak::{Action, Owner, Situation, Tiebreak};
 use crate::pair::{PairEvent, PairStatus, Tiebreaker};
 use crate::presence::PresenceEvent;
 use crate::replica::{Effect, Event, Phase, Replica};
-use crate::service::ServiceKeys;
 use crate::trouble::Trouble;
 use crate::wire::{Body, Pairing, Settled};
 
@@ -260,11 +259,7 @@ impl Replica {
         let Some((_, peer)) = self.pair.as_ref().and_then(|pair| pair.peer.as_ref()) else {
             return false;
         };
-        let services = ServiceKeys::of(&self.store).statuses();
-        let running_on = |machine: &Name| {
-            let holders = services.iter().map(|service| service.machine.as_deref());
-            holders.filter(|on| *on == Some(machine.as_str())).count()
-        };
+        let running_on = |machine| (self.count_services)(&self.store, machine);
         let me = &self.endpoint.name;
         (running_on(me), peer) > (running_on(peer), me)
     }

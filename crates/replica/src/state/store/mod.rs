@@ -208,6 +208,13 @@ impl Store {
                 .all(|(_, pair)| pair.lease != LeaseId::NONE)
     }
 
+    /// All keys of a range, with their values.
+    pub fn key_values(&self, range: &KeyRange) -> Vec<crate::state::KeyValue> {
+        self.pairs_of(range)
+            .map(|(key, pair)| pair.called(key))
+            .collect()
+    }
+
     pub(crate) fn pairs_of(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Pair)> {
         self.between(range, range.bounds())
     }

@@ -7,37 +7,67 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 11] = [
+const LAYERS: [(&str, &str, &[&str]); 13] = [
     ("raft", "raft", &[]),
     ("replica", "replica", &["raft"]),
+    ("service", "service", &["raft", "replica"]),
+    (
+        "integrations",
+        "integrations",
+        &["raft", "replica", "service"],
+    ),
     ("store", "store", &["raft"]),
     ("mqtt", "mqtt", &[]),
     (
         "node",
         "raft-over-mqtt",
-        &["mqtt", "raft", "replica", "store"],
+        &[
+            "integrations",
+            "mqtt",
+            "raft",
+            "replica",
+            "service",
+            "store",
+        ],
     ),
     ("http", "mqraft-http", &["raft-over-mqtt"]),
-    ("mqraft", "mqraft", &["mqraft-http", "raft-over-mqtt"]),
+    (
+        "mqraft",
+        "mqraft",
+        &["mqraft-http", "raft-over-mqtt", "service"],
+    ),
     ("bindings", "bindings", &["mqtt", "raft-over-mqtt"]),
-    ("sim", "sim", &["raft", "replica", "store"]),
-    ("bench", "bench", &[]),
+const LAYERS: [(&str, &str, &[&str]); 13] = [
     ("testkit", "testkit", &["mqtt", "raft-over-mqtt"]),
 ];
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.
-const PURE: [(&str, &[&str]); 2] = [
+const PURE: [(&str, &[&str]); 4] = [
     ("raft", &["bytes", "minicbor"]),
     (
         "replica",
         &[
-            "base64",
             "bytes",
             "crc32fast",
             // Memory from the system, no file.
             "memmap2",
             "minicbor",
             "ring",
+            "serde",
+            "serde_json",
+            "thiserror",
+        ],
+    ),
+    (
+        "service",
+        &["base64", "bytes", "minicbor", "serde", "serde_json"],
+    ),
+    (
+        "integrations",
+        &[
+            "base64",
+            "bytes",
+            "crc32fast",
             "serde",
             "serde_json",
             "serde_path_to_error",

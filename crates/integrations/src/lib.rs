@@ -1,0 +1,43 @@
+//! The cluster as other MQTT clients see it, as pure state machines and formats.
+//!
+//! - `json_api`, `api_server`: JSON requests, and the leader's handling of those that arrive over MQTT;
+//! - `mirror`: keys as retained topics;
+//! - `service_topics`: the state of each service as a topic;
+//! - `homeassistant`: discovery messages for Home Assistant;
+//! - `legacy`: living beside nodes of node-raft-over-mqtt.
+
+mod age;
+mod api_server;
+mod copies;
+mod homeassistant;
+mod homeassistant_services;
+mod json_api;
+mod legacy;
+mod mirror;
+mod rate_limit;
+mod service_topics;
+#[cfg(test)]
+mod tests {
+    mod homeassistant;
+    mod legacy;
+}
+
+pub use api_server::{
+    ApiCall, ApiEffect, ApiInput, ApiMessage, ApiServer, ApiWatch, LIFETIME as REQUEST_LIFETIME,
+    ReplyTo,
+};
+pub use copies::{Arrival, Copies};
+pub use homeassistant::{HomeAssistant, HomeView, Withdrawal};
+pub use json_api::{
+    Answer as ApiAnswer, ApiError, ApiRequest, Call, Data, KeyLine, LineError, MAX_ANSWER,
+    MAX_CORRELATION, MAX_REQUEST, MAX_REQUEST_ID, MAX_RESPONSE_TOPIC, OwnedPlace, Question,
+    TransactionDocument, WATCH_LASTS, WATCH_SECONDS, WriteAccess, answer_topic,
+    check_response_topic, fit_answer, request_filter, request_sender,
+};
+pub use legacy::{
+    LEGACY_ROLE, Legacy, LegacyEffect, LegacyEvent, LegacyLeader, MAX_LEGACY_NODES,
+    MAX_LEGACY_TERM, View as LegacyView,
+};
+pub use mirror::{Mirror, MirrorRecord, Retain};
+pub use rate_limit::{Admission, Allowance, Bucket, Senders};
+pub use service_topics::{Knowledge, ServiceMessage, ServiceTopics};

@@ -1,0 +1,309 @@
+//! mqraft's side of a command that runs under a watchdog.
+//!
+//! [`Guarded`] starts the watchdog, passes it limits and orders, and says what became of the command.
+//! It relies on the watchdog for every signal but one: where the group has to be killed, mqraft kills
+//! it as well, so that a watchdog that is itself stopped delays nothing. If the watchdog dies, its
+//! orphans become children of this process, which must be a subreaper, and are killed here.
+
+use std::ffi::OsString;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use service::Limits;
+use tokio::net::UnixStream;
+use tokio::process::{Child, Command};
+use tokio::time::Instant;
+
+use super::attachment::Attachment;
+use super::descendants;
+use super::protocol::{Order, RECORD, Report};
+use crate::process::reexec::{OWN_PROGRAM, WATCHDOG};
+use crate::systemd::VARIABLES;
+
+/// How long the watchdog may take to report the end of what was killed; then it is killed itself,
+/// and its orphans are looked after here. Half of the margin between SIGKILL and the end of a claim.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// How often to look whether orphans have died.
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A change in the state of the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// The watchdog has reported it.
+    Reported(Report),
+    /// The watchdog has died or did not answer, and all that ran below it is dead. The last event.
+    WatchdogLost,
+}
+
+/// The commands that a watchdog runs.
+pub(crate) struct Launch {
+    pub(crate) command: Vec<OsString>,
+    /// A daemon that the command leaves behind counts as the command.
+    pub(crate) follows_daemon: bool,
+    /// The shell line of the demotion.
+    pub(crate) on_demote: Option<OsString>,
+    /// The command that wraps that line.
+    pub(crate) before_demotion: Vec<String>,
+    /// The time limit of the demotion.
+    pub(crate) grace: Duration,
+    /// The fencing token of the claim to release if mqraft dies.
+    pub(crate) release: Option<u64>,
+}
+
+/// A command under a watchdog. Dropped, it is killed.
+pub(crate) struct Guarded {
+    /// `None` once the watchdog is not to be relied on: closing it makes a living one kill.
+    control: Option<UnixStream>,
+    received: Vec<u8>,
+    watchdog: Child,
+    group: Option<Pid>,
+    /// When the watchdog has had its time to kill or to demote.
+    give_up_at: Option<Instant>,
+    /// A take-over is begun anew each time that `next` is cancelled, but logged once.
+    is_taking_over: bool,
+    /// Children of this process that were there before.
+    earlier_children: Vec<Pid>,
+}
+
+impl Guarded {
+    /// Starts a watchdog, which waits for [`Order::Start`]. The command gets `env` beside our own
+    /// environment, and ends as the limits say, whatever becomes of this process.
+    ///
+    /// # Errors
+    /// When the watchdog cannot be started.
+    pub(crate) fn spawn(
+        launch: Launch,
+        attachment: Attachment,
+        env: &[(&str, String)],
+        limits: Limits,
+    ) -> io::Result<Guarded> {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        send_first_limits(&ours, limits, attachment.has_stdin)?;
+        let earlier_children = descendants::children()?;
+        let mut watchdog = Command::new(OWN_PROGRAM);
+        for variable in VARIABLES {
+            watchdog.env_remove(variable);
+        }
+        watchdog.arg0("mqraft").arg(WATCHDOG);
+        if let Some(line) = launch.on_demote {
+            let grace_us = format!("--grace-us={}", launch.grace.as_micros());
+            watchdog.arg(grace_us).arg("--on-demote").arg(line);
+            let words = launch.before_demotion.into_iter();
+            watchdog.args(words.map(|word| format!("--before-demotion={word}")));
+        }
+        watchdog.args(launch.release.map(|token| format!("--release={token}")));
+        if launch.follows_daemon {
+            watchdog.arg("--follow-daemon");
+        }
+        watchdog.args(
+            attachment
+                .shared_group
+                .map(|group| format!("--group={group}")),
+        );
+        let watchdog = watchdog
+            .arg("--")
+            .args(launch.command)
+            .envs(env.iter().map(|(name, value)| (name, value)))
+            // A group of its own: what the terminal sends is for mqraft to pass on.
+            .process_group(0)
+            .stdin(Stdio::from(OwnedFd::from(theirs)))
+            .spawn()?;
+        Ok(Guarded {
+            control: Some(UnixStream::from_std(ours)?),
+            received: Vec::new(),
+            watchdog,
+            group: None,
+            give_up_at: None,
+            is_taking_over: false,
+            earlier_children: earlier_children
+                .into_iter()
+                .map(|child| child.pid)
+                .collect(),
+        })
+    }
+
+    /// Tells the watchdog. A kill is carried out here as well.
+    pub(crate) fn order(&mut self, order: Order) {
+        let record = order.to_record();
+        // Past the runtime, which would first want to have been told that there is room.
+        let control = self.control.as_ref();
+        let sent = control.map(|control| rustix::io::write(control, &record));
+        // A watchdog that has not read hundreds of orders is not one that will kill in time.
+        if sent.is_some_and(|sent| !sent.is_ok_and(|count| count == RECORD)) {
+            self.control = None;
+        }
+        match order {
+            Order::Start => self.wake_watchdog(),
+            Order::Demote { kill_at } => {
+                self.wake_watchdog();
+                self.expect_report_within(kill_at.since(raft_over_mqtt::now()));
+            }
+            Order::Kill => {
+                self.kill_group();
+                self.expect_report_within(Duration::ZERO);
+            }
+            Order::KillDemotion => self.expect_report_within(Duration::ZERO),
+            _ => {}
+        }
+    }
+
+    /// The next event. Safe to cancel; not to be called after [`Event::WatchdogLost`].
+    pub(crate) async fn next(&mut self) -> Event {
+        while self.control.is_some() {
+            match self.take_report() {
+                Some(Some(report)) => return self.on_report(report),
+                Some(None) => self.control = None,
+                None => self.read().await,
+            }
+        }
+        self.take_over().await;
+        Event::WatchdogLost
+    }
+
+    /// Reaps the dead children of this process, but for the two whose pids may still be signalled.
+    pub(crate) fn reap_orphans(&mut self) {
+        let keep: Vec<Pid> = self.watchdog_pid().into_iter().chain(self.group).collect();
+        let reaped = descendants::reap_orphans(&keep);
+        self.earlier_children.retain(|pid| !reaped.contains(pid));
+    }
+
+    /// Ends a watchdog that has nothing left to do.
+    pub(crate) async fn close(mut self) {
+        self.order(Order::Dismiss);
+        self.control = None;
+        let ended = tokio::time::timeout(PATIENCE, self.watchdog.wait()).await;
+        if ended.is_err() {
+            let _ = self.watchdog.kill().await;
+        }
+    }
+
+    fn on_report(&mut self, report: Report) -> Event {
+        match report {
+            Report::Started(group) => self.group = Some(group),
+            Report::Gone => (self.group, self.give_up_at) = (None, None),
+            Report::Demoting { kill_at } => {
+                self.give_up_at = None;
+                self.expect_report_within(kill_at.since(raft_over_mqtt::now()));
+            }
+            _ => {}
+        }
+        Event::Reported(report)
+    }
+
+    fn expect_report_within(&mut self, span: Duration) {
+        let at = Instant::now() + span + PATIENCE;
+        self.give_up_at = Some(self.give_up_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// A watchdog that was stopped between two runs would hold up the next one.
+    fn wake_watchdog(&self) {
+        if let Some(pid) = self.watchdog_pid() {
+            let _ = kill_process(pid, Signal::CONT);
+        }
+    }
+
+    /// `None` once the watchdog is reaped.
+    pub(crate) fn watchdog_pid(&self) -> Option<Pid> {
+        Pid::from_raw(self.watchdog.id()?.try_into().ok()?)
+    }
+
+    /// The leader is not reaped before we have read `Gone`: the group is still ours.
+    fn kill_group(&self) {
+        if let Some(group) = self.group {
+            let _ = kill_process_group(group, Signal::KILL);
+            // In a group that is shared with this process, only the leader is reached from here.
+            let _ = kill_process(group, Signal::KILL);
+        }
+    }
+
+    /// A whole record, if there is one; `Some(None)` if it is none that we know.
+    fn take_report(&mut self) -> Option<Option<Report>> {
+        let record = self.received.first_chunk::<RECORD>().copied()?;
+        self.received.drain(..RECORD);
+        Some(Report::from_record(&record))
+    }
+
+    async fn read(&mut self) {
+        let Some(control) = &self.control else { return };
+        let patience = async {
+            match self.give_up_at {
+                Some(at) => tokio::time::sleep_until(at).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            readable = control.readable() => {
+                let mut buffer = [0; 8 * RECORD];
+                match readable.and_then(|()| control.try_read(&mut buffer)) {
+                    Ok(0) => self.control = None,
+                    Ok(count) => self.received.extend_from_slice(&buffer[..count]),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    Err(_) => self.control = None,
+                }
+            }
+            () = patience => self.control = None,
+        }
+    }
+
+    /// Without a watchdog: its end first, since only then are its orphans ours.
+    async fn take_over(&mut self) {
+        if !std::mem::replace(&mut self.is_taking_over, true) {
+            tracing::warn!("watchdog ended or does not answer: killing the program");
+        }
+        self.kill_group();
+        self.group = None;
+        let _ = self.watchdog.start_kill();
+        let _ = self.watchdog.wait().await;
+        loop {
+            match self.kill_orphans() {
+                Ok(0) => break,
+                Ok(_) => {}
+                Err(error) => tracing::error!("cannot look for orphans: {error}"),
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    /// How many there were.
+    fn kill_orphans(&self) -> io::Result<usize> {
+        let mut orphans = descendants::children()?;
+        orphans.retain(|child| !self.earlier_children.contains(&child.pid));
+        orphans.retain(|child| !descendants::helpers().contains(&child.pid));
+        // The program may end because the peer is missing, while this node's fence command runs.
+        let fence = raft_over_mqtt::fence_process_group().and_then(|id| Pid::from_raw(id as i32));
+        orphans.retain(|child| fence.is_none() || child.group != fence);
+        descendants::kill_with_descendants(&orphans);
+        for orphan in &orphans {
+            descendants::reap(orphan.pid);
+        }
+        Ok(orphans.len())
+    }
+}
+
+/// The watchdog's own stdin is the socket, so ours travels with the first record.
+fn send_first_limits(control: impl AsFd, limits: Limits, with_stdin: bool) -> io::Result<()> {
+    let stdin = io::stdin();
+    let descriptors = [stdin.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut attached = SendAncillaryBuffer::new(&mut space);
+    if with_stdin {
+        let fits = attached.push(SendAncillaryMessage::ScmRights(&descriptors));
+        assert!(fits, "the buffer was made for one descriptor");
+    }
+    let record = Order::Limits(limits).to_record();
+    sendmsg(
+        control,
+        &[IoSlice::new(&record)],
+        &mut attached,
+        SendFlags::empty(),
+    )?;
+    Ok(())
+}

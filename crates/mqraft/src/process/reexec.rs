@@ -1,0 +1,23 @@
+//! The hidden commands, flags and variables with which mqraft starts itself.
+
+/// This program, even if its file has been replaced meanwhile.
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+
+/// The command of a watchdog.
+pub(crate) const WATCHDOG: &str = "__watchdog";
+
+/// The command that ties itself to its parent's life, and then becomes the user's program.
+pub(crate) const EXEC: &str = "__exec";
+
+/// The command of the helper that runs shell checks.
+pub(crate) const CHECK: &str = "__check";
+
+/// The command that runs `--on-promote` and starts a unit or a container.
+pub(crate) const START: &str = "__start";
+
+/// The command that stops a unit or a container before `--on-demote`.
+pub(crate) const STOP: &str = "__stop";
+
+/// Set by the watchdog, which then starts mqraft's command line again: the fencing token, a comma, and the exit code
+/// of the demotion.
+pub(crate) const ORPHANED: &str = "_MQRAFT_ORPHANED_CLAIM";

@@ -1,0 +1,45 @@
+//! The exec stage: a process that asks for the parent-death signal, and then becomes the command.
+
+use std::ffi::{OsStr, OsString};
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+
+use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
+
+use super::args::ExecArgs;
+use super::stderr::say;
+use crate::process::reexec::{EXEC, OWN_PROGRAM};
+
+/// A shell's exit codes for a command that cannot be run, and for one that does not exist.
+pub(super) const CANNOT_RUN: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// The process that starts `command` through the exec stage.
+pub(super) fn stage(command: &[OsString]) -> Command {
+    let parent = getpid().to_string();
+    let mut stage = Command::new(OWN_PROGRAM);
+    stage
+        .arg0("mqraft")
+        .args([EXEC, &parent, "--"].map(OsStr::new))
+        .args(command);
+    stage
+}
+
+/// Becomes `command`, which dies if its parent, the watchdog, does. Returns only on failure.
+pub(crate) fn exec(ExecArgs { parent, command }: ExecArgs) -> ExitCode {
+    let bound = set_parent_process_death_signal(Some(Signal::KILL));
+    // The watchdog may have died before the signal was asked for.
+    if bound.is_err() || getppid() != Pid::from_raw(parent) {
+        return ExitCode::from(CANNOT_RUN);
+    }
+    let [program, arguments @ ..] = &command[..] else {
+        return ExitCode::from(NOT_FOUND);
+    };
+    let error = Command::new(program).args(arguments).exec();
+    say(&format!("cannot run {}: {error}", program.display()));
+    ExitCode::from(match error.kind() {
+        ErrorKind::NotFound => NOT_FOUND,
+        _ => CANNOT_RUN,
+    })
+}

@@ -1,0 +1,341 @@
+//! The process between mqraft and the program: it ends the program and runs `--on-demote` in time,
+//! whatever becomes of mqraft.
+//!
+//! The watchdog is the program's parent, holds the end of the claim on the clock that goes on while the
+//! machine sleeps, and needs no other process. Where mqraft does not renew, because it is stopped, swapped
+//! out or cut off, the program gets SIGTERM and, its grace later, SIGKILL; where mqraft has died, SIGKILL
+//! at once. The demotion follows as soon as no process of the program is left. A watchdog that owes a
+//! demotion stays between two runs of the program. Until its work is done it waits for nothing but its
+//! file descriptors: no lock, no log, no network.
+//!
+//! ```text
+//!  mqraft ──▶ watchdog ──▶ exec stage = program ──▶ whatever the program starts
+//!    │           │                │
+//!    │           │                └ has the parent-death signal: SIGKILL if the watchdog dies
+//!    │           └ adopts every orphan below it: leaving the process group is no way out
+//!    └ adopts what is left if the watchdog dies, and kills it
+//! ```
+//!
+//! If mqraft and the watchdog die at the same moment, only the program dies with them: processes that it
+//! started go on. A service manager that kills the whole control group covers that.
+//!
+//! This file decides. `job.rs` has the processes of one command, `control.rs` the socket to mqraft,
+//! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage, `releaser.rs` the
+//! release of a claim whose mqraft was killed.
+
+mod alarm;
+mod args;
+mod control;
+mod daemon;
+mod exec;
+mod job;
+mod releaser;
+mod stderr;
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use raft_over_mqtt::Time;
+use rustix::process::{Pid, Signal};
+use service::Limits;
+
+use super::descendants;
+use super::protocol::{Order, Report};
+use alarm::Alarm;
+use control::Control;
+use exec::CANNOT_RUN;
+use job::{Job, Setup};
+use releaser::Releaser;
+use stderr::say;
+
+pub(crate) use args::{ExecArgs, WatchdogArgs};
+pub(crate) use exec::exec;
+
+/// The exit code of a command that SIGTERM has ended.
+const TERMINATED: u8 = 143;
+
+/// Carries out the orders that come over stdin, which is a socket. Returns when mqraft has closed
+/// the socket, nothing of the program is left and the demotion is over.
+pub(crate) fn run(args: WatchdogArgs) -> ExitCode {
+    match Watchdog::new(args) {
+        Ok(watchdog) => {
+            watchdog.watch();
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            say(&format!("cannot watch over the command: {error}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+struct Watchdog {
+    args: WatchdogArgs,
+    control: Control,
+    alarm: Alarm,
+    /// For every run of the program; `None`: `/dev/null`.
+    stdin: Option<OwnedFd>,
+    limits: Limits,
+    phase: Phase,
+    /// The first process of the last run. mqraft may signal its group until it has read `Gone`, so the
+    /// pid stays taken until the next `Start`.
+    unreaped: Option<Pid>,
+    /// For stderr at the very end: a write can block, or stop a process in the background.
+    last_words: Vec<String>,
+    releaser: Option<Releaser>,
+    demotion_code: u8,
+}
+
+enum Phase {
+    /// Before the program, or between two runs.
+    Idle,
+    Program(Job),
+    Demotion(Demotion),
+    /// The program is not started again by this watchdog.
+    Demoted,
+}
+
+struct Demotion {
+    job: Job,
+    kill_at: Time,
+    is_first_try: bool,
+}
+
+impl Watchdog {
+    fn new(args: WatchdogArgs) -> io::Result<Watchdog> {
+        let alarm = Alarm::new()?;
+        descendants::adopt_orphans()?;
+        let (control, limits, stdin) = Control::accept()?;
+        Ok(Watchdog {
+            releaser: args.release.and_then(Releaser::of_parent),
+            demotion_code: 0,
+            args,
+            control,
+            alarm,
+            stdin,
+            limits,
+            phase: Phase::Idle,
+            unreaped: None,
+            last_words: Vec::new(),
+        })
+    }
+
+    fn watch(mut self) {
+        loop {
+            // Orders first: a renewal that arrived while this process was held up still counts.
+            let mut orders = self.control.orders().into_iter().peekable();
+            while let Some(order) = orders.next() {
+                // Also for a start: on a slow machine the first limits are over before this process is up.
+                let is_renewal =
+                    |next: &Order| matches!((order, next), (Order::Start, Order::Limits(_)));
+                while let Some(renewal) = orders.next_if(is_renewal) {
+                    self.obey(renewal);
+                }
+                self.obey(order);
+            }
+            self.watch_program();
+            if self.control.is_closed() || raft_over_mqtt::now() >= self.limits.term_at {
+                self.demote(raft_over_mqtt::now() + Duration::from_micros(self.args.grace_us));
+            }
+            self.watch_demotion();
+            if self.control.is_closed() && self.job().is_none() {
+                break;
+            }
+            self.wait();
+        }
+        self.release_pid();
+        self.last_words.iter().for_each(|words| say(words));
+        if let Some(releaser) = self.releaser {
+            releaser.release(self.demotion_code);
+        }
+    }
+
+    /// An order for another phase has crossed the report of its end, and is ignored.
+    fn obey(&mut self, order: Order) {
+        match (order, &mut self.phase) {
+            (Order::Limits(limits), _) => self.limits = limits,
+            (Order::Dismiss, _) => self.releaser = None,
+            (Order::Start, Phase::Idle) => self.start(),
+            (Order::Signal(signal), Phase::Program(job)) => job.signal(signal),
+            (Order::Stop { signal, kill_at }, Phase::Program(job)) => job.stop(signal, kill_at),
+            (Order::Interrupted { signal, kill_at }, Phase::Program(job)) => {
+                job.interrupted(signal, kill_at)
+            }
+            (Order::Kill, Phase::Program(job)) => job.kill(),
+            (Order::Demote { kill_at }, Phase::Demotion(demotion)) => {
+                demotion.kill_at = demotion.kill_at.min(kill_at);
+            }
+            (Order::Demote { kill_at }, _) => self.demote(kill_at),
+            (Order::KillDemotion, Phase::Demotion(demotion)) => demotion.job.kill(),
+            _ => {}
+        }
+    }
+
+    fn start(&mut self) {
+        self.release_pid();
+        self.last_words.clear();
+        let is_in_time = !self.control.is_closed() && raft_over_mqtt::now() < self.limits.term_at;
+        let setup = Setup {
+            stdin: self.stdin.as_ref(),
+            shared_group: self.args.group.and_then(Pid::from_raw),
+            foreign: None,
+            follows_daemon: self.args.follow_daemon,
+        };
+        let job = match is_in_time {
+            true => Job::start(&self.args.command, setup),
+            false => Err(io::Error::other("its claim ends too soon")),
+        };
+        match job {
+            Ok(job) => {
+                self.control.report(Report::Started(job.leader()));
+                self.phase = Phase::Program(job);
+            }
+            Err(error) => {
+                self.control.report(Report::Gone);
+                let words = format!("the command was not started: {error}");
+                self.last_words.push(words);
+            }
+        }
+    }
+
+    fn release_pid(&mut self) {
+        if let Some(pid) = self.unreaped.take() {
+            descendants::reap(pid);
+        }
+    }
+
+    fn watch_program(&mut self) {
+        self.enforce_limits();
+        let Phase::Program(job) = &mut self.phase else {
+            return;
+        };
+        if let Some(report) = job.news() {
+            self.control.report(report);
+        }
+        if job.is_gone() {
+            self.control.report(Report::Gone);
+            self.unreaped = Some(job.leader());
+            self.phase = Phase::Idle;
+        }
+    }
+
+    fn enforce_limits(&mut self) {
+        let Phase::Program(job) = &mut self.phase else {
+            return;
+        };
+        let now = raft_over_mqtt::now();
+        let Some(due) = job.next_limit(self.limits) else {
+            return;
+        };
+        if now >= due && !job.is_stopping() && !self.control.is_closed() {
+            self.control.report(Report::Overdue);
+            if now < self.limits.kill_at {
+                return job.stop(Signal::TERM, self.limits.kill_at);
+            }
+        }
+        let why = match self.control.is_closed() {
+            true => "mqraft has ended",
+            false if now >= due => "its time is over",
+            false => return,
+        };
+        job.kill();
+        let words = format!("killed the program, process {}: {why}", job.leader());
+        self.last_words.push(words);
+    }
+
+    /// Begins the demotion, if one is owed and nothing of the program is left.
+    fn demote(&mut self, kill_at: Time) {
+        if self.owes_demotion() {
+            self.control.report(Report::Demoting { kill_at });
+            self.start_demotion(kill_at, true);
+        }
+    }
+
+    fn owes_demotion(&self) -> bool {
+        matches!(self.phase, Phase::Idle) && self.args.on_demote.is_some()
+    }
+
+    fn start_demotion(&mut self, kill_at: Time, is_first_try: bool) {
+        let line = self.args.on_demote.clone().unwrap_or_default();
+        let setup = Setup {
+            foreign: self.unreaped,
+            ..Setup::default()
+        };
+        let mut command = self.args.before_demotion.clone();
+        command.extend(["sh".into(), "-c".into(), line]);
+        match Job::start(&command, setup) {
+            Ok(job) => {
+                self.phase = Phase::Demotion(Demotion {
+                    job,
+                    kill_at,
+                    is_first_try,
+                });
+            }
+            Err(error) => {
+                let words = format!("cannot run the --on-demote command: {error}");
+                self.last_words.push(words);
+                self.end_demotion(CANNOT_RUN);
+            }
+        }
+    }
+
+    fn watch_demotion(&mut self) {
+        let Phase::Demotion(demotion) = &mut self.phase else {
+            return;
+        };
+        let Demotion { job, kill_at, .. } = demotion;
+        if raft_over_mqtt::now() >= *kill_at && !job.is_killed() {
+            job.kill();
+            let words = "killed the --on-demote command: it took longer than --grace";
+            self.last_words.push(words.to_owned());
+        }
+        job.news();
+        let Some(code) = job.exit_code().filter(|_| job.is_gone()) else {
+            return;
+        };
+        descendants::reap(job.leader());
+        // When mqraft dies, a service manager sends SIGTERM to all that is left, just as the command begins.
+        if code == TERMINATED && demotion.is_first_try && !demotion.job.is_killed() {
+            let kill_at = demotion.kill_at;
+            self.start_demotion(kill_at, false);
+        } else {
+            self.end_demotion(code);
+        }
+    }
+
+    fn end_demotion(&mut self, code: u8) {
+        self.phase = Phase::Demoted;
+        self.demotion_code = code;
+        self.control.report(Report::Demoted(code));
+        if code != 0 && self.control.is_closed() {
+            let words = format!("--on-demote command ended with exit code {code}");
+            self.last_words.push(words);
+        }
+    }
+
+    fn job(&self) -> Option<&Job> {
+        match &self.phase {
+            Phase::Program(job) | Phase::Demotion(Demotion { job, .. }) => Some(job),
+            Phase::Idle | Phase::Demoted => None,
+        }
+    }
+
+    /// Until an order, the next limit, or the end of a child.
+    fn wait(&self) {
+        let deadline = match &self.phase {
+            Phase::Program(job) => job
+                .next_limit(self.limits)
+                .into_iter()
+                .chain(job.next_look())
+                .min(),
+            Phase::Demotion(Demotion { job, kill_at, .. }) => {
+                (!job.is_killed()).then_some(*kill_at)
+            }
+            Phase::Idle | Phase::Demoted => self.owes_demotion().then_some(self.limits.term_at),
+        };
+        let children = self.job().map(Job::awaited);
+        self.alarm.wait(deadline, self.control.socket(), children);
+    }
+}

@@ -1,0 +1,59 @@
+//! The flags that make the election of `mqraft run` a service: its place, and what happens in an outage.
+
+use clap::{Args, ValueEnum};
+use raft_over_mqtt::{Candidacy, DEFAULT_PRIORITY};
+
+use crate::service::args::kind::KindArgs;
+use crate::settings::Span;
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ServiceArgs {
+    /// Of the machines that are fit, the one with the highest priority gets the service when it is free.
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_PRIORITY)]
+    priority: u32,
+    /// Moves the service to a machine of higher priority once that has been fit for so long [default: it stays]
+    #[arg(long, value_name = "TIME")]
+    failback: Option<Span>,
+    /// What becomes of the program when this machine loses the broker or the majority of the cluster.
+    #[arg(long, value_name = "WHAT", value_enum, default_value_t = OnOutage::Stop)]
+    on_outage: OnOutage,
+    /// What becomes of the service when --on-demote fails, or a container cannot be stopped [default: continue;
+    /// block with --container]
+    #[arg(long, value_name = "WHAT", value_enum)]
+    on_demote_failure: Option<OnDemoteFailure>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum OnOutage {
+    /// It is ended before another machine may start it: it never runs twice.
+    Stop,
+    /// It runs on, so it MAY RUN TWICE until the machines hear each other again; then the one with the lower token is
+    /// killed.
+    Keep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum OnDemoteFailure {
+    /// The next machine starts it.
+    Continue,
+    /// No machine starts it until `mqraft service start`.
+    Block,
+}
+
+impl ServiceArgs {
+    pub(crate) fn candidacy(&self, machine: &str) -> Candidacy {
+        let mut candidacy = Candidacy::new(machine);
+        candidacy.priority = self.priority;
+        candidacy.failback = self.failback.as_ref().map(|time| time.0);
+        candidacy.keeps_running = self.on_outage == OnOutage::Keep;
+        candidacy
+    }
+
+    pub(crate) fn blocks_on_failed_demotion(&self, kind: &KindArgs) -> bool {
+        match self.on_demote_failure {
+            Some(choice) => choice == OnDemoteFailure::Block,
+            // Nothing but the demotion ends a container.
+            None => kind.container.is_some(),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The flags for the address and the directory that follow a service.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use raft_over_mqtt::{ExcludePattern, SyncSettings};
+
+use crate::exit::Failure;
+use crate::service::address::{self, Address};
+use crate::settings::{Layer, Span};
+
+#[derive(Args, Clone, Default)]
+pub(crate) struct ResourceArgs {
+    /// IP address that moves with the service, as in 192.0.2.7/24 or 2001:db8::7/64@eth0; may be repeated. Needs root, or
+    /// CAP_NET_ADMIN and CAP_NET_RAW.
+    #[arg(long, value_name = "IP/BITS[@IFACE]")]
+    pub(crate) address: Vec<Address>,
+    /// Directory that moves with the service, up to 32 MiB: the next machine starts with its files.
+    #[arg(long, value_name = "DIR")]
+    sync_dir: Option<PathBuf>,
+    /// Files of --sync-dir that stay on their machine, as in .gitignore: '*.log', 'log/'; may be repeated.
+    #[arg(long, value_name = "PATTERN", requires = "sync_dir")]
+    sync_exclude: Vec<ExcludePattern>,
+    /// How old the files of --sync-dir may be after a crash [default: 5s]
+    #[arg(long, value_name = "TIME", requires = "sync_dir", value_parser = age)]
+    sync_age: Option<Duration>,
+}
+
+fn age(text: &str) -> Result<Duration, String> {
+    let Span(age) = text.parse().map_err(|error| format!("{error}"))?;
+    match (Duration::from_millis(500)..=Duration::from_secs(24 * 3600)).contains(&age) {
+        true => Ok(age),
+        false => Err("write a time from 500ms to 1d".to_owned()),
+    }
+}
+
+impl ResourceArgs {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.address.is_empty() && !self.has_files()
+    }
+
+    pub(crate) fn has_files(&self) -> bool {
+        self.sync_dir.is_some()
+    }
+
+    pub(crate) fn addresses(&self) -> &[Address] {
+        &self.address
+    }
+
+    /// Refuses flags that do not go with each other, or with the machine's settings.
+    pub(crate) fn check(&self, layer: &Layer, keeps_running: bool) -> Result<(), Failure> {
+        if keeps_running && !self.address.is_empty() {
+            return Err(Failure::usage(
+                "--address does not go with --on-outage keep, since two machines would have the address: leave one out",
+            ));
+        }
+        for (at, address) in self.address.iter().enumerate() {
+            if self.address[..at]
+                .iter()
+                .any(|earlier| earlier.ip == address.ip)
+            {
+                return Err(Failure::usage(format!(
+                    "--address {} is given twice: remove one",
+                    address.ip
+                )));
+            }
+        }
+        layer
+            .data_dir
+            .iter()
+            .try_for_each(|data_dir| self.must_not_hold(data_dir))
+    }
+
+    /// A node's data directory has its identity and its votes, which no other machine may get.
+    pub(crate) fn must_not_hold(&self, data_dir: &Path) -> Result<(), Failure> {
+        match &self.sync_dir {
+            Some(dir) if resolved(data_dir).starts_with(resolved(dir)) => {
+                Err(Failure::usage(format!(
+                    "--sync-dir {} holds the node's data directory {}: give the service a directory of its own",
+                    dir.display(),
+                    data_dir.display()
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Names the interface of each address. Fails with the remedy if it is missing, or the rights are.
+    pub(crate) fn find_interfaces(&mut self) -> Result<(), Failure> {
+        self.address = self
+            .address
+            .iter()
+            .map(address::find)
+            .collect::<Result<_, _>>()
+            .map_err(Failure::usage)?;
+        Ok(())
+    }
+
+    pub(crate) fn sync_settings(&self) -> Option<SyncSettings> {
+        let mut settings = SyncSettings::new(self.sync_dir.as_ref()?);
+        settings.exclude.clone_from(&self.sync_exclude);
+        settings.age = self.sync_age.unwrap_or(settings.age);
+        Some(settings)
+    }
+}
+
+/// A path without links, as far as it exists.
+fn resolved(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let below = |part: &Path| {
+        Some(
+            part.canonicalize()
+                .ok()?
+                .join(path.strip_prefix(part).ok()?),
+        )
+    };
+    path.ancestors().find_map(below).unwrap_or(path.clone())
+}

@@ -1,0 +1,171 @@
+//! The flags for checks, and their defaults.
+
+use std::time::Duration;
+
+use clap::Args;
+use raft_over_mqtt::{CheckRules, Mqtt};
+
+use super::spec::Spec;
+use crate::exit::Failure;
+use crate::process::program::{shell_line_fault, shell_syntax_fault};
+use crate::service::address::Address;
+use crate::settings::{self, Layer, Span};
+
+/// What the defaults follow without `--failover`.
+const USUAL_FAILOVER: Duration = Duration::from_secs(15);
+
+/// The least default interval of `mqtt:`: programs publish at their own pace, whatever the failover time.
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The range of intervals and timeouts.
+const SHORTEST: Duration = Duration::from_millis(10);
+const LONGEST: Duration = Duration::from_secs(7 * 86_400);
+
+#[derive(Args)]
+#[command(next_help_heading = "Health")]
+pub(crate) struct CheckArgs {
+    /// Checks the program while it runs here; if the check keeps failing, the program is ended and
+    /// started again, on another machine if one is fit. A shell command (exit code 0),
+    /// http://HOST:PORT/PATH (2xx or 3xx), tcp://HOST:PORT, mqtt:TOPIC (a message must keep arriving)
+    /// or `notify` (WATCHDOG=1 of sd_notify must keep arriving). May be repeated.
+    #[arg(long, value_name = "CHECK")]
+    check: Vec<Spec>,
+    /// Checks this machine all the time, also as a standby; the program runs here only while the check
+    /// passes. Takes the same as --check, except `notify`. May be repeated.
+    #[arg(long, value_name = "CHECK")]
+    requires: Vec<Spec>,
+    /// How often to check. mqtt: and notify allow silence for this time × --check-failures [default: a
+    /// fifth of --failover, or 3s; for mqtt: at least 10s]
+    #[arg(long, value_name = "TIME", value_parser = within_range)]
+    check_interval: Option<Duration>,
+    /// How long a check may take [default: a quarter of --failover, or 3750ms; up to 10s for a check that
+    /// passes slowly]
+    #[arg(long, value_name = "TIME", value_parser = within_range)]
+    check_timeout: Option<Duration>,
+    /// How many failures in a row make the program unhealthy or the machine unfit [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    check_failures: Option<u32>,
+    /// How long the program may take to start: until --check first passes, its failures do not count for
+    /// this time [default: 90s]
+    #[arg(long, value_name = "TIME")]
+    check_start: Option<Span>,
+}
+
+fn within_range(text: &str) -> Result<Duration, String> {
+    let Span(span) = text.parse().map_err(|error| format!("{error}"))?;
+    match (SHORTEST..=LONGEST).contains(&span) {
+        true => Ok(span),
+        false => Err("write a time from 10ms to 7d".to_owned()),
+    }
+}
+
+/// A check with its rules.
+#[derive(Clone)]
+pub(super) struct Check {
+    pub(super) spec: Spec,
+    pub(super) rules: CheckRules,
+    /// For `mqtt:`.
+    pub(super) brokers: Option<Mqtt>,
+}
+
+/// The checks of a service.
+#[derive(Clone, Default)]
+pub(crate) struct Checks {
+    pub(super) of_program: Vec<Check>,
+    pub(super) of_machine: Vec<Check>,
+    /// The program gets a socket for `sd_notify`.
+    pub(super) hears_program: bool,
+}
+
+impl Checks {
+    /// Why the machine is unfit before its requirements have been checked, if it has any.
+    pub(crate) fn unfit_at_first(&self) -> Option<&'static str> {
+        self.of_machine.first().map(|check| match check.spec {
+            Spec::Link(_) => "its link has not been checked yet",
+            _ => "--requires has not passed yet",
+        })
+    }
+
+    /// Makes the machine unfit while the link of an address is down. The flags of other checks do not slow this one.
+    pub(crate) fn require_links(&mut self, addresses: &[Address], layer: &Layer) {
+        let failover = layer.failover.map_or(USUAL_FAILOVER, |span| span.0);
+        self.of_machine
+            .extend(addresses.iter().map(|address| Check {
+                spec: Spec::Link(address.clone()),
+                rules: CheckRules::for_failover(failover),
+                brokers: None,
+            }));
+    }
+}
+
+impl CheckArgs {
+    /// Whether the program counts as starting until it has passed a check.
+    pub(crate) fn checks_program(&self) -> bool {
+        !self.check.is_empty()
+    }
+
+    /// Completes the flags with defaults, and refuses checks that can never pass. `is_outside`: the program is a unit or
+    /// a container.
+    pub(crate) fn resolve(&self, layer: &Layer, is_outside: bool) -> Result<Checks, Failure> {
+        if is_outside && self.check.contains(&Spec::Notify) {
+            return Err(Failure::usage(
+                "--check notify: a unit or a container does not report to mqraft; use another kind of check, or WatchdogSec= in the unit",
+            ));
+        }
+        if self.requires.contains(&Spec::Notify) {
+            return Err(Failure::usage(
+                "--requires notify: a standby runs no program that could report; write --check notify",
+            ));
+        }
+        let resolve = |flag, specs: &[Spec]| {
+            let each = specs.iter().map(|spec| self.check(flag, spec, layer));
+            each.collect::<Result<_, _>>()
+        };
+        Ok(Checks {
+            of_program: resolve("--check", &self.check)?,
+            of_machine: resolve("--requires", &self.requires)?,
+            hears_program: !is_outside,
+        })
+    }
+
+    fn check(&self, flag: &str, spec: &Spec, layer: &Layer) -> Result<Check, Failure> {
+        let failover = layer.failover.map_or(USUAL_FAILOVER, |span| span.0);
+        let mut usual = CheckRules::for_failover(failover);
+        let mut brokers = None;
+        match spec {
+            Spec::Shell(line) => {
+                if let Some(why) = shell_syntax_fault(line.as_ref()) {
+                    return Err(Failure::usage(format!(
+                        "{flag} {spec}: correct the command: {why}"
+                    )));
+                }
+                // The command may be on a disk that is mounted later.
+                if let Some(why) = shell_line_fault(line.as_ref()) {
+                    tracing::warn!("{flag} will fail, correct the command: {why}");
+                }
+            }
+            Spec::Mqtt(_) if layer.one_session == Some(true) => {
+                return Err(Failure::usage(format!(
+                    "{flag} {spec} needs a second MQTT session, which --one-session forbids: check with a command that logs in as another user, such as 'mosquitto_sub -R -C 1 …'"
+                )));
+            }
+            Spec::Mqtt(_) => {
+                usual.interval = usual.interval.max(MESSAGE_INTERVAL);
+                brokers = Some(settings::mqtt(layer.clone())?);
+            }
+            Spec::Http { .. } | Spec::Tcp(_) | Spec::Notify | Spec::Link(_) => {}
+        }
+        let rules = CheckRules {
+            interval: self.check_interval.unwrap_or(usual.interval),
+            timeout: self.check_timeout.unwrap_or(usual.timeout),
+            timeout_follows: self.check_timeout.is_none(),
+            failures: self.check_failures.unwrap_or(usual.failures),
+            start: self.check_start.map_or(usual.start, |span| span.0),
+        };
+        Ok(Check {
+            spec: spec.clone(),
+            rules,
+            brokers,
+        })
+    }
+}

@@ -1,0 +1,225 @@
+//! The health of the program (`--check`, `sd_notify`) and the fitness of the machine (`--requires`).
+//!
+//! ```text
+//!  shell.rs ─ helper.rs ─ sh ─┐
+//!  network.rs ────────────────┼─▶ repeat.rs (a Tally each) ─┬─▶ Monitor ── Verdict ──▶ the runner
+//!  the library's TopicWatch ──┘                             │
+//!  notify.rs ───────────────────▶ Pulse ────────────────────┘
+//! ```
+//!
+//! The rules, `Tally` and `Pulse`, are pure and in the library. `args.rs` has the flags, `spec.rs` the kinds of check.
+
+mod args;
+mod helper;
+mod network;
+mod notify;
+mod repeat;
+mod shell;
+mod spec;
+
+use std::time::Duration;
+
+use raft_over_mqtt::{Candidate, CheckRules, Finding, Pulse, now, sleep_until};
+
+pub(crate) use args::{CheckArgs, Checks};
+pub(crate) use helper::HelperArgs;
+use notify::NotifySocket;
+use repeat::{Repeated, Subject};
+pub(super) use shell::Environment;
+use spec::Spec;
+
+/// A change in what the checks say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// Every check of the program passes.
+    Healthy,
+    /// A check of the program has failed too often, for this reason.
+    Unhealthy(String),
+    /// Every requirement is met.
+    Fit,
+    /// A requirement is not met, for this reason.
+    Unfit(String),
+}
+
+impl Verdict {
+    /// Logs it, and tells the other machines.
+    pub(super) fn tell(&self, candidate: &Candidate) {
+        match self {
+            Verdict::Healthy => {
+                tracing::info!("program is healthy");
+                candidate.healthy();
+            }
+            Verdict::Unhealthy(why) => {
+                tracing::warn!("program is unhealthy: {why}");
+                candidate.unhealthy(why);
+            }
+            Verdict::Fit => {
+                tracing::info!("this machine is fit: its requirements are met");
+                candidate.set_unfit(None);
+            }
+            Verdict::Unfit(why) => {
+                tracing::warn!("this machine is unfit: {why}");
+                candidate.set_unfit(Some(why));
+            }
+        }
+    }
+}
+
+/// Runs the checks of a service.
+pub(super) struct Monitor {
+    checks: Checks,
+    machine: Repeated,
+    fitness: Finding,
+    socket: Option<NotifySocket>,
+    program: Option<Program>,
+    /// The program is ending: what it says is read, so that it does not wait, and ignored.
+    is_ending: bool,
+}
+
+/// The checks of one run of the program.
+struct Program {
+    repeated: Repeated,
+    pulse: Pulse,
+    health: Finding,
+}
+
+impl Monitor {
+    /// Begins to check the requirements, whose commands get `environment`.
+    pub(super) fn start(checks: Checks, environment: &Environment) -> Monitor {
+        let socket = checks.hears_program.then(NotifySocket::open).transpose();
+        let socket = socket.unwrap_or_else(|error| {
+            tracing::warn!("the program cannot report through sd_notify: no socket: {error}");
+            None
+        });
+        Monitor {
+            machine: Repeated::start(&checks.of_machine, Subject::Machine, environment),
+            fitness: Finding::Pending,
+            checks,
+            socket,
+            program: None,
+            is_ending: false,
+        }
+    }
+
+    /// The variables by which the program finds its socket for `sd_notify`.
+    pub(super) fn variables(&self) -> Environment {
+        let Some(socket) = &self.socket else {
+            return Vec::new();
+        };
+        let limit = self.notify_rules().map(|rules| rules.silence());
+        let limit = limit.or_else(inherited_limit);
+        let limit = limit.map(|limit| ("WATCHDOG_USEC", limit.as_micros().to_string()));
+        let socket = ("NOTIFY_SOCKET", socket.address().to_owned());
+        [socket].into_iter().chain(limit).collect()
+    }
+
+    /// Begins to check the program. Commands get `environment`.
+    pub(super) fn program_started(&mut self, environment: &Environment) {
+        self.is_ending = false;
+        self.program = Some(Program {
+            repeated: Repeated::start(&self.checks.of_program, Subject::Program, environment),
+            pulse: match self.notify_rules() {
+                Some(rules) => Pulse::required(rules, now()),
+                None => Pulse::optional(inherited_limit()),
+            },
+            health: Finding::Pending,
+        });
+    }
+
+    /// Ends the checks of a program that has been told to end.
+    pub(super) fn program_ending(&mut self) {
+        self.is_ending |= self.program.take().is_some();
+    }
+
+    /// Ends the checks of the program. What arrives on the socket from now on is from its next run.
+    pub(super) fn program_gone(&mut self) {
+        (self.program, self.is_ending) = (None, false);
+        drop(self.socket.as_ref().map(NotifySocket::waiting));
+    }
+
+    /// The next change. Safe to cancel.
+    pub(super) async fn next(&mut self) -> Verdict {
+        loop {
+            if let Some(verdict) = self.verdict() {
+                return verdict;
+            }
+            let socket = self.socket.as_ref();
+            let program = async {
+                match (&mut self.program, socket) {
+                    (Some(program), _) => program.changed(socket).await,
+                    (None, Some(socket)) if self.is_ending => drop(socket.next().await),
+                    (None, _) => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = self.machine.changed() => {}
+                () = program => {}
+            }
+        }
+    }
+
+    fn verdict(&mut self) -> Option<Verdict> {
+        match change(&mut self.fitness, Finding::of_all(self.machine.findings())) {
+            Finding::Passing => return Some(Verdict::Fit),
+            Finding::Failing(why) => return Some(Verdict::Unfit(why)),
+            Finding::Pending => {}
+        }
+        let program = self.program.as_mut()?;
+        let findings = program.repeated.findings().iter();
+        let health = Finding::of_all(findings.chain(program.pulse.finding()));
+        match change(&mut program.health, health) {
+            Finding::Passing => Some(Verdict::Healthy),
+            Finding::Failing(why) => Some(Verdict::Unhealthy(why)),
+            Finding::Pending => None,
+        }
+    }
+
+    /// The rules of `--check notify`.
+    fn notify_rules(&self) -> Option<CheckRules> {
+        let mut checks = self.checks.of_program.iter();
+        let check = checks.find(|check| check.spec == Spec::Notify)?;
+        Some(check.rules)
+    }
+}
+
+impl Program {
+    /// Waits for anything that may change a finding. Safe to cancel.
+    async fn changed(&mut self, socket: Option<&NotifySocket>) {
+        let deadline = self.pulse.deadline();
+        let silence = async {
+            match deadline {
+                Some(at) => sleep_until(at).await,
+                None => std::future::pending().await,
+            }
+        };
+        let message = async {
+            match socket {
+                Some(socket) => socket.next().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.repeated.changed() => {}
+            message = message => self.pulse.heard(&message, now()),
+            () = silence => {
+                for message in socket.map(NotifySocket::waiting).unwrap_or_default() {
+                    self.pulse.heard(&message, now());
+                }
+                self.pulse.tick(now());
+            }
+        }
+    }
+}
+
+/// `found` if it differs from what was `told`; otherwise nothing new.
+fn change(told: &mut Finding, found: Finding) -> Finding {
+    match std::mem::replace(told, found.clone()) == found {
+        true => Finding::Pending,
+        false => found,
+    }
+}
+
+/// `WatchdogSec=` of the unit that this process runs in.
+fn inherited_limit() -> Option<Duration> {
+    sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero())
+}

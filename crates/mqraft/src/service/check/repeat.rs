@@ -1,0 +1,207 @@
+//! Repeating checks, each in a task of its own, so that none waits for another and the supervisor for none.
+
+use std::time::Duration;
+
+use raft_over_mqtt::{
+    CheckRules, Finding, Heard, Mqtt, Outage, Tally, TopicWatch, now, short_line,
+};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::args::Check;
+use super::network;
+use super::shell::{Environment, Shell};
+use super::spec::{Server, Spec};
+use crate::service::address::{Address, check_link};
+
+/// How much of a reason is logged, in characters.
+const LOGGED: usize = 200;
+
+/// What is checked.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    Program,
+    Machine,
+}
+
+/// Checks that are being repeated. Dropped, they end.
+pub(super) struct Repeated {
+    findings: Vec<Finding>,
+    changes: mpsc::Receiver<(usize, Finding)>,
+    _tasks: JoinSet<()>,
+}
+
+impl Repeated {
+    pub(super) fn start(checks: &[Check], subject: Subject, environment: &Environment) -> Repeated {
+        let (sender, changes) = mpsc::channel(1);
+        let mut tasks = JoinSet::new();
+        let repeated = checks.iter().filter(|check| check.spec != Spec::Notify);
+        for (place, check) in repeated.enumerate() {
+            let (flag, tally) = match subject {
+                Subject::Program => ("check", Tally::new(check.rules, now())),
+                Subject::Machine => ("requirement", Tally::of_requirement(check.rules)),
+            };
+            let counter = Counter {
+                name: format!("{flag} {}", check.spec),
+                rules: check.rules,
+                tally,
+                place,
+                told: Finding::Pending,
+                outage: None,
+                sender: sender.clone(),
+            };
+            tasks.spawn(counter.repeat(check.clone(), environment.clone()));
+        }
+        Repeated {
+            findings: vec![Finding::Pending; tasks.len()],
+            changes,
+            _tasks: tasks,
+        }
+    }
+
+    /// One for each check.
+    pub(super) fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    /// Waits until a finding has changed. Safe to cancel.
+    pub(super) async fn changed(&mut self) {
+        match self.changes.recv().await {
+            Some((place, finding)) => self.findings[place] = finding,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Counts the results of one check, logs them and passes its finding on.
+struct Counter {
+    name: String,
+    rules: CheckRules,
+    tally: Tally,
+    place: usize,
+    told: Finding,
+    /// While the check cannot be made.
+    outage: Option<Outage>,
+    sender: mpsc::Sender<(usize, Finding)>,
+}
+
+impl Counter {
+    async fn repeat(self, check: Check, environment: Environment) {
+        match (check.spec, check.brokers) {
+            (Spec::Shell(line), _) => self.poll(Probe::Shell(Shell::new(line, environment))).await,
+            (Spec::Link(address), _) => self.poll(Probe::Link(address)).await,
+            (Spec::Tcp(server), _) => self.poll(Probe::Network(server, None)).await,
+            (Spec::Http { server, target }, _) => {
+                self.poll(Probe::Network(server, Some(target))).await;
+            }
+            (Spec::Mqtt(filter), Some(brokers)) => self.listen(brokers, &filter).await,
+            (Spec::Mqtt(_) | Spec::Notify, _) => {}
+        }
+    }
+
+    async fn poll(mut self, mut probe: Probe) {
+        loop {
+            let began = Instant::now();
+            match probe.attempt(self.tally.timeout(now())).await {
+                Ok(()) => self.passed(began.elapsed()).await,
+                Err(why) => self.failed(&why).await,
+            }
+            sleep_until(began + self.tally.interval()).await;
+        }
+    }
+
+    async fn listen(mut self, brokers: Mqtt, filter: &str) {
+        let mut watch = loop {
+            match TopicWatch::connect(brokers.clone(), filter).await {
+                Ok(watch) => break watch,
+                Err(error) => self.excused(&error.to_string()),
+            }
+            tokio::time::sleep(self.rules.silence()).await;
+        };
+        let mut silent_for = Duration::ZERO;
+        loop {
+            match watch.listen(self.rules.interval).await {
+                Heard::Message => {
+                    silent_for = Duration::ZERO;
+                    if self.outage.take().is_some() {
+                        tracing::info!("{} goes on", self.name);
+                    }
+                    self.passed(Duration::ZERO).await;
+                }
+                Heard::Silence => {
+                    silent_for = silent_for.saturating_add(self.rules.interval);
+                    // Not logged: a program that publishes a little less often than once an interval is in order.
+                    let why = format!("{}: no message for {silent_for:?}", self.name);
+                    self.tally.failed(&why, now());
+                    self.tell().await;
+                }
+                Heard::Refused(why) => {
+                    let why = format!("the broker refuses the subscription: {why}");
+                    self.failed(&why).await;
+                }
+                Heard::NoBroker(why) => {
+                    silent_for = Duration::ZERO;
+                    self.excused(&why);
+                }
+            }
+        }
+    }
+
+    fn excused(&mut self, why: &str) {
+        self.tally.excused(now());
+        if let Some(why) = self.outage.get_or_insert_default().tell(why) {
+            tracing::warn!("{} is suspended: {why}", self.name);
+        }
+    }
+
+    async fn passed(&mut self, took: Duration) {
+        self.tally.passed(took);
+        self.tell().await;
+    }
+
+    /// Of the failures that do not decide yet, one is logged: the verdict is logged by its receiver.
+    async fn failed(&mut self, why: &str) {
+        self.tally.failed(&format!("{}: {why}", self.name), now());
+        let (name, why) = (&self.name, short_line(why, LOGGED));
+        let (count, limit) = (self.tally.failures(), self.rules.failures);
+        match count == 1 && limit > 1 {
+            true => tracing::info!("{name} failed, 1 of {limit} times: {why}"),
+            false => tracing::debug!("{name} failed: {why}"),
+        }
+        self.tell().await;
+    }
+
+    async fn tell(&mut self) {
+        if self.tally.finding() != &self.told {
+            self.told = self.tally.finding().clone();
+            // The receiver goes only with this task.
+            let _ = self.sender.send((self.place, self.told.clone())).await;
+        }
+    }
+}
+
+/// A check that has to be asked.
+enum Probe {
+    Shell(Shell),
+    Link(Address),
+    /// With a target for HTTP.
+    Network(Server, Option<String>),
+}
+
+impl Probe {
+    /// The error is the reason for the failure.
+    async fn attempt(&mut self, limit: Duration) -> Result<(), String> {
+        let answer = match self {
+            Probe::Shell(shell) => return shell.attempt(limit).await,
+            Probe::Link(address) => return check_link(address.clone()).await,
+            Probe::Network(server, Some(target)) => {
+                timeout(limit, network::get(server, target)).await
+            }
+            Probe::Network(server, None) => {
+                timeout(limit, async { network::connect(server).await.map(drop) }).await
+            }
+        };
+        answer.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")))
+    }
+}

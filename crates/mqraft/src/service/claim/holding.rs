@@ -1,0 +1,207 @@
+//! Holding the claim: telling the supervisor how long it lasts, giving way, and a program that outlasts it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use raft_over_mqtt::{Candidate, Error, Held, Kv, LockToken, MoveReason, Time};
+use service::{Grant, Input, Timing};
+use tokio::sync::mpsc;
+
+use super::{Task, Unheard};
+use crate::service::contact::AGAIN;
+use crate::service::holder::sign_lock;
+use crate::service::release::block_until_started;
+use crate::service::resources::{Attached, Resources, if_any};
+use crate::service::settings::{Settings, Wanted};
+
+/// The length of a claim with `--on-outage keep`, as the supervisor is told it.
+const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3600);
+
+impl Task {
+    /// Tells the supervisor how long the claim lasts, until it is lost.
+    pub(super) async fn hold(&self, held: &Held) -> Result<(), Unheard> {
+        let mut changes = held.session().watch_until();
+        let taken_away = async {
+            match self.settings.claim {
+                Wanted::Election => taken_away(&self.kv, &self.settings.name, held.token()).await,
+                // A semaphore has no single winner to watch.
+                Wanted::Lock { .. } => {
+                    match sign_lock(held.session(), &self.settings.node).await {}
+                }
+            }
+        };
+        let is_leaving = AtomicBool::new(false);
+        let given_way = self.give_way(held, &is_leaving);
+        tokio::pin!(taken_away, given_way);
+        // A program that was left running goes on under the new claim.
+        let mut told = self.is_kept.swap(false, Ordering::Relaxed);
+        if told {
+            tracing::info!(
+                "won {} again: the program runs on",
+                self.settings.claim_in_words()
+            );
+        }
+        let mut attached = self
+            .resources
+            .as_ref()
+            .map(|resources| resources.attach(held.fence(), told));
+        let mut is_ready = attached.is_none();
+        let (mut before, mut has_expired) = (None, true);
+        while let Some(until) = held.until() {
+            let until = match self.settings.keeps_running() {
+                true => until + FOR_GOOD,
+                false => until,
+            };
+            if before
+                .replace(until)
+                .is_some_and(|before| self.is_outgrown(held, before))
+            {
+                // The program has been told to stop already. The session stays until it has.
+                self.tell(Input::Lost).await?;
+                tokio::time::sleep(self.timing.stopping_time()).await;
+                return Ok(());
+            }
+            let input = match told {
+                true => Input::Renewed { until },
+                false => Input::Granted(Grant {
+                    token: held.token().value(),
+                    term: held.term(),
+                    until,
+                }),
+            };
+            // A grant would make the supervisor forget that it is to give way.
+            if told || is_ready && !is_leaving.load(Ordering::Relaxed) {
+                told = true;
+                self.tell(input).await?;
+            }
+            self.check_ttl();
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = if_any(attached.as_mut().map(Attached::ready)), if !is_ready => is_ready = true,
+                () = held.ended() => {}
+                () = &mut taken_away => {
+                    has_expired = false;
+                    break;
+                }
+                given = &mut given_way => {
+                    given?;
+                    // If this fails, the session expires.
+                    let _ = held.session().end().await;
+                    return Ok(());
+                }
+            }
+        }
+        let is_outage = has_expired && !held.session().is_alive();
+        match &self.candidate {
+            _ if !told => Ok(()),
+            Some(candidate)
+                if is_outage && self.settings.keeps_running() && !self.is_dismissed(held).await =>
+            {
+                tracing::warn!(
+                    "lost {}, and left the program running (--on-outage keep): it may now run twice",
+                    self.settings.claim_in_words()
+                );
+                candidate.set_kept(Some(held.token().value()));
+                self.is_kept.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            _ => self.tell(Input::Lost).await,
+        }
+    }
+
+    /// Returns when the holder of a service was asked to give way, and the supervisor has ended its program.
+    async fn give_way(&self, held: &Held, is_leaving: &AtomicBool) -> Result<(), Unheard> {
+        let mut vacated = self.vacated.clone();
+        let reason = held.dismissed().await;
+        is_leaving.store(true, Ordering::Relaxed);
+        let Settings { name, node, .. } = &self.settings;
+        if reason == MoveReason::ShutDown {
+            // The supervisor is ending by itself.
+            return std::future::pending().await;
+        }
+        tracing::info!("giving up service {name:?}: {}", reason.in_words(node));
+        let token = held.token().value();
+        vacated.mark_unchanged();
+        self.tell(Input::GiveWay(token)).await?;
+        let block = loop {
+            vacated.changed().await.map_err(|_| Unheard)?;
+            match vacated.borrow().clone() {
+                (vacated, block) if vacated == token => break block,
+                _ => {}
+            }
+        };
+        if_any(self.resources.as_deref().map(Resources::detach)).await;
+        if let Some(why) = block {
+            block_until_started(&self.kv, name, &why).await;
+        }
+        Ok(())
+    }
+
+    async fn is_dismissed(&self, held: &Held) -> bool {
+        tokio::time::timeout(Duration::ZERO, held.dismissed())
+            .await
+            .is_ok()
+    }
+
+    /// Whether a renewal came too late for the claim that lasted `until`, and the next ones would too: the link has
+    /// become slow since the session began. A new session gets a longer time to live.
+    fn is_outgrown(&self, held: &Held, until: Time) -> bool {
+        let ttl = held.session().ttl();
+        let timing = Timing { ttl, ..self.timing };
+        let is_late = raft_over_mqtt::now() >= timing.limits(until).term_at;
+        let is_election = self.settings.claim == Wanted::Election;
+        is_election
+            && is_late
+            && self.settings.ttl_follows_link()
+            && !self.settings.keeps_running()
+            && !timing.allows(self.kv.commit_time(), self.contact.drift_ppm)
+    }
+
+    async fn tell(&self, input: Input) -> Result<(), Unheard> {
+        self.events.send(input).await.map_err(|_| Unheard)
+    }
+}
+
+/// Tells the supervisor when a program that was left running in an outage has to end.
+pub(super) async fn end_if_superseded(
+    candidate: Option<Candidate>,
+    is_kept: Arc<AtomicBool>,
+    events: mpsc::Sender<Input>,
+) -> Infallible {
+    while let Some(candidate) = &candidate {
+        candidate.superseded().await;
+        if is_kept.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                "ending the program that was left running: another machine has a higher token, or this one may not run it"
+            );
+            let _ = events.send(Input::Lost).await;
+        }
+        candidate.set_kept(None);
+    }
+    std::future::pending().await
+}
+
+/// Waits until the election has another winner, or none: the key or the lease of the one with this token
+/// was removed. Its session would notice only when it is next kept alive, and of a key that is gone not
+/// at all.
+async fn taken_away(kv: &Kv, name: &str, token: LockToken) {
+    loop {
+        if let Ok(true) = is_taken_away(kv, name, token).await {
+            return;
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+async fn is_taken_away(kv: &Kv, name: &str, token: LockToken) -> Result<bool, Error> {
+    let mut changes = kv.watch_election(name).await?;
+    loop {
+        let elected = kv.elected(name).await?;
+        if elected.is_none_or(|(_, winner)| winner != token) {
+            return Ok(true);
+        }
+        changes.next().await?;
+    }
+}

@@ -1,0 +1,133 @@
+//! An existing container of Docker or Podman. Its engine runs it, so only a request to the engine ends it.
+
+use std::fmt;
+
+use super::tool::call;
+use crate::process::program::must_exist;
+use crate::service::args::kind::ENGINES;
+
+pub(super) struct Container {
+    engine: String,
+    name: String,
+}
+
+impl fmt::Display for Container {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.engine, self.name)
+    }
+}
+
+impl Container {
+    /// From `ENGINE:NAME`.
+    pub(super) fn named(text: &str) -> Container {
+        let (engine, name) = text.split_once(':').unwrap_or((ENGINES[0], text));
+        let (engine, name) = (engine.to_owned(), name.to_owned());
+        Container { engine, name }
+    }
+
+    /// Asks the engine that `text` names, or else each that is installed.
+    pub(super) async fn find(text: &str) -> Result<Container, String> {
+        let (engines, name) = match text.split_once(':') {
+            Some((engine, name)) => (vec![engine], name),
+            None => (ENGINES.to_vec(), text),
+        };
+        let mut faults = Vec::new();
+        for engine in engines
+            .iter()
+            .filter(|engine| must_exist(&[engine.into()]).is_ok())
+        {
+            let container = Container::named(&format!("{engine}:{name}"));
+            match container.inspect("{{.State.Running}}").await {
+                Ok(_) => return Ok(container),
+                Err(why) if is_missing(&why) => faults.push(format!(
+                    "{engine} has no container of this name: create it, as with `{engine} create --name {name} IMAGE`"
+                )),
+                Err(why) => faults.push(format!(
+                    "{why}: start the engine, and run mqraft as a user who may use it"
+                )),
+            }
+        }
+        if faults.is_empty() {
+            faults.push(format!(
+                "install {}, or add it to PATH",
+                engines.join(" or ")
+            ));
+        }
+        Err(format!("--container {name}: {}", faults.join("; ")))
+    }
+
+    /// Stops a container that runs without a claim, and names what would start it again.
+    pub(super) async fn take_over(&self, grace_s: u64) -> Result<(), String> {
+        let Container { engine, name } = self;
+        let policy = self.inspect("{{.HostConfig.RestartPolicy.Name}}").await?;
+        if !matches!(policy.as_str(), "" | "no" | "never") {
+            tracing::warn!(
+                "container {name} has the restart policy {policy:?}, so {engine} may start it while another machine runs it: give it the policy \"no\" (`{engine} update --restart=no {name}`)"
+            );
+        }
+        if self.is_running().await? {
+            tracing::warn!("container {name} runs without a claim: stopping it");
+            self.stop(grace_s).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the container, and returns its exit code when it has ended.
+    pub(super) async fn run(&self) -> Result<u8, String> {
+        call(&self.engine, &["start", &self.name]).await?;
+        let code = call(&self.engine, &["wait", &self.name]).await?;
+        Ok(code.parse().unwrap_or(1))
+    }
+
+    pub(super) async fn stop(&self, grace_s: u64) -> Result<(), String> {
+        let arguments = ["stop", "-t", &grace_s.to_string(), &self.name];
+        call(&self.engine, &arguments).await.map(drop)
+    }
+
+    pub(super) async fn signal(&self, signal: &str) -> Result<(), String> {
+        let arguments = ["kill", "--signal", signal, &self.name];
+        call(&self.engine, &arguments).await.map(drop)
+    }
+
+    /// Succeeds once the engine says that the container does not run.
+    pub(super) async fn kill(&self) -> Result<(), String> {
+        if !self.is_running().await? {
+            return Ok(());
+        }
+        // It may have ended meanwhile, which is an error to the engine.
+        let killed = self.signal("KILL").await;
+        match self.is_running().await? {
+            true => killed.and(Err(format!("container {} still runs", self.name))),
+            false => Ok(()),
+        }
+    }
+
+    /// The id, which the engine puts into the name of the container's control group.
+    pub(super) async fn id(&self) -> Option<String> {
+        self.inspect("{{.Id}}")
+            .await
+            .ok()
+            .filter(|id| id.len() == 64)
+    }
+
+    async fn is_running(&self) -> Result<bool, String> {
+        match self.inspect("{{.State.Running}} {{.State.Status}}").await {
+            // Podman has states of its own for these, in which a container is not `Running`.
+            Ok(state) => Ok(!state.starts_with("false")
+                || state.ends_with("stopping")
+                || state.ends_with("paused")),
+            Err(why) if is_missing(&why) => Ok(false),
+            Err(why) => Err(why),
+        }
+    }
+
+    async fn inspect(&self, format: &str) -> Result<String, String> {
+        let arguments = ["container", "inspect", "--format", format, &self.name];
+        call(&self.engine, &arguments).await
+    }
+}
+
+/// Both engines say so in these words.
+fn is_missing(why: &str) -> bool {
+    why.to_lowercase().contains("no such container")
+}

@@ -1,0 +1,50 @@
+//! What runs outside the watchdog's processes: a unit or a container, behind one interface.
+
+use super::container::Container;
+use super::unit::Unit;
+use crate::service::args::kind::KindArgs;
+
+pub(super) enum Outside {
+    Unit(Unit),
+    Container(Container),
+}
+
+impl Outside {
+    pub(super) fn of(kind: &KindArgs) -> Option<Outside> {
+        let unit = kind.unit.as_deref().map(Unit::named).map(Outside::Unit);
+        let container = kind.container.as_deref().map(Container::named);
+        unit.or(container.map(Outside::Container))
+    }
+
+    /// Starts it, and returns its exit code when it has ended.
+    pub(super) async fn run(&self) -> Result<u8, String> {
+        match self {
+            Outside::Unit(unit) => unit.run().await.map(|()| 0),
+            Outside::Container(container) => container.run().await,
+        }
+    }
+
+    /// Ends it in order.
+    pub(super) async fn stop(&self, grace_s: u64) -> Result<(), String> {
+        match self {
+            Outside::Unit(unit) => unit.stop().await,
+            Outside::Container(container) => container.stop(grace_s).await,
+        }
+    }
+
+    /// Sends a signal, by its name, to the main process.
+    pub(super) async fn signal(&self, signal: &str) -> Result<(), String> {
+        match self {
+            Outside::Unit(unit) => unit.signal("main", signal).await,
+            Outside::Container(container) => container.signal(signal).await,
+        }
+    }
+
+    /// Ends it at once. Succeeds only if it is known not to run.
+    pub(super) async fn kill(&self) -> Result<(), String> {
+        match self {
+            Outside::Unit(unit) => unit.kill().await,
+            Outside::Container(container) => container.kill().await,
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! A program under a claim: `mqraft run`, `mqraft lock`, and the sections `[service.NAME]` of a node.
+//!
+//! ```text
+//!   claim ── Granted, Renewed, Lost ──▶ ┌────────┐ ── Spawn, Stop, Demote ──▶ promotion ──▶ crate::process
+//!   check ── Healthy, Unhealthy ──────▶ │ runner │ ◀── Exited, Gone ─────────────┘
+//!                                       └───┬────┘
+//!                                  crates/service decides
+//! ```
+//!
+//! - `args`, `config`, `settings`: a service's definition, from flags or from a section;
+//! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
+//! - `check`: the probes of the program and of the machine;
+//! - `kind`: units, containers and `--on-promote`;
+//! - `resources`, `address`: the directory and the addresses that follow the service.
+
+#[cfg(target_os = "linux")]
+mod address;
+pub(crate) mod args;
+#[cfg(target_os = "linux")]
+pub(crate) mod check;
+#[cfg(target_os = "linux")]
+mod claim;
+pub(crate) mod config;
+#[cfg(target_os = "linux")]
+mod contact;
+#[cfg(target_os = "linux")]
+mod holder;
+#[cfg(target_os = "linux")]
+pub(crate) mod kind;
+#[cfg(target_os = "linux")]
+mod promotion;
+#[cfg(target_os = "linux")]
+mod release;
+#[cfg(target_os = "linux")]
+mod resources;
+#[cfg(target_os = "linux")]
+mod runner;
+#[cfg(target_os = "linux")]
+mod settings;
+
+#[cfg(target_os = "linux")]
+pub(crate) use {
+    args::resources::ResourceArgs,
+    release::Orphaned,
+    runner::{as_client, as_node},
+    settings::{Settings, Wanted},
+};

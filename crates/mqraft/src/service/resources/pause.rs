@@ -1,0 +1,193 @@
+//! Pausing the program while its files are read.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use raft_over_mqtt::{Pause, Program};
+use rustix::process::{Pid, Signal};
+use tokio::sync::watch;
+
+use crate::process::descendants::{self, Process};
+
+/// After this time the program goes on, whether or not its files have been read. The rest of 100 ms is for a late timer.
+const LONGEST: Duration = Duration::from_millis(70);
+
+/// How long its threads are given to stop. One that waits for a disk stops only afterwards.
+const STOPPING: Duration = Duration::from_millis(10);
+
+/// The program on this machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// No process of it is left, and no demotion is owed.
+    Over,
+    /// The program may be running, below this watchdog.
+    Promoted(Option<Pid>),
+}
+
+/// The processes of the program.
+pub(super) struct Processes {
+    pub(super) activity: watch::Receiver<Activity>,
+    /// Of a unit or a container: the name of the unit, or the id of the container.
+    pub(super) control_group: Option<String>,
+}
+
+impl Processes {
+    fn list(&self) -> Vec<Process> {
+        let activity = *self.activity.borrow();
+        let found = match (&self.control_group, activity) {
+            (Some(name), _) => descendants::processes().map(|mut all| {
+                all.retain(|process| is_in_group(&proc_file(process.pid, "cgroup"), name));
+                all
+            }),
+            (None, Activity::Promoted(Some(watchdog))) => descendants::below(watchdog),
+            (None, _) => Ok(Vec::new()),
+        };
+        found.unwrap_or_default()
+    }
+}
+
+impl Program for Processes {
+    fn mapped_inodes(&self) -> BTreeSet<u64> {
+        let inode = |line: &str| {
+            let mut fields = line.split_ascii_whitespace();
+            fields
+                .nth(1)
+                .filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
+            fields.nth(2)?.parse().ok()
+        };
+        let maps: String = self
+            .list()
+            .iter()
+            .map(|process| proc_file(process.pid, "maps"))
+            .collect();
+        maps.lines().filter_map(inode).collect()
+    }
+
+    fn pause(&self) -> Option<Box<dyn Pause>> {
+        let mut running = self.list();
+        // A process that an operator has stopped stays so.
+        running.retain(|process| !stands_still(process.pid));
+        running.first()?;
+        let (is_complete, (end, ended), (stopped, has_stopped)) = (
+            Arc::<AtomicBool>::default(),
+            mpsc::channel(),
+            mpsc::channel(),
+        );
+        let flag = Arc::clone(&is_complete);
+        // A thread of its own ends the pause in time, also if the reader hangs on the disk.
+        let thread = std::thread::Builder::new().spawn(move || {
+            let begun = Instant::now();
+            flag.store(stop(&running), Ordering::SeqCst);
+            let _ = stopped.send(());
+            let _ = ended.recv_timeout(LONGEST.saturating_sub(begun.elapsed()));
+            flag.store(false, Ordering::SeqCst);
+            // Parents stop first and go on last, so that none sees a child stopped.
+            running
+                .iter()
+                .rev()
+                .for_each(|process| descendants::signal(*process, Signal::CONT));
+            tracing::debug!("paused the program for {} µs", begun.elapsed().as_micros());
+        });
+        let paused = Paused {
+            is_complete,
+            end,
+            thread: Some(thread.ok()?),
+        };
+        has_stopped.recv().ok()?;
+        Some(Box::new(paused))
+    }
+}
+
+struct Paused {
+    is_complete: Arc<AtomicBool>,
+    end: mpsc::Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Pause for Paused {
+    fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::SeqCst)
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        let _ = self.end.send(());
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+/// Returns whether all have stopped.
+fn stop(processes: &[Process]) -> bool {
+    let give_up_at = Instant::now() + STOPPING;
+    processes
+        .iter()
+        .for_each(|process| descendants::signal(*process, Signal::STOP));
+    while !processes.iter().all(|process| stands_still(process.pid)) {
+        if Instant::now() >= give_up_at {
+            return false;
+        }
+        std::thread::sleep(Duration::from_micros(200));
+    }
+    true
+}
+
+/// Whether every thread of a process is stopped or dead.
+fn stands_still(pid: Pid) -> bool {
+    let mut threads = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    threads.all(|thread| {
+        let stat = proc_file(pid, &format!("task/{}/stat", thread.file_name().display()));
+        stat.rsplit_once(") ")
+            .is_none_or(|(_, state)| state.starts_with(['T', 't', 'Z', 'X']))
+    })
+}
+
+/// Empty for a process that has ended or is hidden.
+fn proc_file(pid: Pid, name: &str) -> String {
+    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default())
+        .into_owned()
+}
+
+/// A unit of the same name may run in a container or for a user: ours has only slices above it.
+fn is_in_group(groups: &str, name: &str) -> bool {
+    groups.lines().any(|line| {
+        let mut path = line.split('/').skip(1);
+        match name.ends_with(".service") {
+            true => path.find(|part| !part.ends_with(".slice")) == Some(name),
+            false => path.any(|part| part.contains(name) && !part.contains("conmon")),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_processes_of_the_unit_or_the_container_are_found() {
+        assert!(is_in_group(
+            "3:cpu:/\n0::/system.slice/door.service/worker\n",
+            "door.service"
+        ));
+        assert!(!is_in_group(
+            "0::/system.slice/backdoor.service",
+            "door.service"
+        ));
+        assert!(!is_in_group(
+            "0::/user.slice/user@1000.service/app.slice/door.service",
+            "door.service"
+        ));
+        assert!(is_in_group("0::/system.slice/docker-4f2a.scope", "4f2a"));
+        assert!(!is_in_group(
+            "0::/machine.slice/libpod-conmon-4f2a.scope",
+            "4f2a"
+        ));
+    }
+}

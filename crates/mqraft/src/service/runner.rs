@@ -1,0 +1,495 @@
+//! The event loop of one program: it waits for whatever comes first, asks the rules, and carries out their orders.
+
+use std::collections::VecDeque;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use raft_over_mqtt::{Candidate, Cluster, SyncedDir, watch};
+use rustix::process::{Signal, kill_current_process_group};
+use service::{Grant, Input, Limits, Output, Repeat, Rules, Supervisor};
+
+use super::check::{Monitor, Verdict};
+use super::claim::{Claim, Farewell};
+use super::contact::Contact;
+use super::kind;
+use super::promotion::Promotion;
+use super::resources::{Activity, Resources};
+use super::settings::{Settings, USUAL_DRIFT_PPM, Wanted};
+use crate::exit::{Exit, Failure};
+use crate::interrupt::{Terminal, ignores_hang_up};
+use crate::key_file::FollowedKeyFile;
+use crate::node::Running;
+use crate::process::attachment::Attachment;
+use crate::process::descendants;
+use crate::process::guarded::Event;
+use crate::process::program::must_exist;
+use crate::process::protocol::{Order, Report};
+use crate::process::signals::{Arrival, Signals, from_rules, to_rules};
+use crate::settings::{Connection, NodeSettings};
+use crate::systemd;
+
+/// Runs the program under the claim, as a client of the cluster. The exit code is the program's.
+pub(crate) async fn as_client(
+    settings: Settings,
+    connection: Connection,
+) -> Result<ExitCode, Failure> {
+    let prepared = prepare(&settings)?;
+    systemd::ready(None);
+    let contact = Contact::through_client(&connection, &settings);
+    supervise(settings.clone(), contact, prepared).await
+}
+
+/// As [`as_client`], with a node of the cluster in this process.
+pub(crate) async fn as_node(settings: Settings, node: NodeSettings) -> Result<ExitCode, Failure> {
+    settings.resources.must_not_hold(&node.data_dir)?;
+    let prepared = prepare(&settings)?;
+    let node = Running::start(node, false).await?;
+    systemd::ready(Some(node.node.clone()));
+    let contact = Contact::through_node(&node.node, &settings);
+    let code = supervise(settings.clone(), contact, prepared).await;
+    // The node ends last: it has released the claim by now, so others hear at once that the claim is free.
+    let ended = node.end("`mqraft run` ends").await;
+    let code = code?;
+    ended?;
+    Ok(code)
+}
+
+/// The parts of this process that are set up before the cluster is reached.
+struct Prepared {
+    signals: Signals,
+    terminal: Terminal,
+    files: Option<SyncedDir>,
+}
+
+/// Checks the settings, and prepares this process to supervise a program.
+fn prepare(settings: &Settings) -> Result<Prepared, Failure> {
+    let timing = settings.timing(USUAL_DRIFT_PPM)?;
+    must_exist(&settings.command)?;
+    let files = settings.open_files(timing)?;
+    descendants::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
+    let terminal = Terminal::at_start();
+    let signals = Signals::listen(settings.until_stdin_closes, settings.is_child_of_node)
+        .map_err(signal_setup_failed)?;
+    settings.check_demotion(timing);
+    settings.log_choices(timing);
+    Ok(Prepared {
+        signals,
+        terminal,
+        files,
+    })
+}
+
+/// Takes charge of the unit or container, if there is one, for as long as the program is supervised. Signals wait
+/// meanwhile, so that none leaves a unit half bound.
+async fn supervise(
+    mut settings: Settings,
+    contact: impl Future<Output = Result<Contact, Failure>>,
+    prepared: Prepared,
+) -> Result<ExitCode, Failure> {
+    let taken_over = kind::take_over(&mut settings).await?;
+    let code = run_in_cluster(settings, contact, prepared).await;
+    taken_over.give_back().await;
+    code
+}
+
+/// Finds the cluster, and runs the program there.
+async fn run_in_cluster(
+    settings: Settings,
+    contact: impl Future<Output = Result<Contact, Failure>>,
+    Prepared {
+        mut signals,
+        terminal,
+        files,
+    }: Prepared,
+) -> Result<ExitCode, Failure> {
+    systemd::status("waiting for the cluster");
+    let contact = tokio::select! {
+        contact = contact => Arc::new(contact?),
+        signal = signal_to_end(&mut signals, terminal) => {
+            return Ok(ExitCode::from(settings.repeat.code_of_nothing(to_rules(signal?))));
+        }
+    };
+    let timing = settings.timing(contact.drift_ppm)?;
+    let is_single_run = settings.repeat != Repeat::Always;
+    let attachment = Attachment::choose(terminal, is_single_run, settings.until_stdin_closes);
+    if attachment.lacks_job_control() {
+        signals.catch_ctrl_z().map_err(signal_setup_failed)?;
+    }
+    let candidate = settings.candidacy.clone().map(Candidate::new);
+    let monitor = Monitor::start(settings.checks.clone(), &settings.environment());
+    if let Some(candidate) = &candidate {
+        candidate.set_unfit(settings.checks.unfit_at_first());
+    }
+    let activity = watch::Sender::new(Activity::Over);
+    let resources = candidate
+        .clone()
+        .filter(|_| !settings.resources.is_empty())
+        .map(|candidate| {
+            Resources::new(
+                &settings,
+                timing,
+                &contact,
+                candidate,
+                files,
+                activity.subscribe(),
+            )
+        });
+    let claim = Claim::contend(
+        Arc::clone(&contact),
+        &settings,
+        timing,
+        candidate.clone(),
+        resources,
+    );
+    tracing::info!("waiting for {}", settings.claim_in_words());
+    let rules = Rules {
+        timing,
+        repeat: settings.repeat,
+        on_demote: settings.on_demote.is_some(),
+        demotes_each_run: settings.kind.demotes_each_run(),
+    };
+    let runner = Runner {
+        supervisor: Supervisor::new(rules),
+        key_file: settings.key_file.clone().map(FollowedKeyFile::new),
+        attachment,
+        delivered: None,
+        settings,
+        contact,
+        node_ended: None,
+        signals,
+        terminal,
+        claim: Some(claim),
+        candidate,
+        monitor,
+        farewell: Farewell::default(),
+        promotion: None,
+        activity,
+        pending: VecDeque::new(),
+        systemd_status: String::new(),
+    };
+    runner.run().await
+}
+
+struct Runner {
+    supervisor: Supervisor,
+    settings: Settings,
+    key_file: Option<FollowedKeyFile>,
+    contact: Arc<Contact>,
+    /// How the node in this process has stopped by itself.
+    node_ended: Option<Result<(), Failure>>,
+    signals: Signals,
+    /// The signal of the present input, if the terminal has sent it to the program's group as well.
+    delivered: Option<service::Signal>,
+    attachment: Attachment,
+    terminal: Terminal,
+    claim: Option<Claim>,
+    /// `None` for a lock.
+    candidate: Option<Candidate>,
+    monitor: Monitor,
+    farewell: Farewell,
+    promotion: Option<Promotion>,
+    activity: watch::Sender<Activity>,
+    /// Inputs that resulted from carrying out an output.
+    pending: VecDeque<Input>,
+    /// The last status sent to the service manager.
+    systemd_status: String,
+}
+
+impl Runner {
+    async fn run(mut self) -> Result<ExitCode, Failure> {
+        self.notify_systemd();
+        loop {
+            self.delivered = None;
+            let input = match self.pending.pop_front() {
+                Some(input) => input,
+                None => self.next().await?,
+            };
+            if let Some(promotion) = self.promotion.take_if(|promotion| promotion.is_over()) {
+                promotion.close().await;
+                self.activity.send_replace(Activity::Over);
+            }
+            let outputs = self.supervisor.step(input, raft_over_mqtt::now());
+            if self.supervisor.stops_program() {
+                self.monitor.program_ending();
+            }
+            self.notify_systemd();
+            for output in outputs {
+                if let Output::Exit(code) = output {
+                    // A machine that only waits for the claim leaves the queue too: those behind it go on.
+                    self.farewell.block = None;
+                    self.give_up().await;
+                    let ended = self.node_ended.unwrap_or(Ok(()));
+                    return ended.map(|()| ExitCode::from(code));
+                }
+                self.carry_out(output).await;
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Result<Input, Failure> {
+        let now = raft_over_mqtt::now();
+        let deadline = self.supervisor.deadline(now);
+        let cluster = self.contact.cluster();
+        let timer = async {
+            match deadline {
+                Some(at) => raft_over_mqtt::sleep_until(at).await,
+                None => std::future::pending().await,
+            }
+        };
+        Ok(tokio::select! {
+            // First: the claim hears of it too, and would take it for lost.
+            biased;
+            ended = cluster.stopped(), if self.node_ended.is_none() => self.node_stopped(ended.map_err(Failure::from)),
+            arrival = self.signals.next() => self.on_signal(arrival.map_err(signal_setup_failed)?).await,
+            input = next_of_claim(&mut self.claim) => self.log_claim(input?),
+            event = next_of(&mut self.promotion) => self.on_event(event),
+            () = is_due(&mut self.key_file) => {
+                self.reload_keys(false).await;
+                Input::Tick
+            }
+            () = timer => Input::Tick,
+            verdict = self.monitor.next() => self.on_verdict(verdict),
+        })
+    }
+
+    async fn on_signal(&mut self, arrival: Arrival) -> Input {
+        let Arrival {
+            signal,
+            from_terminal,
+        } = arrival;
+        // A program that is still being started may have joined the group after the signal.
+        let is_running = self.promotion.as_ref().is_some_and(Promotion::is_running);
+        if from_terminal && is_running && self.attachment.shared_group.is_some() {
+            self.delivered = Some(to_rules(signal));
+        }
+        // Ctrl-C ends a trial, of which no service that is down is to be left. Stored files are kept.
+        self.farewell.forget |= signal == Signal::INT
+            && self.candidate.is_some()
+            && !self.settings.resources.has_files();
+        match signal {
+            Signal::CHILD => self.reap_orphans(),
+            Signal::HUP => self.on_hang_up().await,
+            Signal::TSTP => {
+                // Caught only where no shell would do this.
+                let _ = kill_current_process_group(Signal::CONT);
+                Input::Tick
+            }
+            _ => Input::Signal(to_rules(signal)),
+        }
+    }
+
+    fn reap_orphans(&mut self) -> Input {
+        match self.promotion.as_mut().and_then(Promotion::watchdog) {
+            Some(watchdog) => watchdog.reap_orphans(),
+            None => drop(descendants::reap_orphans(&[])),
+        }
+        Input::Tick
+    }
+
+    async fn on_hang_up(&mut self) -> Input {
+        if self.terminal.has_gone().await {
+            tracing::info!("the terminal has gone: ending the program");
+            return Input::End;
+        }
+        self.reload_keys(true).await;
+        match ignores_hang_up() {
+            // Under `nohup` the program is not to hear of it either.
+            true => Input::Tick,
+            false => Input::Signal(service::Signal::HUP),
+        }
+    }
+
+    /// Without the node the claim is not renewed: until it ends, the program may end by itself.
+    fn node_stopped(&mut self, ended: Result<(), Failure>) -> Input {
+        tracing::error!("the node has stopped: ending the program");
+        self.node_ended = Some(ended);
+        self.claim = None;
+        Input::End
+    }
+
+    /// Reads the key file again; `is_requested` if a signal asked for it. A node does so by itself.
+    async fn reload_keys(&mut self, is_requested: bool) {
+        let (Some(file), Cluster::Client(client)) = (&mut self.key_file, self.contact.cluster())
+        else {
+            return;
+        };
+        let set = async |keys| client.set_keys(keys).await;
+        match is_requested {
+            true => file.look_now(set).await,
+            false => file.look(set).await,
+        }
+    }
+
+    /// Tells the service manager what has changed.
+    fn notify_systemd(&mut self) {
+        let claim = self.settings.claim_in_words();
+        let text = self.supervisor.in_words(&claim);
+        if text != self.systemd_status {
+            if self.supervisor.is_ending() {
+                systemd::stopping();
+            }
+            systemd::status(&text);
+            self.systemd_status = text;
+        }
+    }
+
+    fn log_claim(&self, input: Input) -> Input {
+        let what = self.settings.claim_in_words();
+        match input {
+            Input::Granted(grant) => {
+                let verb = match self.settings.claim {
+                    Wanted::Election => "won",
+                    Wanted::Lock { .. } => "acquired",
+                };
+                tracing::info!("{verb} {what}, fencing token {}", grant.token);
+            }
+            Input::Lost => tracing::warn!("lost {what}"),
+            _ => {}
+        }
+        input
+    }
+
+    fn on_event(&mut self, event: Event) -> Input {
+        let is_stopping = self.supervisor.stops_program();
+        let promotion = self.promotion.as_mut();
+        let input = promotion.and_then(|promotion| promotion.on_event(event, is_stopping));
+        match (event, input, &self.promotion) {
+            (Event::Reported(Report::Started(_)), _, Some(promotion)) => {
+                self.monitor.program_started(&promotion.environment());
+            }
+            (_, Some(Input::Gone | Input::NotStarted), _) => self.monitor.program_gone(),
+            _ => {}
+        }
+        let crash = match (event, input) {
+            (Event::Reported(Report::Exited { code, .. }), _) if code != 0 => {
+                Some(format!("exit code {code}"))
+            }
+            (_, Some(Input::NotStarted)) => Some("the program could not be started".to_owned()),
+            _ => None,
+        };
+        if let (Some(candidate), Some(why), false) = (&self.candidate, crash, is_stopping) {
+            candidate.crashed(&why);
+        }
+        if let Event::Reported(Report::Demoted(code)) = event {
+            self.farewell.block = self.settings.blocking_fault(code);
+        }
+        input.unwrap_or(Input::Tick)
+    }
+
+    fn on_verdict(&self, verdict: Verdict) -> Input {
+        self.candidate
+            .iter()
+            .for_each(|candidate| verdict.tell(candidate));
+        match verdict {
+            Verdict::Unhealthy(_) => Input::Unhealthy,
+            _ => Input::Tick,
+        }
+    }
+
+    async fn carry_out(&mut self, output: Output) {
+        match output {
+            Output::Spawn { grant, limits } => self.spawn(grant, limits),
+            Output::Limits(limits) => self.order(Order::Limits(limits)),
+            Output::Signal(signal) if self.delivered == Some(signal) => {}
+            Output::Stop { signal, kill_at } if self.delivered == Some(signal) => {
+                self.order(Order::Interrupted {
+                    signal: from_rules(signal),
+                    kill_at,
+                });
+            }
+            Output::Signal(signal) => self.order(Order::Signal(from_rules(signal))),
+            Output::Stop { signal, kill_at } => self.order(Order::Stop {
+                signal: from_rules(signal),
+                kill_at,
+            }),
+            Output::Kill => self.order(Order::Kill),
+            Output::Demote => self.demote(),
+            Output::KillDemotion => self.order(Order::KillDemotion),
+            Output::Vacate(token) => {
+                let block = self.farewell.block.take();
+                self.claim
+                    .iter()
+                    .for_each(|claim| claim.vacate(token, block.clone()));
+            }
+            Output::Release => self.give_up().await,
+            Output::Exit(_) => unreachable!("the loop ends with it"),
+        }
+    }
+
+    async fn give_up(&mut self) {
+        if let Some(claim) = self.claim.take() {
+            claim.release(std::mem::take(&mut self.farewell)).await;
+        }
+    }
+
+    fn spawn(&mut self, grant: Grant, limits: Limits) {
+        self.farewell.block = None;
+        self.candidate.iter().for_each(Candidate::restarted);
+        let notify = self.monitor.variables();
+        let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
+        let promotion = self.promotion.get_or_insert_with(new);
+        let failed = promotion.start();
+        let watchdog = promotion.watchdog().and_then(|it| it.watchdog_pid());
+        self.activity.send_replace(Activity::Promoted(watchdog));
+        self.pending.extend(failed);
+    }
+
+    fn demote(&mut self) {
+        let promotion = self
+            .promotion
+            .as_mut()
+            .expect("kept while a demotion is owed");
+        self.pending.extend(promotion.demote());
+    }
+
+    fn order(&mut self, order: Order) {
+        if let Some(promotion) = &mut self.promotion {
+            promotion.order(order);
+        }
+    }
+}
+
+async fn next_of_claim(claim: &mut Option<Claim>) -> Result<Input, Failure> {
+    match claim {
+        Some(claim) => claim.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn is_due(key_file: &mut Option<FollowedKeyFile>) {
+    match key_file {
+        Some(file) => file.is_due().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn next_of(promotion: &mut Option<Promotion>) -> Event {
+    match promotion {
+        Some(promotion) => promotion.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+fn signal_setup_failed(error: std::io::Error) -> Failure {
+    stopped("listen to signals", &error)
+}
+
+/// Waits for a signal that ends us; nothing runs yet that others would be passed on to.
+async fn signal_to_end(signals: &mut Signals, terminal: Terminal) -> Result<Signal, Failure> {
+    loop {
+        let signal = signals.next().await.map_err(signal_setup_failed)?.signal;
+        if signal == Signal::CHILD {
+            descendants::reap_orphans(&[]);
+        }
+        if signal == Signal::HUP && terminal.has_gone().await {
+            return Ok(signal);
+        }
+        if to_rules(signal).ends_us() {
+            return Ok(signal);
+        }
+    }
+}
+
+fn stopped(what: &str, error: &std::io::Error) -> Failure {
+    Failure::new(Exit::Stopped, format!("cannot {what}: {error}"))
+}

@@ -1,0 +1,191 @@
+//! The settings of `mqraft run` and `mqraft lock`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raft_over_mqtt::{Candidacy, Claim, SyncedDir};
+use service::{GRACE, Repeat, Timing};
+
+use super::args::kind::KindArgs;
+use super::args::resources::ResourceArgs;
+use super::check::{Checks, Environment};
+use crate::exit::Failure;
+use crate::process::guarded::Launch;
+use crate::process::program::shell_line_fault;
+
+/// The drift that a cluster assumes unless it has settled another.
+pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
+
+/// How long a node waits for a service that stores its files at its end. Its unit has 90 s for everything.
+const LAST_COPY: Duration = Duration::from_secs(45);
+
+/// The program, its claim and its deadlines.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    /// The claim that the program needs before it runs.
+    pub(crate) claim: Wanted,
+    pub(crate) name: String,
+    /// This machine's name.
+    pub(crate) node: String,
+    pub(crate) command: Vec<OsString>,
+    pub(crate) kind: KindArgs,
+    pub(crate) resources: ResourceArgs,
+    /// The name by which the processes of a unit or a container are found, to pause them.
+    pub(crate) control_group: Option<String>,
+    /// Empty where the demotion only ends a unit or a container.
+    pub(crate) on_demote: Option<OsString>,
+    /// A failed demotion stops the service on all machines.
+    pub(crate) blocks_on_failed_demotion: bool,
+    /// The place of an election's program; `None` for a lock.
+    pub(crate) candidacy: Option<Candidacy>,
+    pub(crate) checks: Checks,
+    pub(crate) failover: Option<Duration>,
+    /// `None`: the default, or what follows from `failover`.
+    pub(crate) grace: Option<Duration>,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) repeat: Repeat,
+    /// Followed while the program runs.
+    pub(crate) key_file: Option<PathBuf>,
+    /// The end of stdin is as good as SIGTERM.
+    pub(crate) until_stdin_closes: bool,
+    /// A node has started this process, for a section of its configuration.
+    pub(crate) is_child_of_node: bool,
+}
+
+impl Settings {
+    pub(super) fn to_claim(&self) -> Claim {
+        let (name, value) = (self.name.clone(), self.node.clone().into());
+        match self.claim {
+            Wanted::Election => Claim::Election { name, value },
+            Wanted::Lock { permits, .. } => Claim::Lock { name, permits },
+        }
+    }
+
+    /// Opens the directory of `--sync-dir`.
+    pub(super) fn open_files(&self, timing: Timing) -> Result<Option<SyncedDir>, Failure> {
+        let open = |settings| SyncedDir::open(settings, &self.name, &self.node, timing.ttl);
+        self.resources.sync_settings().map(open).transpose().map_err(|error| {
+            let remedy = match error.kind() {
+                raft_over_mqtt::ErrorKind::File => "; it must be a directory that mqraft may write, in a unit by ReadWritePaths= or StateDirectory=",
+                _ => "",
+            };
+            Failure::usage(format!("--sync-dir: {error}{remedy}"))
+        })
+    }
+
+    /// The commands for the watchdog of the claim with this token.
+    pub(super) fn launch(&self, token: u64) -> Launch {
+        Launch {
+            command: self.kind.command(&self.command, self.grace()),
+            // A single run must come to an end, even if it leaves something like ssh's control master behind.
+            follows_daemon: self.repeat == Repeat::Always,
+            on_demote: self.on_demote.clone(),
+            before_demotion: self.kind.before_demotion(),
+            grace: self.grace(),
+            release: self.candidacy.as_ref().map(|_| token),
+        }
+    }
+
+    /// The variables that a standby has too.
+    pub(super) fn environment(&self) -> Environment {
+        vec![
+            ("MQRAFT_NAME", self.name.clone()),
+            ("MQRAFT_NODE", self.node.clone()),
+        ]
+    }
+
+    /// The claim as messages name it.
+    pub(super) fn claim_in_words(&self) -> String {
+        match self.claim {
+            Wanted::Election => format!("election {:?}", self.name),
+            Wanted::Lock { .. } => format!("lock {:?}", self.name),
+        }
+    }
+
+    pub(super) fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
+        match (self.failover, self.on_demote.is_some()) {
+            (Some(failover), demotes) => {
+                Timing::for_failover(failover, self.grace, self.ttl, demotes, drift_ppm)
+            }
+            (None, true) => Timing::with_demotion(self.grace(), self.ttl, drift_ppm),
+            (None, false) => Timing::new(self.grace(), self.ttl, drift_ppm),
+        }
+        .map_err(Failure::usage)
+    }
+
+    /// The time for the program, and as much for its demotion, to end in order.
+    pub(super) fn grace(&self) -> Duration {
+        self.grace.unwrap_or(GRACE)
+    }
+
+    /// Whether the time to live grows on a slow link: the user has not set it, by either flag.
+    pub(super) fn ttl_follows_link(&self) -> bool {
+        self.ttl.is_none() && self.failover.is_none()
+    }
+
+    pub(super) fn keeps_running(&self) -> bool {
+        self.candidacy.as_ref().is_some_and(|it| it.keeps_running)
+    }
+
+    /// The demotion as messages name it.
+    pub(super) fn demotion_in_words(&self) -> String {
+        let has_line = self.on_demote.as_ref().is_some_and(|line| !line.is_empty());
+        match (
+            self.kind.unit.as_ref().or(self.kind.container.as_ref()),
+            has_line,
+        ) {
+            (None, _) => "--on-demote".to_owned(),
+            (Some(name), true) => format!("the stop of {name} or --on-demote"),
+            (Some(name), false) => format!("the stop of {name}"),
+        }
+    }
+
+    /// The reason to block the service after a demotion with this exit code, if there is one.
+    pub(super) fn blocking_fault(&self, code: u8) -> Option<String> {
+        let (machine, demotion) = (&self.node, self.demotion_in_words());
+        (self.blocks_on_failed_demotion && code != 0)
+            .then(|| format!("{demotion} ended with exit code {code} on {machine}"))
+    }
+
+    /// Logs the times that follow from `--failover`, and the risk of `--on-outage keep`.
+    pub(super) fn log_choices(&self, timing: Timing) {
+        if let Some(failover) = self.failover {
+            tracing::info!(
+                "--failover {failover:?}: {}",
+                timing.in_words(USUAL_DRIFT_PPM)
+            );
+        }
+        if self.keeps_running() {
+            tracing::warn!(
+                "--on-outage keep: the program may run twice while machines cannot hear each other"
+            );
+        }
+    }
+
+    /// From SIGTERM until the program and its demotion have certainly ended, with time to store its files.
+    pub(crate) fn stopping_time(&self) -> Result<Duration, Failure> {
+        let last_copy = LAST_COPY * u32::from(self.resources.has_files());
+        Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time() + last_copy)
+    }
+
+    /// Warns if `--on-demote` cannot run or lacks time. The program can run all the same, so nothing is refused.
+    pub(super) fn check_demotion(&self, timing: Timing) {
+        let Some(line) = &self.on_demote else { return };
+        if let Some(why) = shell_line_fault(line) {
+            tracing::warn!("--on-demote will fail, correct the command: {why}");
+        }
+        if let Some(warning) = timing.too_short_to_demote(USUAL_DRIFT_PPM) {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// The kind of claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// A named election.
+    Election,
+    /// One of `permits` places in a lock; without `wait`, only if a place is free now.
+    Lock { permits: u32, wait: bool },
+}

@@ -1,0 +1,140 @@
+//! The handle by which a program takes part in a service, and tells how it is.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raft::Time;
+use service::{Candidacy, Placement};
+use tokio::sync::{Notify, watch};
+
+use crate::clock;
+
+/// A candidate of a service: an election with priorities, health and an operator's orders. It is given to
+/// [`Contender::as_candidate`](crate::Contender::as_candidate). Clones are handles to the same candidate.
+///
+/// ```no_run
+/// use raft_over_mqtt::{Candidacy, Candidate, Claim, Cluster};
+///
+/// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
+/// let mut candidacy = Candidacy::new("gw-1");
+/// candidacy.priority = 150;
+/// let candidate = Candidate::new(candidacy);
+/// let claim = Claim::Election { name: "collector".into(), value: "gw-1".into() };
+/// let mut contender = cluster.contend(claim, cluster.kv().election_ttl()).as_candidate(&candidate);
+/// loop {
+///     let held = contender.next().await?;
+///     // Work here. Elsewhere: candidate.set_unfit(Some("the adapter is gone")), candidate.step_down().
+///     held.lost().await;
+///     // Stop the work. Dropping `held` lets the next machine start.
+/// }
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    pub(super) shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    placement: Mutex<Placement>,
+    /// Wakes the task of the current session.
+    pub(super) changed: Notify,
+    pub(super) superseded: watch::Sender<bool>,
+    /// The holder's record says that it is leaving, or no claim is held.
+    pub(super) has_told: watch::Sender<bool>,
+}
+
+impl Shared {
+    pub(super) fn placement(&self) -> MutexGuard<'_, Placement> {
+        self.placement
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Candidate {
+    /// A candidate that is fit, and has not joined yet.
+    pub fn new(candidacy: Candidacy) -> Candidate {
+        let shared = Arc::new(Shared {
+            placement: Mutex::new(Placement::new(candidacy)),
+            changed: Notify::new(),
+            superseded: watch::Sender::new(false),
+            has_told: watch::Sender::new(true),
+        });
+        Candidate { shared }
+    }
+
+    /// Declares this machine unfit, with the reason that operators see, or with `None` fit again. An unfit machine gets
+    /// no claim, and is asked to give up the one that it holds.
+    pub fn set_unfit(&self, why: Option<&str>) {
+        self.tell(|placement, _| placement.set_unfit(why));
+    }
+
+    /// Asks for the claim to be given up, and lets other machines come first for a minute. If there is none, this one
+    /// wins again.
+    pub fn step_down(&self) {
+        self.tell(Placement::step_down);
+    }
+
+    /// Tells operators why the holder's files are no longer copied, or with `None` that they are again.
+    pub fn set_files_fault(&self, why: Option<&str>) {
+        self.tell(|placement, _| placement.set_files_fault(why));
+    }
+
+    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
+    pub fn prepared(&self) {
+        self.tell(Placement::prepared);
+    }
+
+    /// The program has passed its check.
+    pub fn healthy(&self) {
+        self.tell(Placement::healthy);
+    }
+
+    /// The program has ended with an error. After three such ends in a row, a fit machine takes over.
+    pub fn crashed(&self, why: &str) {
+        self.tell(|placement, now| placement.crashed(why, now));
+    }
+
+    /// The program has failed its check. A fit machine takes over, if there is one.
+    pub fn unhealthy(&self, why: &str) {
+        self.tell(|placement, now| placement.unhealthy(why, now));
+    }
+
+    /// The program was started again after [`Candidate::crashed`] or [`Candidate::unhealthy`].
+    pub fn restarted(&self) {
+        self.tell(Placement::restarted);
+    }
+
+    /// Tells the other machines that this one is about to end, so that they can name the reason of the move. The future
+    /// ends once they have been told, or the claim has ended; the telling does not wait for it.
+    ///
+    /// After [`Candidate::crashed`], or within 5 s of the start, this counts as a crash of the candidate, as the death of
+    /// its process does. From the second in a row, the machine's failback is delayed.
+    pub fn shut_down(&self) -> impl Future<Output = ()> + use<> {
+        self.tell(Placement::shut_down_at);
+        let mut has_told = self.shared.has_told.subscribe();
+        async move { drop(has_told.wait_for(|has_told| *has_told).await) }
+    }
+
+    /// The program with this fencing token was left running when its claim ended; `None` once it has ended. Such a
+    /// candidate comes first, unless it is [superseded](Candidate::superseded).
+    pub fn set_kept(&self, token: Option<u64>) {
+        self.tell(|placement, _| placement.set_kept(token));
+        self.shared.superseded.send_replace(false);
+    }
+
+    /// Waits until a program that was left running has to end: another one has a higher token, or it may not run here.
+    pub async fn superseded(&self) {
+        let mut superseded = self.shared.superseded.subscribe();
+        let _ = superseded.wait_for(|superseded| *superseded).await;
+    }
+
+    pub(crate) fn machine(&self) -> String {
+        self.shared.placement().candidacy().machine.clone()
+    }
+
+    fn tell(&self, change: impl FnOnce(&mut Placement, Time)) {
+        change(&mut self.shared.placement(), clock::now());
+        self.shared.changed.notify_one();
+    }
+}

@@ -1,0 +1,342 @@
+//! Making the directory equal to a copy. No file is overwritten: one that differs is moved into a folder below `.mqraft`.
+//!
+//! New files are written first, so a full disk changes nothing. The marker is absent from the first change until all is
+//! on the disk, so a directory that a power cut has left half restored never counts as the service's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, Permissions, TryLockError};
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use cap_std::fs::{DirBuilder, DirBuilderExt};
+use service::files::{ChunkId, Content, Entry, Manifest, OWN_FOLDER, Takeover, parent};
+
+use super::listing::{MARKER, Root, UNSAVED, as_path, join, open, unless_gone};
+use super::owners::Owners;
+use crate::error::{Error, Result};
+
+const STAGED: &[u8] = b".mqraft/new";
+const REPLACED: &[u8] = b".mqraft/replaced";
+const SET_ASIDE: &[u8] = b".mqraft/set-aside";
+
+/// For how many takeovers replaced files are kept.
+const KEPT_TAKEOVERS: u64 = 2;
+
+/// The files that a restore has moved out of its way.
+pub(super) struct Moved {
+    pub(super) count: usize,
+    pub(super) folder: PathBuf,
+}
+
+/// Turns the directory, which holds `local`, into `copy`.
+pub(super) fn restore(
+    root: &Root,
+    local: &Manifest,
+    copy: &Manifest,
+    chunks: &BTreeMap<ChunkId, &[u8]>,
+    takeover: Takeover,
+) -> Result<Moved> {
+    make_own_folder(root)?;
+    let attic = next_folder(
+        root,
+        if takeover == Takeover::SetAside {
+            SET_ASIDE
+        } else {
+            REPLACED
+        },
+    )?;
+    let mut restore = Restore {
+        root,
+        local,
+        copy,
+        attic,
+        moved: 0,
+        changed: BTreeSet::new(),
+        owners: Owners::default(),
+    };
+    let restored = restore.stage(chunks).and_then(|()| restore.swap());
+    restored.and(remove_all(root, STAGED))?;
+    Ok(Moved {
+        count: restore.moved,
+        folder: root.path.join(as_path(&restore.attic)),
+    })
+}
+
+/// Makes `.mqraft`, and opens it. It belongs to the directory's owner, whose program may walk through it.
+fn make_own_folder(root: &Root) -> Result<File> {
+    root.with("create", OWN_FOLDER.as_bytes(), |dir, path| {
+        dir.create_dir_with(path, DirBuilder::new().recursive(true).mode(0o700))?;
+        let folder = open(dir, path)?;
+        root.stamp(b"")
+            .iter()
+            .for_each(|stamp| give_to(&folder, stamp.owner));
+        Ok(folder)
+    })
+}
+
+/// Makes the directory and `.mqraft`, and keeps other processes from using them for as long as the result lives.
+pub(super) fn lock(path: &Path) -> Result<File> {
+    let own_folder = make_own_folder(&Root::create(path)?)?;
+    match own_folder.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(Error::Refused(format!(
+            "another process copies {} already: give each service a directory of its own",
+            path.display()
+        ))),
+        _ => Ok(own_folder),
+    }
+}
+
+/// Marks the directory as the service's, and returns the marker's time.
+pub(super) fn mark(root: &Root) -> Result<u64> {
+    if let Some(marker_ns) = root.marker_ns() {
+        return Ok(marker_ns);
+    }
+    let folder = make_own_folder(root)?;
+    root.with("create", MARKER, |dir, path| {
+        let marker = dir.create(path)?.into_std();
+        root.stamp(b"")
+            .iter()
+            .for_each(|stamp| give_to(&marker, stamp.owner));
+        folder.sync_all()?;
+        root.marker_ns().ok_or(ErrorKind::NotFound.into())
+    })
+}
+
+/// Notes whether the directory has changes that could not be stored. It writes only if that has changed.
+pub(super) fn note_unsaved(root: &Root, is_unsaved: bool) -> Result<()> {
+    match (root.stamp(UNSAVED).is_some(), is_unsaved) {
+        (false, true) => root.with("create", UNSAVED, |dir, path| dir.create(path)?.sync_all()),
+        (true, false) => root.with("remove", UNSAVED, |dir, path| dir.remove_file(path)),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn remove_all(root: &Root, folder: &[u8]) -> Result<()> {
+    root.with("remove", folder, |dir, path| {
+        unless_gone(dir.remove_dir_all(path)).map(drop)
+    })
+}
+
+/// The next numbered folder below `base`. Old ones below [`REPLACED`] are removed.
+fn next_folder(root: &Root, base: &[u8]) -> Result<Vec<u8>> {
+    let entries = root.with("list", base, |dir, path| unless_gone(dir.read_dir(path)))?;
+    let names = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name());
+    let numbers: BTreeSet<u64> = names
+        .filter_map(|name| name.to_str()?.parse().ok())
+        .collect();
+    let next = numbers.last().map_or(1, |last| last.saturating_add(1));
+    if base == REPLACED {
+        for old in numbers.range(..=next.saturating_sub(KEPT_TAKEOVERS)) {
+            remove_all(root, &numbered(base, old))?;
+        }
+    }
+    Ok(numbered(base, next))
+}
+
+fn numbered(folder: &[u8], number: impl ToString) -> Vec<u8> {
+    join(folder, number.to_string().as_bytes())
+}
+
+struct Restore<'a> {
+    root: &'a Root,
+    local: &'a Manifest,
+    copy: &'a Manifest,
+    /// The folder for the files that differ.
+    attic: Vec<u8>,
+    moved: usize,
+    /// The folders whose entries have changed.
+    changed: BTreeSet<&'a [u8]>,
+    owners: Owners,
+}
+
+impl<'a> Restore<'a> {
+    /// The entries of the copy that the directory lacks, numbered.
+    fn missing(&self) -> impl Iterator<Item = (usize, (&'a Vec<u8>, &'a Entry))> + use<'a> {
+        let (copy, local) = (self.copy, self.local);
+        copy.entries
+            .iter()
+            .filter(move |(path, _)| !copy.agrees_with(local, path))
+            .enumerate()
+    }
+
+    fn stage(&mut self, chunks: &BTreeMap<ChunkId, &[u8]>) -> Result<()> {
+        remove_all(self.root, STAGED)?;
+        self.root
+            .with("create", STAGED, |dir, path| dir.create_dir(path))?;
+        let mut written = Vec::new();
+        for (number, (path, entry)) in self.missing() {
+            let Content::File { size, chunks: ids } = &entry.content else {
+                continue;
+            };
+            let (staged, owner) = (numbered(STAGED, number), self.owners.numbered(entry));
+            self.root.with("write", path, |dir, _| {
+                let parts: Option<Vec<&[u8]>> =
+                    ids.iter().map(|id| chunks.get(id).copied()).collect();
+                let parts = parts.filter(|parts| {
+                    parts.iter().map(|part| part.len() as u64).sum::<u64>() == *size
+                });
+                let parts = parts.ok_or_else(|| {
+                    io::Error::other("its chunks in the copy do not add up to its size")
+                })?;
+                let mut file =
+                    BufWriter::with_capacity(1 << 18, dir.create(as_path(&staged))?.into_std());
+                parts
+                    .into_iter()
+                    .try_for_each(|part| file.write_all(part))?;
+                set_metadata(&file.into_inner()?, entry, owner)
+            })?;
+            written.push(staged);
+        }
+        // After all are written, so that they can share a commit of the file system's journal.
+        self.sync_all(written.iter().map(Vec::as_slice).collect())
+    }
+
+    fn swap(&mut self) -> Result<()> {
+        self.root.with("remove", MARKER, |dir, path| {
+            unless_gone(dir.remove_file(path))
+        })?;
+        self.sync(OWN_FOLDER.as_bytes())?;
+        self.open_folders();
+        self.clear()?;
+        for (number, (path, entry)) in self.missing() {
+            self.place(path, entry, &numbered(STAGED, number))?;
+        }
+        self.set_all_metadata()?;
+        let left = self
+            .changed
+            .iter()
+            .filter(|folder| self.copy.content(folder) == Some(&Content::Folder));
+        self.sync_all(left.copied().collect())
+    }
+
+    /// Makes read-only folders writable. A failure shows when something is to be changed there.
+    fn open_folders(&self) {
+        for (path, entry) in &self.local.entries {
+            if entry.content == Content::Folder && entry.mode & 0o200 == 0 {
+                let writable = Permissions::from_mode(entry.mode | 0o200);
+                let _ = open(&self.root.dir, as_path(path))
+                    .and_then(|folder| folder.set_permissions(writable));
+            }
+        }
+    }
+
+    /// Takes away what the copy does not have.
+    fn clear(&mut self) -> Result<()> {
+        for (path, entry) in self.local.entries.iter().rev() {
+            if self.local.agrees_with(self.copy, path) {
+                continue;
+            }
+            self.changed.extend(parent(path));
+            match entry.content {
+                // It stays if it holds files that are left out.
+                Content::Folder => drop(self.root.dir.remove_dir(as_path(path))),
+                _ => self.move_to(path, &join(&self.attic, path))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn move_to(&mut self, path: &[u8], to: &[u8]) -> Result<()> {
+        self.moved += 1;
+        self.root.with("set aside", path, |dir, path| {
+            dir.create_dir_all(as_path(parent(to).unwrap_or_default()))?;
+            dir.rename(path, dir, as_path(to))
+        })
+    }
+
+    fn place(&mut self, path: &'a [u8], entry: &Entry, staged: &[u8]) -> Result<()> {
+        self.changed.extend(parent(path));
+        if self.root.stamp(path).is_some() {
+            let to = join(&next_folder(self.root, SET_ASIDE)?, path);
+            self.move_to(path, &to)?;
+            tracing::warn!(
+                "set aside {:?}: it is not copied, and the copy has another file of its name",
+                self.root.path.join(as_path(&to))
+            );
+        }
+        self.root
+            .with("create", path, |dir, path| match &entry.content {
+                Content::Folder => dir.create_dir_with(path, DirBuilder::new().mode(0o700)),
+                Content::File { .. } => dir.rename(as_path(staged), dir, path),
+                Content::Symlink(target) => {
+                    dir.symlink_contents(std::ffi::OsStr::from_bytes(target), path)
+                }
+                Content::HardLink(first) => dir.hard_link(as_path(first), dir, path),
+            })
+    }
+
+    /// A folder comes after all that it holds, since its mode may lock us out.
+    fn set_all_metadata(&mut self) -> Result<()> {
+        for (path, entry) in self.copy.entries.iter().rev() {
+            if matches!(entry.content, Content::Folder | Content::File { .. }) {
+                let owner = self.owners.numbered(entry);
+                self.root.with("set the mode of", path, |dir, path| {
+                    set_metadata(&open(dir, path)?, entry, owner)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn sync_all(&self, paths: Vec<&[u8]>) -> Result<()> {
+        // A sync of the whole file system also waits for other programs' writes, so it pays only for many files.
+        #[cfg(target_os = "linux")]
+        if paths.len() > 64 {
+            return self.root.with("sync", b"", |dir, path| {
+                Ok(rustix::fs::syncfs(open(dir, path)?)?)
+            });
+        }
+        paths.into_iter().try_for_each(|path| self.sync(path))
+    }
+
+    fn sync(&self, path: &[u8]) -> Result<()> {
+        self.root
+            .with("sync", path, |dir, path| open(dir, path)?.sync_all())
+    }
+}
+
+/// Sets owner, mode and time where they differ, as far as this user may and the file system has them.
+fn set_metadata(file: &File, entry: &Entry, owner: (u32, u32)) -> io::Result<()> {
+    let where_allowed = |result: io::Result<()>| match result {
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::PermissionDenied | ErrorKind::Unsupported
+            ) =>
+        {
+            Ok(())
+        }
+        other => other,
+    };
+    give_to(file, owner);
+    let now = file.metadata()?;
+    // No other machine gets to make a program set-user-ID here.
+    let mode = entry.mode & if now.is_dir() { 0o7777 } else { 0o1777 };
+    if now.mode() & 0o7777 != mode {
+        let set = |mode| file.set_permissions(Permissions::from_mode(mode));
+        // A unit's sandbox may forbid set-group-ID.
+        where_allowed(set(mode).or_else(|_| set(mode & 0o1777)))?;
+    }
+    let modified = UNIX_EPOCH + Duration::from_nanos(entry.modified_ns);
+    if now.is_file() && now.modified()? != modified {
+        where_allowed(file.set_modified(modified))?;
+    }
+    Ok(())
+}
+
+/// Only root can give a file away. Other users keep it, and can choose among their groups.
+fn give_to(file: &File, (user, group): (u32, u32)) {
+    if file
+        .metadata()
+        .is_ok_and(|now| (now.uid(), now.gid()) != (user, group))
+    {
+        let _ = fchown(file, Some(user), Some(group)).or_else(|_| fchown(file, None, Some(group)));
+    }
+}

@@ -1,0 +1,145 @@
+//! The stored copy of a service's files, for an operator: listed, or written into a new directory.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use replica::Queue;
+use service::files::{Content, OWN_FOLDER, Takeover};
+
+use super::download::{Download, Outline};
+use super::listing::{Root, as_path};
+use super::restore::{remove_all, restore};
+use super::shadow::Shadow;
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+
+/// The claim beside which an operator's download keeps its pace: it may share the link of any service.
+const SHORT_CLAIM: Duration = Duration::from_secs(1);
+
+/// The stored copy of a [`SyncedDir`](crate::SyncedDir).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredFiles {
+    /// The machine that stored it.
+    pub machine: String,
+    /// When it was taken, by that machine's clock. An unchanged directory is not stored again.
+    pub taken: SystemTime,
+    /// The entries, in the order of their paths.
+    pub files: Vec<StoredFile>,
+}
+
+/// An entry of [`StoredFiles`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredFile {
+    /// Its path within the directory.
+    pub path: PathBuf,
+    /// Its kind.
+    pub kind: StoredFileKind,
+    /// Its permission bits.
+    pub mode: u32,
+}
+
+/// The kind of a [`StoredFile`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoredFileKind {
+    /// A folder.
+    Folder,
+    /// A regular file of so many bytes.
+    File(u64),
+    /// A symbolic link with this target.
+    Symlink(PathBuf),
+    /// A further name of this file.
+    HardLink(PathBuf),
+}
+
+impl StoredFiles {
+    /// Lists the copy of a service's files, if it has one.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for a damaged copy; as [`Kv::get`](crate::Kv::get).
+    pub async fn list(cluster: &Cluster, service: &str) -> Result<Option<StoredFiles>> {
+        Queue::check_name(service).map_err(Error::Refused)?;
+        let copy = Download::new(service, SHORT_CLAIM)
+            .fetch(cluster, |_| false)
+            .await?;
+        Ok(copy.as_ref().map(StoredFiles::of))
+    }
+
+    /// Writes the copy, if there is one, into a directory that is empty or missing.
+    ///
+    /// # Errors
+    /// As [`StoredFiles::list`]; [`Error::Refused`] for a directory that is not empty; [`Error::File`].
+    pub async fn fetch(cluster: &Cluster, service: &str, to: &Path) -> Result<Option<StoredFiles>> {
+        Queue::check_name(service).map_err(Error::Refused)?;
+        must_be_empty(to)?;
+        let mut download = Download::new(service, SHORT_CLAIM);
+        let Some(copy) = download.fetch(cluster, |_| true).await? else {
+            return Ok(None);
+        };
+        let to = to.to_owned();
+        let write = move || {
+            let local = Shadow::new(to.clone(), Vec::new()).survey()?;
+            must_be_empty(&to)?;
+            let (root, chunks) = (
+                Root::open(&to)?,
+                download
+                    .chunks
+                    .iter()
+                    .map(|(id, chunk)| (*id, &chunk[..]))
+                    .collect(),
+            );
+            if restore(
+                &root,
+                &local.manifest,
+                &copy.manifest,
+                &chunks,
+                Takeover::SetAside,
+            )?
+            .count
+                == 0
+            {
+                remove_all(&root, OWN_FOLDER.as_bytes())?;
+            }
+            Ok(Some(StoredFiles::of(&copy)))
+        };
+        tokio::task::spawn_blocking(write)
+            .await
+            .map_err(|_| Error::Closed)?
+    }
+
+    fn of(Outline { head, manifest }: &Outline) -> StoredFiles {
+        let files = manifest
+            .entries
+            .iter()
+            .skip(1)
+            .map(|(path, entry)| StoredFile {
+                path: as_path(path).into(),
+                kind: match &entry.content {
+                    Content::Folder => StoredFileKind::Folder,
+                    Content::File { size, .. } => StoredFileKind::File(*size),
+                    Content::Symlink(target) => StoredFileKind::Symlink(as_path(target).into()),
+                    Content::HardLink(first) => StoredFileKind::HardLink(as_path(first).into()),
+                },
+                mode: entry.mode,
+            });
+        StoredFiles {
+            machine: head.writer.machine.clone(),
+            taken: UNIX_EPOCH + Duration::from_nanos(head.writer.taken_ns),
+            files: files.collect(),
+        }
+    }
+}
+
+fn must_be_empty(dir: &Path) -> Result<()> {
+    match dir
+        .read_dir()
+        .is_ok_and(|mut entries| entries.next().is_some())
+    {
+        true => Err(Error::Refused(format!(
+            "{} is not empty: name a new directory",
+            dir.display()
+        ))),
+        false => Ok(()),
+    }
+}

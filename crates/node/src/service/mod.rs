@@ -1,0 +1,23 @@
+//! Services: named elections with a health and a place. The rules are the pure ones of the crate `service`.
+//!
+//! - `feed`: a copy of the keys that concern services, kept current;
+//! - `candidate`: the handle by which a program takes part, and tells how it is;
+//! - `standing`: the task that carries out a candidate's decisions under one session;
+//! - `files`: the directory that follows a service;
+//! - `operator`: reading, moving, stopping and draining;
+//! - `order`: waiting until such an order has been carried out.
+
+pub(crate) mod candidate;
+mod feed;
+#[cfg(all(unix, feature = "sync-dir"))]
+pub(crate) mod files;
+pub(crate) mod operator;
+pub(crate) mod order;
+mod standing;
+
+use bytes::Bytes;
+
+fn to_json(record: &impl serde::Serialize) -> Bytes {
+    let json = serde_json::to_vec(record);
+    json.expect("records hold only text and numbers").into()
+}

@@ -1,0 +1,288 @@
+//! What an operator does with services: read, move, stop and start them, and drain machines.
+//!
+//! An order is a key that outlasts every restart. The candidates carry it out, so each call returns before the
+//! service has moved: [`Kv::order`] can wait for that.
+
+use std::collections::BTreeSet;
+
+use replica::{Action, Condition, KeyRange, MAX_ACTIONS, Queue, RangeRequest, Target};
+use service::files::FileKeys;
+use service::{ServiceKey, ServiceOrder, ServiceStatus, ServiceView, StandbyState};
+
+use super::feed::Feed;
+use super::to_json;
+use crate::error::{Error, Result};
+use crate::state::kv::Kv;
+
+/// All services, kept current: [`Kv::watch_services`].
+#[derive(Debug)]
+pub struct Services {
+    feed: Feed,
+}
+
+impl Services {
+    /// The services as last heard of, in the order of their names. A watch stays silent while the cluster has no
+    /// leader, so only a cluster that answers vouches for them.
+    pub fn list(&self) -> Vec<ServiceStatus> {
+        self.feed.keys.statuses()
+    }
+
+    /// The machines that are drained.
+    pub fn drained(&self) -> BTreeSet<String> {
+        self.feed.keys.drained()
+    }
+
+    /// Waits until a service may have changed. Safe to cancel.
+    ///
+    /// # Errors
+    /// As [`Kv::get`]. After a [transient](Error::is_transient) error it can be called again.
+    pub async fn changed(&mut self) -> Result<()> {
+        self.feed.changed().await
+    }
+}
+
+impl Kv {
+    /// All services, in the order of their names.
+    ///
+    /// # Errors
+    /// As [`Kv::get`].
+    pub async fn services(&self) -> Result<Vec<ServiceStatus>> {
+        Ok(self.watch_services().await?.list())
+    }
+
+    /// One service, if there is one of this name.
+    ///
+    /// # Errors
+    /// As [`Kv::get`]; [`Error::Refused`] for a name that no election can have.
+    pub async fn service(&self, name: &str) -> Result<Option<ServiceStatus>> {
+        let view = self.service_view(name).await?;
+        Ok(view.exists().then(|| view.status(name)))
+    }
+
+    /// All services, and their changes from now on.
+    ///
+    /// # Errors
+    /// As [`Kv::get`].
+    pub async fn watch_services(&self) -> Result<Services> {
+        let feed = Feed::open(self, None).await?;
+        Ok(Services { feed })
+    }
+
+    /// Moves a service to this machine, or to the next standby, and returns the machine's name. The holder ends its
+    /// program and demotes before the other starts. From then on the service runs on that machine whenever it is fit,
+    /// until the next move or [`Kv::clear_move`].
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for an unknown service, a stopped one, one whose files are no longer copied, and a machine
+    /// that cannot take it; as [`Kv::propose`].
+    pub async fn move_service(&self, name: &str, to: Option<&str>) -> Result<String> {
+        let order = self.give_order(name, |order, status| {
+            if order.stopped {
+                return Err(format!("service {name:?} is stopped: start it first"));
+            }
+if let Some(why) = &status.files_fault && to != status.machine.as_deref() {
+return Err(format!("the files of service {name:?} are no longer copied: {why}. To move it all the same, drain its machine"));
+}
+            order.target = Some(choose_target(status, to)?);
+            Ok(())
+        });
+        order.await?.target.ok_or(Error::Unexpected)
+    }
+
+    /// Forgets the last move of a service, so that priorities count again.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for an unknown service; as [`Kv::propose`].
+    pub async fn clear_move(&self, name: &str) -> Result<()> {
+        self.amend_order(name, |order| order.target = None).await
+    }
+
+    /// Stops a service on all machines, until [`Kv::start_service`].
+    ///
+    /// # Errors
+    /// As [`Kv::clear_move`].
+    pub async fn stop_service(&self, name: &str) -> Result<()> {
+        self.amend_order(name, |order| order.stopped = true).await
+    }
+
+    /// As [`Kv::stop_service`], for a fault that an operator has to see to, such as a failed demotion.
+    ///
+    /// # Errors
+    /// As [`Kv::clear_move`].
+    pub async fn block_service(&self, name: &str, why: &str) -> Result<()> {
+        let block = |order: &mut ServiceOrder| {
+            (order.stopped, order.blocked) = (true, Some(why.to_owned()));
+        };
+        self.amend_order(name, block).await
+    }
+
+    /// Lets a stopped or blocked service run again, and forgives all machines their failures.
+    ///
+    /// # Errors
+    /// As [`Kv::clear_move`].
+    pub async fn start_service(&self, name: &str) -> Result<()> {
+        let start = |order: &mut ServiceOrder| (order.stopped, order.blocked) = (false, None);
+        self.amend_order(name, start).await
+    }
+
+    /// Forgets a service that no machine offers any more, and the copy of its files.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for an unknown service, and for one that still has a candidate; as [`Kv::propose`].
+    pub async fn remove_service(&self, name: &str) -> Result<()> {
+        let status = self.known_service(name).await?.status(name);
+        let online = status
+            .standbys
+            .iter()
+            .filter(|standby| standby.state != StandbyState::Offline);
+        let mut online = status
+            .machine
+            .iter()
+            .chain(online.map(|standby| &standby.machine));
+        if let Some(machine) = online.next() {
+            return Err(Error::Refused(format!(
+                "machine {machine:?} still offers service {name:?}: end it there first"
+            )));
+        }
+        self.remove_files(name).await?;
+        let keys = KeyRange::Prefix(ServiceKey::prefix(name));
+        self.act([], [Action::Delete(keys)]).await.map(drop)
+    }
+
+    /// Moves all services off a machine, and keeps them off until [`Kv::undrain`]. A service that has no other machine
+    /// stops.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for a machine that no service knows; as [`Kv::propose`].
+    pub async fn drain(&self, machine: &str) -> Result<()> {
+        let services = self.services().await?;
+        let known: BTreeSet<&str> = services.iter().flat_map(machines).collect();
+        if !known.contains(machine) {
+            let known = listed("the machines are", known);
+            return Err(Error::Refused(format!(
+                "no service has a machine {machine:?}{known}"
+            )));
+        }
+        let drain = Action::put(ServiceKey::drain(machine), "");
+        self.act([], [drain]).await.map(drop)
+    }
+
+    /// Lets a drained machine take services again.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for a machine that is neither drained nor known; as [`Kv::propose`].
+    pub async fn undrain(&self, machine: &str) -> Result<()> {
+        let services = self.watch_services().await?;
+        let (drained, services) = (services.drained(), services.list());
+        if !drained.contains(machine) && !services.iter().flat_map(machines).any(|it| it == machine)
+        {
+            let drained = listed("drained are", drained.iter().map(String::as_str));
+            return Err(Error::Refused(format!(
+                "no service has a machine {machine:?}{drained}"
+            )));
+        }
+        let key = KeyRange::Key(ServiceKey::drain(machine));
+        self.act([], [Action::Delete(key)]).await.map(drop)
+    }
+
+    /// Removes the head first, and chunks only while no machine has begun a new copy.
+    async fn remove_files(&self, name: &str) -> Result<()> {
+        let keys = FileKeys::of(name);
+        let absent =
+            [keys.barrier(), keys.head()].map(|key| Condition::equal(key, Target::Created(0)));
+        let delete = |key| Action::Delete(KeyRange::Key(key));
+        self.act(&absent[..1], [delete(keys.head())]).await?;
+        let chunks = self.all_pages(RangeRequest::keys(keys.chunks())).await?;
+        for batch in chunks.pairs.chunks(MAX_ACTIONS) {
+            let deletes: Vec<_> = batch.iter().map(|pair| delete(pair.key.clone())).collect();
+            self.act(absent.clone(), deletes).await?;
+        }
+        Ok(())
+    }
+
+    async fn service_view(&self, name: &str) -> Result<ServiceView> {
+        Queue::check_name(name).map_err(Error::Refused)?;
+        Ok(Feed::open(self, Some(name)).await?.keys.view(name))
+    }
+
+    async fn known_service(&self, name: &str) -> Result<ServiceView> {
+        let view = self.service_view(name).await?;
+        if view.exists() {
+            return Ok(view);
+        }
+        let services = self.services().await?;
+        let known = listed("the services are", services.iter().map(|it| &*it.name));
+        Err(Error::Refused(format!(
+            "there is no service {name:?}{known}"
+        )))
+    }
+
+    async fn amend_order(&self, name: &str, amend: impl Fn(&mut ServiceOrder)) -> Result<()> {
+        let order = self.give_order(name, |order, _| {
+            amend(order);
+            Ok(())
+        });
+        order.await.map(drop)
+    }
+
+    /// Changes the order, again if another operator has changed it meanwhile.
+    async fn give_order(
+        &self,
+        name: &str,
+        amend: impl Fn(&mut ServiceOrder, &ServiceStatus) -> std::result::Result<(), String>,
+    ) -> Result<ServiceOrder> {
+        loop {
+            let view = self.known_service(name).await?;
+            let (order, revision) = view.order();
+            let mut order = order.clone();
+            amend(&mut order, &view.status(name)).map_err(Error::Refused)?;
+            let key = ServiceKey::Order.of(name);
+            let unchanged = Condition::equal(key.clone(), Target::Modified(revision));
+            let written = self.act([unchanged], [Action::put(key, to_json(&order))]);
+            if written.await?.succeeded {
+                return Ok(order);
+            }
+        }
+    }
+}
+
+/// The machine for a move, or why there is none.
+fn choose_target(status: &ServiceStatus, to: Option<&str>) -> std::result::Result<String, String> {
+    let name = &status.name;
+    let mut standbys = status.standbys.iter();
+    let Some(to) = to else {
+        let next =
+            standbys.find(|it| it.can_take_over() && Some(&it.machine) != status.machine.as_ref());
+        let none = || format!("service {name:?} has no standby that could take it");
+        return next.map(|next| next.machine.clone()).ok_or_else(none);
+    };
+    match standbys.find(|standby| standby.machine == to) {
+        _ if status.machine.as_deref() == Some(to) => Ok(to.to_owned()),
+        Some(standby) if standby.can_take_over() => Ok(to.to_owned()),
+        Some(standby) => {
+            let why = standby.why.as_ref().map(|why| format!(" ({why})"));
+            let (state, why) = (standby.state, why.unwrap_or_default());
+            Err(format!(
+                "machine {to:?} cannot take service {name:?}: it is {state}{why}"
+            ))
+        }
+        None => {
+            let known = listed("its machines are", machines(status));
+            Err(format!("service {name:?} has no machine {to:?}{known}"))
+        }
+    }
+}
+
+fn machines(status: &ServiceStatus) -> impl Iterator<Item = &str> {
+    let standbys = status.standbys.iter().map(|standby| &*standby.machine);
+    status.machine.as_deref().into_iter().chain(standbys)
+}
+
+/// The end of a message that lists the names to choose from; nothing if there are none.
+fn listed<'a>(lead_in: &str, names: impl IntoIterator<Item = &'a str>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| format!("{name:?}")).collect();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!("; {lead_in} {}", names.join(", ")),
+    }
+}

@@ -1,0 +1,246 @@
+//! The task that carries out a candidate's decisions under one session: it publishes the records, and joins and leaves
+//! the election's queue.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use replica::{Action, KeyEvent, KeyRange, KeyValue, Queue};
+use service::{CandidateRecord, Decision, MoveReason, Seat, ServiceKey, ServiceView, StartRecord};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+
+use super::candidate::{Candidate, Shared};
+use super::feed::Feed;
+use super::to_json;
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::recipes::lock::Held;
+use crate::recipes::lock::queue::{Place, Waits};
+use crate::recipes::session::Session;
+
+/// The pause before records that could not be written are written again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// How many machines that are offline stay listed for a service.
+const MAX_OFFLINE: usize = 8;
+
+impl Session {
+    /// Waits until the candidate has won the service. Safe to cancel.
+    pub(crate) async fn stand(
+        &self,
+        candidate: &Candidate,
+        name: &str,
+        value: Bytes,
+    ) -> Result<Held> {
+        let queue = Queue::Election.prefix(name).map_err(Error::Refused)?;
+        let feed = Feed::open(self.kv(), Some(name)).await?;
+        candidate.shared.placement().begin_session(clock::now());
+        let (won, winning) = oneshot::channel();
+        let (dismiss, reason) = watch::channel(None);
+        let standing = Standing {
+            shared: Arc::clone(&candidate.shared),
+            session: self.clone(),
+            name: name.to_owned(),
+            queue,
+            value,
+            feed,
+            seat: Seat::Outside,
+            place: None,
+            published: None,
+            start: None,
+            won: Some(won),
+            dismiss,
+        };
+        let mut task = JoinSet::new();
+        task.spawn(standing.run());
+        let held = winning.await.map_err(|_| Error::Closed)??;
+        Ok(held.of_service(task, reason))
+    }
+}
+
+struct Standing {
+    shared: Arc<Shared>,
+    session: Session,
+    name: String,
+    queue: Bytes,
+    value: Bytes,
+    feed: Feed,
+    seat: Seat,
+    /// The entry in the queue, until it is won.
+    place: Option<Place>,
+    published: Option<CandidateRecord>,
+    /// The record of the start, until it is written.
+    start: Option<StartRecord>,
+    won: Option<oneshot::Sender<Result<Held>>>,
+    dismiss: watch::Sender<Option<MoveReason>>,
+}
+
+impl Standing {
+    async fn run(mut self) {
+        let session = self.session.clone();
+        let error = tokio::select! {
+            Err(error) = self.follow() => error,
+            () = session.ended() => Error::NoSuchLease,
+        };
+        if let Some(won) = self.won.take() {
+            let _ = won.send(Err(error));
+        }
+    }
+
+    async fn follow(&mut self) -> Result<std::convert::Infallible> {
+        loop {
+            let view = self.feed.keys.view(&self.name);
+            let decision = self.decide(&view)?;
+            match decision {
+                Decision::Start => self.win(&view)?,
+                Decision::Join => self.join(&view).await?,
+                Decision::Leave => self.leave().await?,
+                Decision::Stay | Decision::GiveWay(_) => {
+                    let is_published = self.publish(&view).await;
+                    if let Decision::GiveWay(reason) = decision {
+                        self.shared.has_told.send_replace(true);
+                        self.dismiss.send_replace(Some(reason));
+                    }
+                    self.wait(is_published).await?;
+                }
+            }
+        }
+    }
+
+    fn decide(&mut self, view: &ServiceView) -> Result<Decision> {
+        if let Seat::Waiting(token) = self.seat
+            && self.feed.queue_revision >= token
+            && !view.has_entry(token)
+        {
+            // An operator has removed the key, or the lease has ended.
+            return Err(Error::NoSuchLease);
+        }
+        let mut placement = self.shared.placement();
+        if placement.is_superseded(view) {
+            self.shared.superseded.send_replace(true);
+        }
+        Ok(placement.step(view, self.seat, clock::now()))
+    }
+
+    async fn wait(&mut self, is_published: bool) -> Result<()> {
+        let retry = (!is_published).then(|| clock::now() + RETRY);
+        let deadline = self.shared.placement().deadline();
+        let deadline = deadline.into_iter().chain(retry).min();
+        tokio::select! {
+            changed = self.feed.changed() => {
+                // After any other error the feed tries again, and the session ends if the cluster stays silent.
+                if let Err(error @ (Error::Closed | Error::NoSuchLease)) = changed {
+                    return Err(error);
+                }
+            }
+            () = self.shared.changed.notified() => {}
+            () = clock::sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {}
+        }
+        Ok(())
+    }
+
+    /// The record goes first, and on a slow link both share a round trip.
+    async fn join(&mut self, view: &ServiceView) -> Result<()> {
+        let (session, queue, value) =
+            (self.session.clone(), self.queue.clone(), self.value.clone());
+        let taking = Place::take(&session, queue, value, 1, Waits::Yes);
+        let (_, place) = tokio::join!(biased; self.publish(view), taking);
+        let place = place?;
+        if place.is_among_first(1) {
+            // No entry is before it, so there is no need to wait for the watch.
+            self.remember(place.entry.key.clone(), self.value.clone(), place.created);
+        }
+        self.seat = Seat::Waiting(place.created);
+        self.place = Some(place);
+        Ok(())
+    }
+
+    async fn leave(&mut self) -> Result<()> {
+        self.seat = Seat::Outside;
+        match self.place.take() {
+            Some(mut place) => place.entry.leave().await,
+            None => Ok(()),
+        }
+    }
+
+    fn win(&mut self, view: &ServiceView) -> Result<()> {
+        let (Some(mut place), Some(won)) = (self.place.take(), self.won.take()) else {
+            return Err(Error::Unexpected);
+        };
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH);
+        let wall_ms = u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        let mut placement = self.shared.placement();
+        self.start = Some(placement.start(view, place.created, clock::now(), wall_ms));
+        self.seat = Seat::Holding(place.created);
+        self.shared.has_told.send_replace(false);
+        // The copy of the queue has shown the entry up to here.
+        place.next = place.next.max(self.feed.queue_revision);
+        won.send(Ok(Held::new(place))).map_err(|_| Error::Closed)
+    }
+
+    /// Writes the records that have changed. Returns whether all are written. A failure stops nothing: without its
+    /// record a candidate counts as fit, with the default priority.
+    async fn publish(&mut self, view: &ServiceView) -> bool {
+        let record = self.shared.placement().record();
+        if self.published.as_ref() == Some(&record) && self.start.is_none() {
+            return true;
+        }
+        let lease = self.session.lease();
+        let (key, value) = (
+            ServiceKey::Candidate(lease).of(&self.name),
+            to_json(&record),
+        );
+        let mut actions = vec![Action::put_with(key.clone(), value.clone(), Some(lease))];
+        actions.extend(self.other_writes(view));
+        let Ok(done) = self.session.kv().act([], actions).await else {
+            return false;
+        };
+        if self.published.replace(record).is_none() {
+            // Its first entry may be judged before the watch has brought the record.
+            self.remember(key, value, done.revision);
+        }
+        self.start = None;
+        true
+    }
+
+    /// The record of the start, and with the session's first write the list of machines.
+    fn other_writes(&self, view: &ServiceView) -> Vec<Action> {
+        let candidacy = self.shared.placement().candidacy().clone();
+        // A service that is not permanent leaves no key behind.
+        let lease = (!candidacy.is_permanent).then(|| self.session.lease());
+        let start = self.start.iter();
+        let mut actions: Vec<Action> = start
+            .map(|start| Action::put_with(ServiceKey::Start.of(&self.name), to_json(start), lease))
+            .collect();
+        let is_known = view.known_priority(&candidacy.machine) == Some(candidacy.priority);
+        if candidacy.is_permanent && self.published.is_none() && !is_known {
+            let key = |machine| ServiceKey::Machine(machine).of(&self.name);
+            let mut offline = view.offline();
+            offline.retain(|machine| *machine != candidacy.machine);
+            let forgotten = offline.into_iter().skip(MAX_OFFLINE).take(MAX_OFFLINE);
+            actions.extend(forgotten.map(|machine| Action::Delete(KeyRange::Key(key(machine)))));
+            let priority = candidacy.priority.to_string();
+            actions.push(Action::put(key(&candidacy.machine), priority));
+        }
+        actions
+    }
+
+    /// Puts a key that this session has just created into the copy.
+    fn remember(&mut self, key: Bytes, value: Bytes, revision: u64) {
+        self.feed.keys.apply(KeyEvent::Put(KeyValue {
+            key,
+            value,
+            created: revision,
+            modified: revision,
+            version: 1,
+            lease: self.session.lease(),
+        }));
+    }
+}
+
+impl Drop for Standing {
+    fn drop(&mut self) {
+        self.shared.has_told.send_replace(true);
+    }
+}

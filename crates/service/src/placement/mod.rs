@@ -1,0 +1,595 @@
+//! One candidate's decisions: whether to stand in the queue, to let another one pass, to start, and to give way.
+//!
+//! Standbys keep the queue sorted: one that sees a better one behind it goes to the back. All rank by the same
+//! published records, so they agree on the order, and the best one is first when the holder goes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::Time;
+use replica::LeaseId;
+
+use super::crash_loop::CrashLoops;
+use super::fitness::{Failures, LEAST_PROOF};
+use super::record::{
+    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, StartRecord, one_line,
+};
+use super::view::{Queued, ServiceView};
+
+#[cfg(test)]
+mod tests;
+
+/// How long a candidate that has just joined waits for a better machine, which may be starting too.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// How long the target of an earlier move must have been back to get the service again, if no failback is set.
+const TARGET_STEADY: Duration = Duration::from_secs(10);
+
+/// A candidate's fixed settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Candidacy {
+    /// The name by which operators know this candidate.
+    pub machine: String,
+    /// Among equally fit standbys, the one with the highest priority gets the service.
+    pub priority: u32,
+    /// The service moves to a machine of higher priority once that has been fit for so long. `None`: it stays.
+    pub failback: Option<Duration>,
+    /// The program has a health check, and counts as starting until it has passed.
+    pub has_check: bool,
+    /// The program is left running when its claim ends in an outage.
+    pub keeps_running: bool,
+    /// The service stays listed, as down, when its last candidate has gone.
+    pub is_permanent: bool,
+    /// The holder fetches files or the like first, and counts as starting until it says that it is prepared.
+    pub prepares: bool,
+}
+
+impl Candidacy {
+    /// The default settings for this machine.
+    pub fn new(machine: impl Into<String>) -> Candidacy {
+        Candidacy {
+            machine: machine.into(),
+            priority: DEFAULT_PRIORITY,
+            failback: None,
+            has_check: false,
+            keeps_running: false,
+            is_permanent: false,
+            prepares: false,
+        }
+    }
+}
+
+/// A candidate's position in the election's queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seat {
+    /// It has no entry.
+    Outside,
+    /// It has the entry with this token, and has not started.
+    Waiting(u64),
+    /// It has started under the entry with this token.
+    Holding(u64),
+}
+
+/// What a candidate is to do next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Nothing.
+    Stay,
+    /// Join the queue.
+    Join,
+    /// Leave the queue, in which it only waits.
+    Leave,
+    /// Start: its entry is the first of the queue.
+    Start,
+    /// End the program, and then give the claim up.
+    GiveWay(MoveReason),
+}
+
+/// The state of one candidate, across all its sessions.
+#[derive(Clone, Debug)]
+pub struct Placement {
+    candidacy: Candidacy,
+    unfit: Option<String>,
+    files_fault: Option<String>,
+    failures: Failures,
+    crash_loops: CrashLoops,
+    /// The token of this session's latest entry in the queue.
+    token: Option<u64>,
+    /// `None` on a standby.
+    run: Option<Run>,
+    leaving: Option<MoveReason>,
+    kept_token: Option<u64>,
+    /// The program has passed its check. That is reported once, also if it is left running into the next claim.
+    has_passed_check: bool,
+    /// Until when a better machine is waited for.
+    settles_at: Time,
+    order_revision: Option<u64>,
+    was_stopped: bool,
+    /// An order has come since this machine started.
+    has_new_order: bool,
+    /// Since when each candidate has been seen fit.
+    fit_since: BTreeMap<LeaseId, Time>,
+    /// The latest holder that was seen, this candidate included.
+    holder: Option<Holder>,
+    deadline: Option<Time>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    health: Health,
+    started: Time,
+    /// Since when it has had this health.
+    since: Time,
+}
+
+#[derive(Clone, Debug)]
+struct Holder {
+    token: u64,
+    record: CandidateRecord,
+    works_since: Option<Time>,
+}
+
+impl Placement {
+    /// A candidate that has no session yet.
+    pub fn new(candidacy: Candidacy) -> Placement {
+        Placement {
+            crash_loops: CrashLoops::new(&candidacy.machine),
+            token: None,
+            candidacy,
+            unfit: None,
+            files_fault: None,
+            failures: Failures::default(),
+            run: None,
+            leaving: None,
+            kept_token: None,
+            has_passed_check: false,
+            settles_at: Time(0),
+            order_revision: None,
+            was_stopped: false,
+            has_new_order: false,
+            fit_since: BTreeMap::new(),
+            holder: None,
+            deadline: None,
+        }
+    }
+
+    /// The candidate's settings.
+    pub fn candidacy(&self) -> &Candidacy {
+        &self.candidacy
+    }
+
+    /// A new session begins: whatever the last one held is gone.
+    pub fn begin_session(&mut self, now: Time) {
+        if let Some(token) = self.token.take() {
+            self.crash_loops.ended(token, false);
+        }
+        let record = self.record();
+        if self.run.is_some() {
+            self.failures.left(now);
+            // Its last record may not have come back from the cluster.
+            let holder = self.holder.as_mut();
+            if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
+                holder.record = record;
+            }
+        }
+        if self.leaving.take().is_none() {
+            self.settles_at = now + SETTLE;
+        }
+        self.run = None;
+        self.fit_since.clear();
+    }
+
+    /// Declares the machine unfit for this reason, or with `None` fit again, which also forgives its failures.
+    pub fn set_unfit(&mut self, why: Option<&str>) {
+        if self.unfit.is_some() && why.is_none() {
+            self.failures.repaired();
+        }
+        self.unfit = why.map(one_line);
+    }
+
+    /// The holder's files are no longer copied for this reason, or with `None` they are again.
+    pub fn set_files_fault(&mut self, why: Option<&str>) {
+        self.files_fault = why.map(one_line);
+    }
+
+    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
+    pub fn prepared(&mut self, now: Time) {
+        self.run = self.run.map(|_| self.new_run(now));
+    }
+
+    /// The program was started again after a failure.
+    pub fn restarted(&mut self, now: Time) {
+        if self.run.is_some_and(|run| run.health == Health::Failing) {
+            self.has_passed_check = false;
+            self.run = Some(self.new_run(now));
+        }
+    }
+
+    /// The program has passed its check.
+    pub fn healthy(&mut self, now: Time) {
+        self.has_passed_check = true;
+        match &mut self.run {
+            Some(run) if run.health == Health::Starting => {
+                (run.health, run.since) = (Health::Healthy, now);
+            }
+            Some(run) if run.health == Health::Running => run.health = Health::Healthy,
+            _ => {}
+        }
+    }
+
+    /// The program has ended by itself, with an error.
+    pub fn crashed(&mut self, why: &str, now: Time) {
+        if let Some(run) = self.fail(now) {
+            self.failures.crashed(why, run);
+        }
+    }
+
+    /// The program has failed its check.
+    pub fn unhealthy(&mut self, why: &str, now: Time) {
+        if let Some(run) = self.fail(now) {
+            self.failures.unhealthy(why, run);
+        }
+    }
+
+    /// Gives the claim up, if it is held, and lets other machines come first for a while.
+    pub fn step_down(&mut self, now: Time) {
+        if self.run.is_some() {
+            self.failures.stepped_down(now);
+            self.leaving.get_or_insert(MoveReason::SteppedDown);
+        }
+    }
+
+    /// Tells the others that the claim, if it is held, is about to be given up for good.
+    pub fn shut_down(&mut self) {
+        if self.run.is_some() {
+            self.leaving.get_or_insert(MoveReason::ShutDown);
+        }
+    }
+
+    /// As [`Placement::shut_down`], and counts as a crash if the program has failed or has only just started: not every
+    /// program can say that an error ends it.
+    pub fn shut_down_at(&mut self, now: Time) {
+        if let (Some(run), Some(token), None) = (self.run, self.token, self.leaving) {
+            let has_crashed = run.health == Health::Failing || now < run.started + LEAST_PROOF;
+            self.crash_loops.ended(token, has_crashed);
+        }
+        self.shut_down();
+    }
+
+    /// The program that had this token was left running when its claim ended. `None`: it has ended since.
+    pub fn set_kept(&mut self, token: Option<u64>) {
+        self.kept_token = token;
+    }
+
+    /// Whether a program that was left running has to end: another has a higher token, or it may not run here.
+    pub fn is_superseded(&self, view: &ServiceView) -> bool {
+        let Some(kept) = self.kept_token else {
+            return false;
+        };
+        let holder = view.queue.first().filter(|first| first.has_started());
+        let others_kept = view
+            .candidates
+            .values()
+            .filter_map(|other| other.kept_token);
+        let mut tokens = others_kept
+            .chain(holder.map(|holder| holder.token))
+            .chain(view.start.as_ref().map(|start| start.token));
+        self.bar(view).is_some() || tokens.any(|token| token > kept)
+    }
+
+    /// The record to publish.
+    pub fn record(&self) -> CandidateRecord {
+        let failback = self.candidacy.failback;
+        let doubt = self.crash_loops.doubt();
+        CandidateRecord {
+            machine: self.candidacy.machine.clone(),
+            priority: self.candidacy.priority,
+            failback_ms: failback.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            fitness: match self.unfit {
+                Some(_) => Fitness::Unfit,
+                None if doubt.is_some() => self.failures.fitness.min(Fitness::Doubtful),
+                None => self.failures.fitness,
+            },
+            why: self
+                .unfit
+                .clone()
+                .or_else(|| self.failures.why.clone())
+                .or(doubt),
+            health: self.run.map(|run| run.health),
+            failures: self.failures.total,
+            leaving: self.leaving,
+            kept_token: self.kept_token,
+            files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
+            streaks: Some(self.crash_loops.streaks.clone()),
+        }
+    }
+
+    /// When to call [`Placement::step`] again if nothing changes before.
+    pub fn deadline(&self) -> Option<Time> {
+        self.deadline
+    }
+
+    /// Decides. After [`Decision::Start`] the caller calls [`Placement::start`].
+    pub fn step(&mut self, view: &ServiceView, seat: Seat, now: Time) -> Decision {
+        self.observe(view, now);
+        self.deadline = match self.run {
+            Some(run) if run.health.works() => self.failures.works_here(run.since, now),
+            Some(_) => None,
+            None => {
+                let works_since = self.holder.as_ref().and_then(|holder| holder.works_since);
+                self.failures.waits(works_since, now)
+            }
+        };
+        self.follow_crashes(view, seat, now);
+        let bar = self.bar(view);
+        match seat {
+            Seat::Outside if bar.is_some() => Decision::Stay,
+            Seat::Outside => Decision::Join,
+            Seat::Waiting(_) if bar.is_some() => Decision::Leave,
+            Seat::Waiting(token) => self.wait(view, token, now),
+            Seat::Holding(token) => {
+                if self.leaving.is_none() {
+                    self.leaving = bar.or_else(|| self.reason_to_move(view, token, now));
+                }
+                if self.leaving.is_some() {
+                    self.crash_loops.gives_way(view, token);
+                }
+                self.leaving.map_or(Decision::Stay, Decision::GiveWay)
+            }
+        }
+    }
+
+    /// Begins to hold the claim with this token. Returns the record of the start; `wall_ms` is the time since 1970.
+    pub fn start(
+        &mut self,
+        view: &ServiceView,
+        token: u64,
+        now: Time,
+        wall_ms: u64,
+    ) -> StartRecord {
+        let goes_on = self.kept_token.take().is_some();
+        self.has_passed_check &= goes_on;
+        let run = self.run.insert(self.new_run(now));
+        if self.candidacy.prepares {
+            run.health = Health::Starting;
+        }
+        self.files_fault = None;
+        self.has_new_order = false;
+        let before = view.start.clone();
+        if let Some(before) = before.clone().filter(|_| goes_on) {
+            return StartRecord { token, ..before };
+        }
+        // The holder that this candidate saw is the last one, unless it was away when another started.
+        let is_last = |seen: &&Holder| {
+            before
+                .as_ref()
+                .is_none_or(|start| start.token <= seen.token)
+        };
+        let seen = self
+            .holder
+            .as_ref()
+            .filter(is_last)
+            .map(|seen| &seen.record);
+        let reason = seen.map(|seen| seen.leaving.unwrap_or(MoveReason::Lost));
+        let has_cause = matches!(reason, Some(MoveReason::Failed | MoveReason::Unfit))
+            || reason == Some(MoveReason::ShutDown)
+                && seen.is_some_and(|seen| seen.health == Some(Health::Failing));
+        let from = seen.map(|seen| seen.machine.clone());
+        StartRecord {
+            machine: self.candidacy.machine.clone(),
+            token,
+            since_ms: wall_ms,
+            from: from.or(before.map(|before| before.machine)),
+            reason,
+            why: seen.filter(|_| has_cause).and_then(|seen| seen.why.clone()),
+            keeps_running: self.candidacy.keeps_running,
+        }
+    }
+
+    fn new_run(&self, now: Time) -> Run {
+        let health = match self.candidacy.has_check {
+            _ if self.has_passed_check => Health::Healthy,
+            true => Health::Starting,
+            false => Health::Running,
+        };
+        Run {
+            health,
+            started: now,
+            since: now,
+        }
+    }
+
+    /// Marks the run as failed, and returns its length. `None` if no program runs.
+    fn fail(&mut self, now: Time) -> Option<Duration> {
+        self.has_passed_check = false;
+        let run = self.run.as_mut()?;
+        let before = std::mem::replace(&mut run.health, Health::Failing);
+        (before != Health::Failing).then(|| now.since(run.started))
+    }
+
+    /// Why this machine may not have the service at all.
+    fn bar(&self, view: &ServiceView) -> Option<MoveReason> {
+        if view.order.stopped {
+            Some(MoveReason::Stopped)
+        } else if view.drained.contains(&self.candidacy.machine) {
+            Some(MoveReason::Drained)
+        } else {
+            self.unfit.is_some().then_some(MoveReason::Unfit)
+        }
+    }
+
+    fn observe(&mut self, view: &ServiceView, now: Time) {
+        if std::mem::replace(&mut self.was_stopped, view.order.stopped) && !view.order.stopped {
+            // All machines join the queue at once.
+            self.settles_at = now + SETTLE;
+        }
+        let before = self.order_revision.replace(view.order_revision);
+        if before.is_some_and(|before| before != view.order_revision) {
+            // An operator who gives an order has seen to the machines.
+            self.failures.repaired();
+            self.has_new_order = true;
+        }
+        let queued = view
+            .queue
+            .iter()
+            .map(|queued| (&queued.lease, &queued.record));
+        let fit = queued
+            .chain(&view.candidates)
+            .filter(|(_, record)| fitness(view, record) == Fitness::Fit);
+        let since = |lease: &LeaseId| self.fit_since.get(lease).copied().unwrap_or(now);
+        self.fit_since = fit.map(|(lease, _)| (*lease, since(lease))).collect();
+
+        let first = view.queue.first().filter(|first| first.has_started());
+        let same = |seen: &&Holder| first.is_some_and(|first| first.token == seen.token);
+        let seen = self.holder.as_ref().filter(same);
+        match first {
+            // The record has gone a moment before the entry.
+            Some(first)
+                if !first.has_record && seen.is_some_and(|seen| seen.record.health.is_some()) => {}
+            Some(Queued { token, record, .. }) => {
+                let unbroken = seen.filter(|seen| seen.record.failures == record.failures);
+                let since = unbroken.and_then(|seen| seen.works_since).unwrap_or(now);
+                self.holder = Some(Holder {
+                    token: *token,
+                    record: record.clone(),
+                    works_since: record.health.is_none_or(Health::works).then_some(since),
+                });
+            }
+            None => self
+                .holder
+                .iter_mut()
+                .for_each(|seen| seen.works_since = None),
+        }
+    }
+
+    fn follow_crashes(&mut self, view: &ServiceView, seat: Seat, now: Time) {
+        if let Seat::Waiting(token) | Seat::Holding(token) = seat {
+            self.token = Some(token);
+        }
+        self.crash_loops.observe(view);
+        let due = match self.run {
+            // The run that ends in a crash does not forgive that crash.
+            Some(_) if self.leaving.is_some() => None,
+            Some(run) => self.crash_loops.runs(run.started, now),
+            None => self.crash_loops.waits(now),
+        };
+        if let Some(at) = due {
+            self.wake_at(at);
+        }
+    }
+
+    fn wait(&mut self, view: &ServiceView, token: u64, now: Time) -> Decision {
+        let Some(at) = view.queue.iter().position(|queued| queued.token == token) else {
+            return Decision::Stay;
+        };
+        let own = rank(view, &view.queue[at].record);
+        let mut behind = view.queue[at + 1..].iter();
+        if behind.any(|other| rank(view, &other.record) > own) {
+            return Decision::Leave;
+        }
+        if at > 0 || self.is_superseded(view) {
+            return Decision::Stay;
+        }
+        if now < self.settles_at && self.expects_better(view) {
+            self.wake_at(self.settles_at);
+            return Decision::Stay;
+        }
+        Decision::Start
+    }
+
+    /// Whether a machine that should come first may be about to join.
+    fn expects_better(&self, view: &ServiceView) -> bool {
+        let Candidacy {
+            machine, priority, ..
+        } = &self.candidacy;
+        if self.kept_token.is_some() {
+            return false;
+        }
+        let keeper = view.start.as_ref().filter(|start| start.keeps_running);
+        let is_queued = |name: &str| {
+            view.queue
+                .iter()
+                .any(|queued| queued.record.machine == name)
+        };
+        let mut others = view
+            .machines
+            .iter()
+            .filter(|(name, _)| *name != machine)
+            .peekable();
+        let is_first_start = others.peek().is_none() && *priority != DEFAULT_PRIORITY;
+        is_first_start
+            || others.any(|(name, known)| {
+                let is_better = view.is_target(name)
+                    || keeper.is_some_and(|keeper| keeper.machine == *name)
+                    || known.priority > *priority && !view.is_target(machine);
+                is_better && !is_queued(name) && !view.drained.contains(name)
+            })
+    }
+
+    fn reason_to_move(&mut self, view: &ServiceView, token: u64, now: Time) -> Option<MoveReason> {
+        let standbys = || view.queue.iter().filter(|queued| queued.token > token);
+        let is_failing = self.run.is_some_and(|run| run.health == Health::Failing);
+        if is_failing
+            && self.failures.fitness == Fitness::Failed
+            && standbys().any(|other| fitness(view, &other.record) >= Fitness::Doubtful)
+        {
+            return Some(MoveReason::Failed);
+        }
+        if view.is_target(&self.candidacy.machine) {
+            return None;
+        }
+        let due = standbys().filter_map(|other| self.move_due(view, other));
+        let (at, reason) = due.min_by_key(|(at, _)| *at)?;
+        if now < at {
+            self.wake_at(at);
+        }
+        // Unasked, the service moves to no machine that would start with old files.
+        let may_move =
+            self.files_fault.is_none() || reason == MoveReason::Moved && self.has_new_order;
+        (now >= at && may_move).then_some(reason)
+    }
+
+    /// When and why the service is to move to this standby, if it stays fit.
+    fn move_due(&self, view: &ServiceView, standby: &Queued) -> Option<(Time, MoveReason)> {
+        let since = *self.fit_since.get(&standby.lease)?;
+        let theirs = standby.record.failback_ms.map(Duration::from_millis);
+        let failback = theirs.or(self.candidacy.failback);
+        if view.is_target(&standby.record.machine) {
+            let steady = match self.has_new_order {
+                true => Duration::ZERO,
+                false => failback.unwrap_or(TARGET_STEADY),
+            };
+            return Some((since + steady, MoveReason::Moved));
+        }
+        let is_higher = standby.record.priority > self.candidacy.priority;
+        Some((
+            since + failback.filter(|_| is_higher)?,
+            MoveReason::Failback,
+        ))
+    }
+
+    fn wake_at(&mut self, at: Time) {
+        self.deadline = Some(self.deadline.map_or(at, |earlier| earlier.min(at)));
+    }
+}
+
+impl Queued {
+    /// Of the first entry: whether it may have started. One without a record starts as soon as it is first.
+    pub(super) fn has_started(&self) -> bool {
+        !self.has_record || self.record.health.is_some()
+    }
+}
+
+fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {
+    match view.drained.contains(&record.machine) {
+        true => Fitness::Unfit,
+        false => record.fitness,
+    }
+}
+
+/// A standby with a higher rank comes first.
+pub(super) fn rank(view: &ServiceView, record: &CandidateRecord) -> impl Ord + use<> {
+    let (fitness, is_target) = (fitness(view, record), view.is_target(&record.machine));
+    (record.kept_token, fitness, is_target, record.priority)
+}

@@ -1,0 +1,235 @@
+//! The keys of services, and their values: JSON with optional fields, so that older and newer machines read each other.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use replica::{DRAINS, LeaseId, SERVICES};
+use serde::{Deserialize, Serialize};
+
+/// The priority of a candidate that names none.
+pub const DEFAULT_PRIORITY: u32 = 100;
+
+/// The longest explanation in a record, in characters.
+const MAX_WHY: usize = 200;
+
+/// A key below `_/service/NAME/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceKey<'a> {
+    /// A [`CandidateRecord`], under the candidate's lease.
+    Candidate(LeaseId),
+    /// The priority of a machine that has been a candidate. It outlasts the machine.
+    Machine(&'a str),
+    /// The [`ServiceOrder`].
+    Order,
+    /// The [`StartRecord`] of the latest holder.
+    Start,
+}
+
+impl<'a> ServiceKey<'a> {
+    /// The prefix of one service's keys.
+    pub fn prefix(service: &str) -> Bytes {
+        format!("{SERVICES}{service}/").into()
+    }
+
+    /// The key that marks a machine as drained.
+    pub fn drain(machine: &str) -> Bytes {
+        format!("{DRAINS}{machine}").into()
+    }
+
+    /// The whole key for this service.
+    pub fn of(self, service: &str) -> Bytes {
+        let rest = match self {
+            ServiceKey::Candidate(lease) => format!("candidate/{:016x}", lease.0),
+            ServiceKey::Machine(machine) => format!("machine/{machine}"),
+            ServiceKey::Order => "order".to_owned(),
+            ServiceKey::Start => "start".to_owned(),
+        };
+        format!("{SERVICES}{service}/{rest}").into()
+    }
+
+    /// Reads the part after the service's prefix.
+    pub(super) fn parse(rest: &'a str) -> Option<ServiceKey<'a>> {
+        match rest.split_once('/') {
+            Some(("candidate", lease)) => {
+                let lease = u64::from_str_radix(lease, 16).ok()?;
+                Some(ServiceKey::Candidate(LeaseId(lease)))
+            }
+            Some(("machine", machine)) => Some(ServiceKey::Machine(machine)),
+            None if rest == "order" => Some(ServiceKey::Order),
+            None if rest == "start" => Some(ServiceKey::Start),
+            _ => None,
+        }
+    }
+}
+
+/// How good a place a machine is for a service, from worst to best.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Fitness {
+    /// It lacks something that the service needs, and gets no claim.
+    Unfit,
+    /// The program kept failing here. The machine gets the claim only if no better one is there.
+    Failed,
+    /// It failed or stepped down a short while ago. It takes over from a failing machine, but takes nothing back.
+    Doubtful,
+    /// Nothing speaks against it.
+    #[default]
+    #[serde(other)]
+    Fit,
+}
+
+/// The state of the program on the machine that holds the claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Health {
+    /// It runs, and has yet to pass its check.
+    Starting,
+    /// It runs, and passes its check.
+    Healthy,
+    /// It has crashed or failed its check, and waits for its next start.
+    Failing,
+    /// It runs, and has no check.
+    #[serde(other)]
+    Running,
+}
+
+impl Health {
+    pub(super) fn works(self) -> bool {
+        matches!(self, Health::Healthy | Health::Running)
+    }
+}
+
+/// Why a service left a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum MoveReason {
+    /// The program kept failing.
+    Failed,
+    /// The machine no longer had what the service needs.
+    Unfit,
+    /// An operator moved the service.
+    Moved,
+    /// An operator stopped the service.
+    Stopped,
+    /// An operator drained the machine.
+    Drained,
+    /// A machine with a higher priority was back.
+    Failback,
+    /// The program stepped down.
+    SteppedDown,
+    /// The candidate was shut down.
+    ShutDown,
+    /// The claim ended without notice: a power cut, a crash, a lost link.
+    #[serde(other)]
+    Lost,
+}
+
+impl MoveReason {
+    /// The reason as a clause. `machine` is the one that the service left.
+    pub fn in_words(self, machine: &str) -> String {
+        match self {
+            MoveReason::Failed => format!("it kept failing on {machine}"),
+            MoveReason::Unfit => format!("{machine} became unfit"),
+            MoveReason::Moved => format!("an operator moved it from {machine}"),
+            MoveReason::Stopped => format!("an operator stopped it on {machine}"),
+            MoveReason::Drained => format!("an operator drained {machine}"),
+            MoveReason::Failback => format!("{machine} gave way to a higher priority"),
+            MoveReason::SteppedDown => format!("it stepped down on {machine}"),
+            MoveReason::ShutDown => format!("it was shut down on {machine}"),
+            MoveReason::Lost => format!("{machine} lost its claim"),
+        }
+    }
+}
+
+/// What a candidate tells the others about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CandidateRecord {
+    pub(super) machine: String,
+    pub(super) priority: u32,
+    pub(super) failback_ms: Option<u64>,
+    pub(super) fitness: Fitness,
+    /// The cause of the latest failure, or of unfitness.
+    pub(super) why: Option<String>,
+    /// `None` on a standby.
+    pub(super) health: Option<Health>,
+    /// The number of failures so far, by which a standby sees that the program has not worked without a break.
+    pub(super) failures: u64,
+    /// The holder is giving the claim up.
+    pub(super) leaving: Option<MoveReason>,
+    /// The token of a program that was left running when its claim ended.
+    pub(super) kept_token: Option<u64>,
+    /// Why the holder's files are no longer copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) files_fault: Option<String>,
+    /// The crashes that it knows of. `None` from an earlier version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) streaks: Option<Streaks>,
+}
+
+impl Default for CandidateRecord {
+    fn default() -> Self {
+        CandidateRecord {
+            machine: String::new(),
+            priority: DEFAULT_PRIORITY,
+            failback_ms: None,
+            fitness: Fitness::Fit,
+            why: None,
+            health: None,
+            failures: 0,
+            leaving: None,
+            kept_token: None,
+            files_fault: None,
+            streaks: None,
+        }
+    }
+}
+
+/// The streak of each machine, by its name.
+pub(super) type Streaks = BTreeMap<String, Streak>;
+
+/// How often a machine's candidate has crashed under a claim, without a long run in between.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Streak {
+    pub(super) crashes: u32,
+    /// The machine's claims up to this token are counted.
+    pub(super) token: u64,
+}
+
+/// An operator's standing order for a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceOrder {
+    /// The service is to run nowhere.
+    pub stopped: bool,
+    /// The fault for which a machine, not an operator, has stopped it.
+    pub blocked: Option<String>,
+    /// The machine on which it is to run while that is fit.
+    pub target: Option<String>,
+}
+
+/// How the latest holder came by the service. It outlasts the holder.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StartRecord {
+    pub(super) machine: String,
+    pub(super) token: u64,
+    /// Milliseconds since 1970, by the holder's clock.
+    pub(super) since_ms: u64,
+    /// The holder before.
+    pub(super) from: Option<String>,
+    pub(super) reason: Option<MoveReason>,
+    pub(super) why: Option<String>,
+    /// The holder leaves its program running in an outage.
+    pub(super) keeps_running: bool,
+}
+
+/// Shortens an explanation to one line that fits a record.
+pub(super) fn one_line(why: &str) -> String {
+    let letters = why.trim().chars().take(MAX_WHY);
+    letters
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
+}

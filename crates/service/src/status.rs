@@ -1,0 +1,248 @@
+//! A service as operators see it, in every face.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use serde::Serialize;
+
+use super::placement::rank;
+use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
+use super::view::{Queued, ServiceKeys, ServiceView};
+
+/// Where a service runs, how it is, and which machines could take it over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ServiceStatus {
+    /// The name of the service, which is that of its election.
+    pub name: String,
+    /// Its health.
+    pub state: ServiceState,
+    /// The cause of [`ServiceState::Failing`] or [`ServiceState::Blocked`].
+    pub why: Option<String>,
+    /// The machine that holds the claim.
+    pub machine: Option<String>,
+    /// The holder's fencing token.
+    pub token: Option<u64>,
+    /// When the holder got the service, in milliseconds since 1970 by its clock. An older version does not tell.
+    pub since_ms: Option<u64>,
+    /// The other machines, the next in line first.
+    pub standbys: Vec<Standby>,
+    /// The machine to which an operator has moved the service.
+    pub target: Option<String>,
+    /// The latest change of holder.
+    pub last_move: Option<Move>,
+    /// Why the copy of its directory is older than it may be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_fault: Option<String>,
+}
+
+/// The health of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServiceState {
+    /// It runs, and passes its check.
+    Healthy,
+    /// It runs, and has no check.
+    Running,
+    /// A machine has the claim, and the program has yet to start or to pass its check.
+    Starting,
+    /// The program crashes or fails its check.
+    Failing,
+    /// The holder is ending the program.
+    Stopping,
+    /// An operator has stopped it.
+    Stopped,
+    /// A demotion has failed, and it waits for an operator.
+    Blocked,
+    /// It runs nowhere, although it should.
+    Down,
+}
+
+impl ServiceState {
+    /// Whether the program does its work.
+    pub fn works(self) -> bool {
+        matches!(self, ServiceState::Healthy | ServiceState::Running)
+    }
+
+    /// Whether an operator has to look.
+    pub fn is_fault(self) -> bool {
+        use ServiceState::{Blocked, Down, Failing};
+        matches!(self, Failing | Blocked | Down)
+    }
+}
+
+impl fmt::Display for ServiceState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// A machine that does not hold a service, and could.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Standby {
+    /// The machine's name.
+    pub machine: String,
+    /// Its priority.
+    pub priority: u32,
+    /// Whether it can take over.
+    pub state: StandbyState,
+    /// The cause of its unfitness, or of its latest failure.
+    pub why: Option<String>,
+}
+
+/// Whether a standby can take over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StandbyState {
+    /// It can.
+    Ready,
+    /// The program kept failing there, so it comes last.
+    Failed,
+    /// It lacks something that the service needs.
+    Unfit,
+    /// An operator has drained it.
+    Drained,
+    /// It is not connected to the cluster.
+    Offline,
+}
+
+impl fmt::Display for StandbyState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// A change of a service's holder. The two machines are the same if it came back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Move {
+    /// The holder before.
+    pub from: String,
+    /// The holder after.
+    pub to: String,
+    /// When, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// `None` if the new holder was not there to see it.
+    pub reason: Option<MoveReason>,
+    /// The reason and its cause, as a clause for people.
+    pub text: String,
+}
+
+impl ServiceKeys {
+    /// All services, in the order of their names.
+    pub fn statuses(&self) -> Vec<ServiceStatus> {
+        let views = self.names().into_iter().map(|name| (name, self.view(name)));
+        let views = views.filter(|(_, view)| view.exists());
+        views.map(|(name, view)| view.status(name)).collect()
+    }
+}
+
+impl ServiceView {
+    /// The service as operators see it.
+    pub fn status(&self, name: &str) -> ServiceStatus {
+        let holder = self.queue.first();
+        let state = self.state();
+        let start = self.start.as_ref();
+        let own_start = start.filter(|start| holder.is_some_and(|it| it.token == start.token));
+        ServiceStatus {
+            name: name.to_owned(),
+            state,
+            why: match state {
+                ServiceState::Failing => holder.and_then(|holder| holder.record.why.clone()),
+                ServiceState::Blocked => self.order.blocked.clone(),
+                _ => None,
+            },
+            machine: holder.map(|holder| holder.record.machine.clone()),
+            token: holder.map(|holder| holder.token),
+            since_ms: own_start.map(|start| start.since_ms),
+            standbys: self.standbys(),
+            files_fault: holder.and_then(|holder| holder.record.files_fault.clone()),
+            target: self.order.target.clone(),
+            // A holder of an older version has left no record of how it came.
+            last_move: self
+                .last_move()
+                .filter(|_| holder.is_none() || own_start.is_some()),
+        }
+    }
+
+    fn state(&self) -> ServiceState {
+        if self.order.blocked.is_some() {
+            return ServiceState::Blocked;
+        }
+        let Some(holder @ Queued { record, .. }) = self.queue.first() else {
+            return match self.order.stopped {
+                true => ServiceState::Stopped,
+                false => ServiceState::Down,
+            };
+        };
+        match record.health {
+            _ if record.leaving.is_some() => ServiceState::Stopping,
+            Some(Health::Healthy) => ServiceState::Healthy,
+            // Between two crashes it runs for a moment.
+            _ if record.fitness == Fitness::Failed => ServiceState::Failing,
+            Some(Health::Failing) => ServiceState::Failing,
+            Some(Health::Running) => ServiceState::Running,
+            None if holder.has_started() => ServiceState::Running,
+            Some(Health::Starting) | None => ServiceState::Starting,
+        }
+    }
+
+    fn standbys(&self) -> Vec<Standby> {
+        let is_queued = |lease| self.queue.iter().any(|queued| queued.lease == lease);
+        let outside = self
+            .candidates
+            .iter()
+            .filter(|(lease, _)| !is_queued(**lease));
+        let waiting = self.queue.iter().skip(1).map(|queued| &queued.record);
+        let mut records: Vec<_> = waiting.chain(outside.map(|(_, record)| record)).collect();
+        records.sort_by_key(|record| Reverse(rank(self, record)));
+        let offline = self.offline().into_iter().map(|machine| Standby {
+            machine: machine.to_owned(),
+            priority: self.known_priority(machine).unwrap_or(DEFAULT_PRIORITY),
+            state: StandbyState::Offline,
+            why: None,
+        });
+        let online = records.into_iter().map(|record| self.standby(record));
+        online.chain(offline).collect()
+    }
+
+    fn standby(&self, record: &CandidateRecord) -> Standby {
+        let state = match record.fitness {
+            _ if self.drained.contains(&record.machine) => StandbyState::Drained,
+            Fitness::Unfit => StandbyState::Unfit,
+            Fitness::Failed => StandbyState::Failed,
+            Fitness::Doubtful | Fitness::Fit => StandbyState::Ready,
+        };
+        Standby {
+            machine: record.machine.clone(),
+            priority: record.priority,
+            state,
+            why: record.why.clone(),
+        }
+    }
+
+    fn last_move(&self) -> Option<Move> {
+        let start = self.start.as_ref()?;
+        let from = start.from.clone()?;
+        let text = match (start.reason, &start.why) {
+            (Some(reason), Some(why)) => format!("{}: {why}", reason.in_words(&from)),
+            (Some(reason), None) => reason.in_words(&from),
+            (None, _) => format!("it had ended on {from}"),
+        };
+        Some(Move {
+            from,
+            to: start.machine.clone(),
+            at_ms: start.since_ms,
+            reason: start.reason,
+            text,
+        })
+    }
+}
+
+/// The number of services that run on a machine, according to a node's copy of the state.
+pub fn count_services(store: &replica::Store, machine: &replica::Name) -> usize {
+    let services = ServiceKeys::of(store).statuses();
+    let holders = services.iter().map(|service| service.machine.as_deref());
+    holders.filter(|on| *on == Some(machine.as_str())).count()
+}
