@@ -13,7 +13,7 @@ use std::time::Duration;
 use raft::Time;
 use replica::LeaseId;
 
-use super::fitness::pause;
+use super::back_off::pause;
 use super::record::{Streak, Streaks};
 use super::view::{Queued, ServiceView};
 

@@ -92,6 +92,19 @@ impl Finding {
     }
 }
 
+/// A change in the findings of a service's checks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Every check of the program passes.
+    Healthy,
+    /// A check of the program has failed too often, for this reason.
+    Unhealthy(String),
+    /// Every requirement is met.
+    Fit,
+    /// A requirement is not met, for this reason.
+    Unfit(String),
+}
+
 /// `text` as one line of at most `length` characters, without control characters, colours and changes of direction.
 pub fn short_line(text: &str, length: usize) -> String {
     let mut plain = String::new();

@@ -1,23 +1,35 @@
-//! Services: named elections with a health and a place.
+//! The rules of a service: a program that runs on one machine at a time, and moves when that machine fails.
 //!
-//! The election's queue alone keeps a service from running twice. The rules here only decide who stands in that queue,
-//! in which order, and when the winner gives way. So a candidate that knows nothing of them still takes part: it counts
-//! as fit, with the default priority.
+//! ```text
+//!                                        Machine
+//!   the cluster's records ── place ──▶ placement ───▶ join, leave, start, give way
+//!                                          │ back_off
+//!   claim, checks, program ── step ──▶ supervisor ──▶ spawn, stop, kill, demote, vacate
+//! ```
 //!
-//! - `record`: the keys that candidates and operators write;
-//! - `view`: those keys, read;
+//! The crate is pure. `mqraft run`, the library's candidates and the simulator all drive the same [`Machine`].
+//!
+//! The election's queue and the supervisor's deadlines keep a service from running twice. Placement only decides who
+//! stands in that queue, in which order, and when the winner gives way. So a fault in placement can cost time but not
+//! safety, and a candidate of an earlier version still takes part: it counts as fit, with the default priority.
+//!
+//! - `placement`: which machine is to have the claim;
+//! - `supervisor`, `timing`: when its program is started and ended;
 //! - `health`: when the results of checks make a program unhealthy;
-//! - `fitness`: how failures of a program count against a machine, and when they are forgiven;
-//! - `crash_loop`: the same for candidates that crash themselves, and forget it;
-//! - `placement`: one candidate's decisions;
-//! - `status`, `fault`: a service as operators see it;
-//! - `order`: an operator's orders, and whether one has been carried out.
+//! - `back_off`: how failures delay a restart and count against a machine. `crash_loop` counts the failures of
+//!   candidates that die with their program;
+//! - `files`: whose files count at a takeover, and the formats of the copy;
+//! - `record`, `view`: the keys that candidates and operators write and read;
+//! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
+//! - `status`, `fault`: a service as operators see it.
 
+mod back_off;
 mod crash_loop;
 mod fault;
 pub mod files;
-mod fitness;
 mod health;
+mod interface;
+mod machine;
 mod order;
 mod placement;
 mod record;
@@ -27,7 +39,9 @@ mod supervisor;
 mod timing;
 mod view;
 
-pub use health::{CheckRules, Finding, Pulse, Tally, short_line};
+pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};
+pub use interface::{Grant, Input, Output, Repeat, Rules};
+pub use machine::Machine;
 pub use order::{FollowUp, Order, OrderReport, Outcome};
 pub use placement::{Candidacy, Decision, Placement, Seat};
 pub use record::{
@@ -37,6 +51,5 @@ pub use record::{
 pub use replica::{DRAINS, SERVICES};
 pub use signal::Signal;
 pub use status::{Move, ServiceState, ServiceStatus, Standby, StandbyState, count_services};
-pub use supervisor::{Grant, Input, Output, Repeat, Rules, Supervisor};
 pub use timing::{GRACE, Limits, Timing};
 pub use view::{ServiceKeys, ServiceView};

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raft_over_mqtt::{Candidate, Cluster, SyncedDir, watch};
+use raft_over_mqtt::{Candidacy, Candidate, Cluster, SyncedDir, Time, watch};
 use rustix::process::{Signal, kill_current_process_group};
-use service::{Grant, Input, Limits, Output, Repeat, Rules, Supervisor};
+use service::{Grant, Input, Limits, Machine, Output, Repeat, Rules};
 
-use super::check::{Monitor, Verdict};
+use super::check::Monitor;
 use super::claim::{Claim, Farewell};
 use super::contact::Contact;
 use super::kind;
@@ -115,7 +115,19 @@ async fn run_in_cluster(
     if attachment.lacks_job_control() {
         signals.catch_ctrl_z().map_err(signal_setup_failed)?;
     }
-    let candidate = settings.candidacy.clone().map(Candidate::new);
+    let rules = Rules {
+        timing,
+        repeat: settings.repeat,
+        on_demote: settings.on_demote.is_some(),
+        demotes_each_run: settings.kind.demotes_each_run(),
+    };
+    let candidacy = settings
+        .candidacy
+        .clone()
+        .unwrap_or_else(|| Candidacy::new(&settings.node));
+    let machine = Candidate::of(Machine::new(candidacy, Some(rules)));
+    // A lock is supervised, but not placed.
+    let candidate = settings.candidacy.as_ref().map(|_| machine.clone());
     let monitor = Monitor::start(settings.checks.clone(), &settings.environment());
     if let Some(candidate) = &candidate {
         candidate.set_unfit(settings.checks.unfit_at_first());
@@ -142,14 +154,9 @@ async fn run_in_cluster(
         resources,
     );
     tracing::info!("waiting for {}", settings.claim_in_words());
-    let rules = Rules {
-        timing,
-        repeat: settings.repeat,
-        on_demote: settings.on_demote.is_some(),
-        demotes_each_run: settings.kind.demotes_each_run(),
-    };
     let runner = Runner {
-        supervisor: Supervisor::new(rules),
+        machine,
+        stepped_at: raft_over_mqtt::now(),
         key_file: settings.key_file.clone().map(FollowedKeyFile::new),
         attachment,
         delivered: None,
@@ -159,7 +166,6 @@ async fn run_in_cluster(
         signals,
         terminal,
         claim: Some(claim),
-        candidate,
         monitor,
         farewell: Farewell::default(),
         promotion: None,
@@ -171,7 +177,9 @@ async fn run_in_cluster(
 }
 
 struct Runner {
-    supervisor: Supervisor,
+    /// The state machine, which the task of the claim shares.
+    machine: Candidate,
+    stepped_at: Time,
     settings: Settings,
     key_file: Option<FollowedKeyFile>,
     contact: Arc<Contact>,
@@ -183,8 +191,6 @@ struct Runner {
     attachment: Attachment,
     terminal: Terminal,
     claim: Option<Claim>,
-    /// `None` for a lock.
-    candidate: Option<Candidate>,
     monitor: Monitor,
     farewell: Farewell,
     promotion: Option<Promotion>,
@@ -208,8 +214,9 @@ impl Runner {
                 promotion.close().await;
                 self.activity.send_replace(Activity::Over);
             }
-            let outputs = self.supervisor.step(input, raft_over_mqtt::now());
-            if self.supervisor.stops_program() {
+            self.stepped_at = raft_over_mqtt::now();
+            let outputs = self.machine.step(input);
+            if self.machine.state().stops_program() {
                 self.monitor.program_ending();
             }
             self.notify_systemd();
@@ -227,15 +234,7 @@ impl Runner {
     }
 
     async fn next(&mut self) -> Result<Input, Failure> {
-        let now = raft_over_mqtt::now();
-        let deadline = self.supervisor.deadline(now);
         let cluster = self.contact.cluster();
-        let timer = async {
-            match deadline {
-                Some(at) => raft_over_mqtt::sleep_until(at).await,
-                None => std::future::pending().await,
-            }
-        };
         Ok(tokio::select! {
             // First: the claim hears of it too, and would take it for lost.
             biased;
@@ -247,8 +246,8 @@ impl Runner {
                 self.reload_keys(false).await;
                 Input::Tick
             }
-            () = timer => Input::Tick,
-            verdict = self.monitor.next() => self.on_verdict(verdict),
+            () = self.machine.tick_due(self.stepped_at) => Input::Tick,
+            verdict = self.monitor.next() => Input::Checked(verdict),
         })
     }
 
@@ -264,7 +263,7 @@ impl Runner {
         }
         // Ctrl-C ends a trial, of which no service that is down is to be left. Stored files are kept.
         self.farewell.forget |= signal == Signal::INT
-            && self.candidate.is_some()
+            && self.settings.candidacy.is_some()
             && !self.settings.resources.has_files();
         match signal {
             Signal::CHILD => self.reap_orphans(),
@@ -323,9 +322,9 @@ impl Runner {
     /// Tells the service manager what has changed.
     fn notify_systemd(&mut self) {
         let claim = self.settings.claim_in_words();
-        let text = self.supervisor.in_words(&claim);
+        let text = self.machine.state().in_words(&claim);
         if text != self.systemd_status {
-            if self.supervisor.is_ending() {
+            if self.machine.state().is_ending() {
                 systemd::stopping();
             }
             systemd::status(&text);
@@ -350,40 +349,20 @@ impl Runner {
     }
 
     fn on_event(&mut self, event: Event) -> Input {
-        let is_stopping = self.supervisor.stops_program();
+        let is_stopping = self.machine.state().stops_program();
         let promotion = self.promotion.as_mut();
         let input = promotion.and_then(|promotion| promotion.on_event(event, is_stopping));
-        match (event, input, &self.promotion) {
+        match (event, &input, &self.promotion) {
             (Event::Reported(Report::Started(_)), _, Some(promotion)) => {
                 self.monitor.program_started(&promotion.environment());
             }
             (_, Some(Input::Gone | Input::NotStarted), _) => self.monitor.program_gone(),
             _ => {}
         }
-        let crash = match (event, input) {
-            (Event::Reported(Report::Exited { code, .. }), _) if code != 0 => {
-                Some(format!("exit code {code}"))
-            }
-            (_, Some(Input::NotStarted)) => Some("the program could not be started".to_owned()),
-            _ => None,
-        };
-        if let (Some(candidate), Some(why), false) = (&self.candidate, crash, is_stopping) {
-            candidate.crashed(&why);
-        }
         if let Event::Reported(Report::Demoted(code)) = event {
             self.farewell.block = self.settings.blocking_fault(code);
         }
         input.unwrap_or(Input::Tick)
-    }
-
-    fn on_verdict(&self, verdict: Verdict) -> Input {
-        self.candidate
-            .iter()
-            .for_each(|candidate| verdict.tell(candidate));
-        match verdict {
-            Verdict::Unhealthy(_) => Input::Unhealthy,
-            _ => Input::Tick,
-        }
     }
 
     async fn carry_out(&mut self, output: Output) {
@@ -424,7 +403,6 @@ impl Runner {
 
     fn spawn(&mut self, grant: Grant, limits: Limits) {
         self.farewell.block = None;
-        self.candidate.iter().for_each(Candidate::restarted);
         let notify = self.monitor.variables();
         let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
         let promotion = self.promotion.get_or_insert_with(new);

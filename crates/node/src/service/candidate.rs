@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::Time;
-use service::{Candidacy, Placement};
+use service::{Candidacy, Input, Machine, Output, Placement};
 use tokio::sync::{Notify, watch};
 
 use crate::clock;
@@ -35,74 +35,68 @@ pub struct Candidate {
 
 #[derive(Debug)]
 pub(super) struct Shared {
-    placement: Mutex<Placement>,
+    machine: Mutex<Machine>,
     /// Wakes the task of the current session.
     pub(super) changed: Notify,
+    /// Wakes the supervisor of the program.
+    pub(super) placed: Notify,
     pub(super) superseded: watch::Sender<bool>,
     /// The holder's record says that it is leaving, or no claim is held.
-    pub(super) has_told: watch::Sender<bool>,
+    pub(super) has_announced: watch::Sender<bool>,
 }
 
 impl Shared {
-    pub(super) fn placement(&self) -> MutexGuard<'_, Placement> {
-        self.placement
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn machine(&self) -> MutexGuard<'_, Machine> {
+        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Candidate {
     /// A candidate that is fit, and has not joined yet.
     pub fn new(candidacy: Candidacy) -> Candidate {
-        let shared = Arc::new(Shared {
-            placement: Mutex::new(Placement::new(candidacy)),
-            changed: Notify::new(),
-            superseded: watch::Sender::new(false),
-            has_told: watch::Sender::new(true),
-        });
-        Candidate { shared }
+        Candidate::of(Machine::new(candidacy, None))
     }
 
     /// Declares this machine unfit, with the reason that operators see, or with `None` fit again. An unfit machine gets
     /// no claim, and is asked to give up the one that it holds.
     pub fn set_unfit(&self, why: Option<&str>) {
-        self.tell(|placement, _| placement.set_unfit(why));
+        self.update(|placement, _| placement.set_unfit(why));
     }
 
     /// Asks for the claim to be given up, and lets other machines come first for a minute. If there is none, this one
     /// wins again.
     pub fn step_down(&self) {
-        self.tell(Placement::step_down);
+        self.update(Placement::step_down);
     }
 
     /// Tells operators why the holder's files are no longer copied, or with `None` that they are again.
     pub fn set_files_fault(&self, why: Option<&str>) {
-        self.tell(|placement, _| placement.set_files_fault(why));
+        self.update(|placement, _| placement.set_files_fault(why));
     }
 
     /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
     pub fn prepared(&self) {
-        self.tell(Placement::prepared);
+        self.update(Placement::prepared);
     }
 
     /// The program has passed its check.
     pub fn healthy(&self) {
-        self.tell(Placement::healthy);
+        self.update(Placement::healthy);
     }
 
     /// The program has ended with an error. After three such ends in a row, a fit machine takes over.
     pub fn crashed(&self, why: &str) {
-        self.tell(|placement, now| placement.crashed(why, now));
+        self.update(|placement, now| placement.crashed(why, now));
     }
 
     /// The program has failed its check. A fit machine takes over, if there is one.
     pub fn unhealthy(&self, why: &str) {
-        self.tell(|placement, now| placement.unhealthy(why, now));
+        self.update(|placement, now| placement.unhealthy(why, now));
     }
 
     /// The program was started again after [`Candidate::crashed`] or [`Candidate::unhealthy`].
     pub fn restarted(&self) {
-        self.tell(Placement::restarted);
+        self.update(Placement::restarted);
     }
 
     /// Tells the other machines that this one is about to end, so that they can name the reason of the move. The future
@@ -111,15 +105,15 @@ impl Candidate {
     /// After [`Candidate::crashed`], or within 5 s of the start, this counts as a crash of the candidate, as the death of
     /// its process does. From the second in a row, the machine's failback is delayed.
     pub fn shut_down(&self) -> impl Future<Output = ()> + use<> {
-        self.tell(Placement::shut_down_at);
-        let mut has_told = self.shared.has_told.subscribe();
-        async move { drop(has_told.wait_for(|has_told| *has_told).await) }
+        self.update(Placement::shut_down_at);
+        let mut has_announced = self.shared.has_announced.subscribe();
+        async move { drop(has_announced.wait_for(|has_announced| *has_announced).await) }
     }
 
     /// The program with this fencing token was left running when its claim ended; `None` once it has ended. Such a
     /// candidate comes first, unless it is [superseded](Candidate::superseded).
     pub fn set_kept(&self, token: Option<u64>) {
-        self.tell(|placement, _| placement.set_kept(token));
+        self.update(|placement, _| placement.set_kept(token));
         self.shared.superseded.send_replace(false);
     }
 
@@ -130,11 +124,56 @@ impl Candidate {
     }
 
     pub(crate) fn machine(&self) -> String {
-        self.shared.placement().candidacy().machine.clone()
+        self.shared
+            .machine()
+            .placement()
+            .candidacy()
+            .machine
+            .clone()
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Placement, Time)) {
-        change(&mut self.shared.placement(), clock::now());
+    fn update(&self, change: impl FnOnce(&mut Placement, Time)) {
+        change(self.shared.machine().placement_mut(), clock::now());
         self.shared.changed.notify_one();
+    }
+}
+
+/// For `mqraft`, whose candidates supervise a process. These methods are not part of the stable interface.
+#[doc(hidden)]
+impl Candidate {
+    pub fn of(machine: Machine) -> Candidate {
+        let shared = Arc::new(Shared {
+            machine: Mutex::new(machine),
+            placed: Notify::new(),
+            changed: Notify::new(),
+            superseded: watch::Sender::new(false),
+            has_announced: watch::Sender::new(true),
+        });
+        Candidate { shared }
+    }
+
+    /// Locks the state machine.
+    pub fn state(&self) -> MutexGuard<'_, Machine> {
+        self.shared.machine()
+    }
+
+    /// Steps the state machine, and has its record published if that has changed.
+    pub fn step(&self, input: Input) -> Vec<Output> {
+        let mut machine = self.shared.machine();
+        let before = machine.placement().record();
+        let outputs = machine.step(input, clock::now());
+        if machine.placement().record() != before {
+            self.shared.changed.notify_one();
+        }
+        outputs
+    }
+
+    /// Waits until the state machine needs an [`Input::Tick`]. Safe to cancel.
+    pub async fn tick_due(&self, last_step: Time) {
+        let deadline = self.shared.machine().deadline(last_step);
+        tokio::select! {
+            () = self.shared.placed.notified() => {}
+            () = clock::sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {}
+        }
     }
 }

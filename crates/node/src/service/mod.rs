@@ -2,18 +2,18 @@
 //!
 //! - `feed`: a copy of the keys that concern services, kept current;
 //! - `candidate`: the handle by which a program takes part, and tells how it is;
-//! - `standing`: the task that carries out a candidate's decisions under one session;
+//! - `candidate_task`: the task that carries out a candidate's decisions under one session;
 //! - `files`: the directory that follows a service;
 //! - `operator`: reading, moving, stopping and draining;
 //! - `order`: waiting until such an order has been carried out.
 
 pub(crate) mod candidate;
+mod candidate_task;
 mod feed;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub(crate) mod files;
 pub(crate) mod operator;
 pub(crate) mod order;
-mod standing;
 
 use bytes::Bytes;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use raft::Time;
 use replica::LeaseId;
 
+use super::back_off::{BackOff, LEAST_PROOF};
 use super::crash_loop::CrashLoops;
-use super::fitness::{Failures, LEAST_PROOF};
 use super::record::{
     CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, StartRecord, one_line,
 };
@@ -92,7 +92,7 @@ pub struct Placement {
     candidacy: Candidacy,
     unfit: Option<String>,
     files_fault: Option<String>,
-    failures: Failures,
+    pub(crate) back_off: BackOff,
     crash_loops: CrashLoops,
     /// The token of this session's latest entry in the queue.
     token: Option<u64>,
@@ -139,7 +139,7 @@ impl Placement {
             candidacy,
             unfit: None,
             files_fault: None,
-            failures: Failures::default(),
+            back_off: BackOff::default(),
             run: None,
             leaving: None,
             kept_token: None,
@@ -166,7 +166,7 @@ impl Placement {
         }
         let record = self.record();
         if self.run.is_some() {
-            self.failures.left(now);
+            self.back_off.left(now);
             // Its last record may not have come back from the cluster.
             let holder = self.holder.as_mut();
             if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
@@ -183,7 +183,7 @@ impl Placement {
     /// Declares the machine unfit for this reason, or with `None` fit again, which also forgives its failures.
     pub fn set_unfit(&mut self, why: Option<&str>) {
         if self.unfit.is_some() && why.is_none() {
-            self.failures.repaired();
+            self.back_off.repaired();
         }
         self.unfit = why.map(one_line);
     }
@@ -221,21 +221,21 @@ impl Placement {
     /// The program has ended by itself, with an error.
     pub fn crashed(&mut self, why: &str, now: Time) {
         if let Some(run) = self.fail(now) {
-            self.failures.crashed(why, run);
+            self.back_off.crashed(why, run);
         }
     }
 
     /// The program has failed its check.
     pub fn unhealthy(&mut self, why: &str, now: Time) {
         if let Some(run) = self.fail(now) {
-            self.failures.unhealthy(why, run);
+            self.back_off.unhealthy(why, run);
         }
     }
 
     /// Gives the claim up, if it is held, and lets other machines come first for a while.
     pub fn step_down(&mut self, now: Time) {
         if self.run.is_some() {
-            self.failures.stepped_down(now);
+            self.back_off.stepped_down(now);
             self.leaving.get_or_insert(MoveReason::SteppedDown);
         }
     }
@@ -278,6 +278,11 @@ impl Placement {
         self.bar(view).is_some() || tokens.any(|token| token > kept)
     }
 
+    /// Whether the holder has decided to give the claim up. An outage that leaves the program running calls that off.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.is_some() && self.kept_token.is_none()
+    }
+
     /// The record to publish.
     pub fn record(&self) -> CandidateRecord {
         let failback = self.candidacy.failback;
@@ -288,16 +293,16 @@ impl Placement {
             failback_ms: failback.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             fitness: match self.unfit {
                 Some(_) => Fitness::Unfit,
-                None if doubt.is_some() => self.failures.fitness.min(Fitness::Doubtful),
-                None => self.failures.fitness,
+                None if doubt.is_some() => self.back_off.fitness.min(Fitness::Doubtful),
+                None => self.back_off.fitness,
             },
             why: self
                 .unfit
                 .clone()
-                .or_else(|| self.failures.why.clone())
+                .or_else(|| self.back_off.why.clone())
                 .or(doubt),
             health: self.run.map(|run| run.health),
-            failures: self.failures.total,
+            failures: self.back_off.total,
             leaving: self.leaving,
             kept_token: self.kept_token,
             files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
@@ -314,11 +319,11 @@ impl Placement {
     pub fn step(&mut self, view: &ServiceView, seat: Seat, now: Time) -> Decision {
         self.observe(view, now);
         self.deadline = match self.run {
-            Some(run) if run.health.works() => self.failures.works_here(run.since, now),
+            Some(run) if run.health.works() => self.back_off.works_here(run.since, now),
             Some(_) => None,
             None => {
                 let works_since = self.holder.as_ref().and_then(|holder| holder.works_since);
-                self.failures.waits(works_since, now)
+                self.back_off.waits(works_since, now)
             }
         };
         self.follow_crashes(view, seat, now);
@@ -427,7 +432,7 @@ impl Placement {
         let before = self.order_revision.replace(view.order_revision);
         if before.is_some_and(|before| before != view.order_revision) {
             // An operator who gives an order has seen to the machines.
-            self.failures.repaired();
+            self.back_off.repaired();
             self.has_new_order = true;
         }
         let queued = view
@@ -531,7 +536,7 @@ impl Placement {
         let standbys = || view.queue.iter().filter(|queued| queued.token > token);
         let is_failing = self.run.is_some_and(|run| run.health == Health::Failing);
         if is_failing
-            && self.failures.fitness == Fitness::Failed
+            && self.back_off.fitness == Fitness::Failed
             && standbys().any(|other| fitness(view, &other.record) >= Fitness::Doubtful)
         {
             return Some(MoveReason::Failed);

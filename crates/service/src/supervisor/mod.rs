@@ -1,4 +1,4 @@
-//! When a program that only one machine may run is started, stopped and given up: pure.
+//! When a program that only one machine may run is started, stopped and given up.
 //!
 //! The claim comes and goes, the program starts and ends, signals arrive and time passes; out come
 //! the orders. Nothing here waits or acts, so that every interleaving can be tested. What it promises:
@@ -18,133 +18,21 @@ use std::time::Duration;
 
 use raft::Time;
 
+use crate::health::Verdict;
+use crate::interface::{Grant, Input, Output, Repeat, Rules};
+use crate::placement::Placement;
 use crate::signal::Signal;
-use crate::timing::{Limits, Timing};
+use crate::timing::Limits;
 
 #[cfg(test)]
 mod tests;
 
-/// The first wait before a program that ended by itself is started again; doubled each time.
-const FIRST_BACK_OFF: Duration = Duration::from_millis(100);
-
-/// The longest such wait.
-const LONGEST_BACK_OFF: Duration = Duration::from_secs(30);
-
-/// A program that ran for so long has started well: the next wait is the first one again.
-const STARTED_WELL: Duration = Duration::from_secs(60);
-
 /// The exit code of a program that was killed without a report: 128 and SIGKILL.
 const KILLED: u8 = 137;
 
-/// A claim, as it was granted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
-    /// Greater than that of every claim before: what the program shows to whatever it changes.
-    pub token: u64,
-    /// The term of the leader that granted it.
-    pub term: u64,
-    /// No other machine may start before.
-    pub until: Time,
-}
-
-/// An event that the supervisor reacts to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each variant describes its fields")]
-pub enum Input {
-    /// The claim is ours.
-    Granted(Grant),
-    /// The claim was extended.
-    Renewed { until: Time },
-    /// The claim is lost; another machine may hold it.
-    Lost,
-    /// Another machine is to have the service: the program is to end in order, and the claim with this token to be vacated.
-    GiveWay(u64),
-    /// The program has failed its check.
-    Unhealthy,
-    /// The program itself has ended; others of its group may be left.
-    Exited(u8),
-    /// The watchdog has begun to end the program by its own clock.
-    Overdue,
-    /// Nothing of the program is left.
-    Gone,
-    /// The program could not be started: too late, or the machine did not let us.
-    NotStarted,
-    /// The watchdog has begun the demotion, on order or by its own clock, and starts no program any more.
-    Demoting,
-    /// Nothing of the command for the demotion is left.
-    DemotionOver,
-    /// A signal for the program; SIGINT, SIGTERM and SIGQUIT end us too.
-    Signal(Signal),
-    /// We have to end, and the program with us: as SIGTERM, but saying it again is not a second signal.
-    End,
-    /// Time has passed.
-    Tick,
-}
-
-/// An action that the supervisor orders.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each variant describes its fields")]
-pub enum Output {
-    /// Start the program under these limits.
-    Spawn { grant: Grant, limits: Limits },
-    /// Tell the watchdog the new limits.
-    Limits(Limits),
-    /// Pass a signal on.
-    Signal(Signal),
-    /// End the program: this signal now, SIGKILL then.
-    Stop { signal: Signal, kill_at: Time },
-    /// Kill the program.
-    Kill,
-    /// Run the command for the demotion, for the grace at most.
-    Demote,
-    /// Kill the command for the demotion.
-    KillDemotion,
-    /// Give up the claim that [`Input::GiveWay`] named, and wait for the next one.
-    Vacate(u64),
-    /// Give the claim up.
-    Release,
-    /// End with this exit code. The last output.
-    Exit(u8),
-}
-
-/// The supervisor's fixed settings.
-#[derive(Clone, Copy, Debug)]
-pub struct Rules {
-    /// The deadlines.
-    pub timing: Timing,
-    /// How often the program runs.
-    pub repeat: Repeat,
-    /// There is a command for the demotion.
-    pub on_demote: bool,
-    /// The demotion follows each run of the program, also one after which it is started again.
-    pub demotes_each_run: bool,
-}
-
-/// How often the program runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
-    /// Until a signal ends it.
-    Always,
-    /// Until it has come to its own end; where a claim was over before, under the next one again.
-    UntilItEnds,
-    /// Once, whatever ends it.
-    Never,
-}
-
-impl Repeat {
-    /// The exit code when a signal comes while nothing runs: a failure where one run was asked for and did
-    /// not happen, and success where mqraft only waits for its turn.
-    pub fn code_of_nothing(self, signal: Signal) -> u8 {
-        match self {
-            Repeat::Never => u8::try_from(128 + signal.0).unwrap_or(u8::MAX),
-            Repeat::Always | Repeat::UntilItEnds => 0,
-        }
-    }
-}
-
 /// Decides when one program is started and ended.
 #[derive(Clone, Debug)]
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     rules: Rules,
     claim: Option<Grant>,
     program: Option<Program>,
@@ -154,9 +42,7 @@ pub struct Supervisor {
     gives_way: Option<u64>,
     ending: Option<Ending>,
     /// A signal has told us to end: the next one kills.
-    told_to_end: bool,
-    back_off: Duration,
-    start_at: Time,
+    is_signalled: bool,
     over: bool,
 }
 
@@ -181,7 +67,7 @@ struct Ending {
 
 impl Supervisor {
     /// A supervisor without a claim.
-    pub fn new(rules: Rules) -> Supervisor {
+    pub(crate) fn new(rules: Rules) -> Supervisor {
         Supervisor {
             rules,
             claim: None,
@@ -190,29 +76,32 @@ impl Supervisor {
             demoting: false,
             gives_way: None,
             ending: None,
-            told_to_end: false,
-            back_off: FIRST_BACK_OFF,
-            start_at: Time(0),
+            is_signalled: false,
             over: false,
         }
     }
 
-    /// Takes in what happened, and decides.
-    pub fn step(&mut self, input: Input, now: Time) -> Vec<Output> {
+    /// Takes in what happened, and decides. Starts and failures are recorded in `placement`, which has the back-off.
+    pub(crate) fn step(
+        &mut self,
+        input: Input,
+        placement: &mut Placement,
+        now: Time,
+    ) -> Vec<Output> {
         let mut outputs = Vec::new();
         if self.over {
             return outputs;
         }
-        self.take(input, now, &mut outputs);
+        self.take(input, placement, now, &mut outputs);
         match &self.program {
             Some(_) => self.hold_to_limits(now, &mut outputs),
-            None => self.decide(now, &mut outputs),
+            None => self.decide(placement, now, &mut outputs),
         }
         outputs
     }
 
     /// When to look again if nothing happens before.
-    pub fn deadline(&self, now: Time) -> Option<Time> {
+    pub(crate) fn deadline(&self, placement: &Placement, now: Time) -> Option<Time> {
         if self.over {
             return None;
         }
@@ -225,7 +114,7 @@ impl Supervisor {
             ],
             (None, limits) => [
                 claim,
-                claim.map(|_| self.start_at),
+                claim.map(|_| placement.back_off.restart_at),
                 limits.map(|limits| limits.term_at),
             ],
         };
@@ -233,18 +122,28 @@ impl Supervisor {
     }
 
     /// Whether this process is about to end.
-    pub fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         self.ending.is_some()
     }
 
+    /// Whether the claim is about to be given up, for a move or for good.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_ending() || self.gives_way.is_some()
+    }
+
+    /// Forgets the claim. The next step kills the program.
+    pub(crate) fn lose_claim(&mut self) {
+        self.claim = None;
+    }
+
     /// Whether the program was told to end.
-    pub fn stops_program(&self) -> bool {
+    pub(crate) fn stops_program(&self) -> bool {
         let program = self.program.as_ref();
         program.is_some_and(|program| program.stop.is_some())
     }
 
     /// The present state in words; `claim` is the claim's name in messages.
-    pub fn in_words(&self, claim: &str) -> String {
+    pub(crate) fn in_words(&self, claim: &str) -> String {
         let is_stopped = self.program.as_ref().map(|program| program.stop.is_some());
         match (is_stopped, self.claim) {
             (Some(false), Some(grant)) => {
@@ -257,7 +156,13 @@ impl Supervisor {
         }
     }
 
-    fn take(&mut self, input: Input, now: Time, outputs: &mut Vec<Output>) {
+    fn take(
+        &mut self,
+        input: Input,
+        placement: &mut Placement,
+        now: Time,
+        outputs: &mut Vec<Output>,
+    ) {
         match input {
             Input::Granted(grant) => {
                 // The running program has an older token: its claim was lost in between.
@@ -265,24 +170,29 @@ impl Supervisor {
                     self.kill(outputs);
                 }
                 (self.claim, self.gives_way) = (Some(grant), None);
-                self.tell_limits(outputs);
+                self.send_limits(outputs);
             }
             Input::Renewed { until } => {
                 if let Some(claim) = &mut self.claim {
                     claim.until = claim.until.max(until);
-                    self.tell_limits(outputs);
+                    self.send_limits(outputs);
                 }
             }
-            Input::Lost => self.claim = None,
+            Input::Lost => self.lose_claim(),
             Input::GiveWay(token) => {
                 self.gives_way = Some(token);
                 self.stop(Signal::TERM, self.rules.timing.grace, now, outputs);
             }
-            Input::Unhealthy => self.unhealthy(now, outputs),
-            Input::Exited(code) => self.exited(code, now, outputs),
+            Input::Checked(Verdict::Healthy) => placement.healthy(now),
+            Input::Checked(Verdict::Unhealthy(why)) => {
+                self.unhealthy(&why, placement, now, outputs)
+            }
+            Input::Checked(Verdict::Fit) => placement.set_unfit(None),
+            Input::Checked(Verdict::Unfit(why)) => placement.set_unfit(Some(&why)),
+            Input::Exited(code) => self.exited(code, placement, now, outputs),
             Input::Overdue => self.overdue(now),
-            Input::Gone => self.gone(now),
-            Input::NotStarted => self.not_started(now),
+            Input::Gone => self.gone(placement, now),
+            Input::NotStarted => self.not_started(placement, now),
             Input::Demoting => self.demotion_begun(),
             Input::DemotionOver => self.demoting = false,
             Input::Signal(signal) if !signal.ends_us() => {
@@ -290,9 +200,9 @@ impl Supervisor {
                     outputs.push(Output::Signal(signal));
                 }
             }
-            Input::Signal(_) if self.told_to_end => self.kill(outputs),
+            Input::Signal(_) if self.is_signalled => self.kill(outputs),
             Input::Signal(signal) => {
-                self.told_to_end = true;
+                self.is_signalled = true;
                 self.end(signal, now, outputs);
             }
             Input::End => self.end(Signal::TERM, now, outputs),
@@ -304,7 +214,7 @@ impl Supervisor {
         Some(self.rules.timing.limits(self.claim?.until))
     }
 
-    fn tell_limits(&self, outputs: &mut Vec<Output>) {
+    fn send_limits(&self, outputs: &mut Vec<Output>) {
         let owes_demotion = self.rules.on_demote && self.promoted.is_some();
         if let Some(limits) = self.limits()
             && (self.program.is_some() || owes_demotion)
@@ -314,46 +224,53 @@ impl Supervisor {
     }
 
     /// Processes that the program left behind end with it.
-    fn exited(&mut self, code: u8, now: Time, outputs: &mut Vec<Output>) {
+    fn exited(
+        &mut self,
+        code: u8,
+        placement: &mut Placement,
+        now: Time,
+        outputs: &mut Vec<Output>,
+    ) {
         let Some(program) = &mut self.program else {
             return;
         };
         program.exited = Some(code);
         if program.stop.is_none() {
-            self.ended_by_itself(now);
+            self.ended_by_itself(placement, now);
             self.stop(Signal::TERM, self.rules.timing.urgent_grace, now, outputs);
         }
     }
 
-    fn unhealthy(&mut self, now: Time, outputs: &mut Vec<Output>) {
+    fn unhealthy(
+        &mut self,
+        why: &str,
+        placement: &mut Placement,
+        now: Time,
+        outputs: &mut Vec<Output>,
+    ) {
+        placement.unhealthy(why, now);
         if let Some(Program {
             since, stop: None, ..
         }) = self.program
         {
-            self.wait_after_run(since, now);
+            placement.back_off.delay_restart(now.since(since), now);
             self.stop(Signal::TERM, self.rules.timing.urgent_grace, now, outputs);
         }
     }
 
-    fn ended_by_itself(&mut self, now: Time) {
+    fn ended_by_itself(&mut self, placement: &mut Placement, now: Time) {
         let Some(program) = &self.program else { return };
         let code = program.exited.unwrap_or(KILLED);
         if self.rules.repeat == Repeat::UntilItEnds {
             self.ending.get_or_insert(Ending { code });
         }
-        self.wait_after_run(program.since, now);
-    }
-
-    fn wait_after_run(&mut self, since: Time, now: Time) {
-        if now.since(since) >= STARTED_WELL {
-            self.back_off = FIRST_BACK_OFF;
+        // A program that died with its watchdog has no exit code, and is not at fault.
+        if program.exited.is_some_and(|code| code != 0) {
+            placement.crashed(&format!("exit code {code}"), now);
         }
-        self.wait_before_next(now);
-    }
-
-    fn wait_before_next(&mut self, now: Time) {
-        self.start_at = now + self.back_off;
-        self.back_off = (self.back_off * 2).min(LONGEST_BACK_OFF);
+        placement
+            .back_off
+            .delay_restart(now.since(program.since), now);
     }
 
     fn overdue(&mut self, now: Time) {
@@ -364,9 +281,9 @@ impl Supervisor {
         }
     }
 
-    fn gone(&mut self, now: Time) {
+    fn gone(&mut self, placement: &mut Placement, now: Time) {
         if self.program.as_ref().is_some_and(|p| p.stop.is_none()) {
-            self.ended_by_itself(now);
+            self.ended_by_itself(placement, now);
         }
         let code = self.program.take().map(|p| p.exited.unwrap_or(KILLED));
         if let (Repeat::Never, Some(code)) = (self.rules.repeat, code) {
@@ -377,9 +294,12 @@ impl Supervisor {
         }
     }
 
-    fn not_started(&mut self, now: Time) {
+    fn not_started(&mut self, placement: &mut Placement, now: Time) {
+        if !self.stops_program() {
+            placement.crashed("the program could not be started", now);
+        }
         self.program = None;
-        self.wait_before_next(now);
+        placement.back_off.delay_restart(Duration::ZERO, now);
     }
 
     /// An order to start the program may have crossed the report: then the program was not started.
@@ -443,7 +363,7 @@ impl Supervisor {
     }
 
     /// Nothing of the program is left: what now?
-    fn decide(&mut self, now: Time, outputs: &mut Vec<Output>) {
+    fn decide(&mut self, placement: &mut Placement, now: Time, outputs: &mut Vec<Output>) {
         // A claim without the time to stop a program is as good as over.
         let timing = self.rules.timing;
         let live = self
@@ -467,10 +387,10 @@ impl Supervisor {
             outputs.push(Output::Exit(code));
         } else if let Some(token) = self.gives_way.take() {
             self.claim = None;
-            (self.back_off, self.start_at) = (FIRST_BACK_OFF, now);
+            placement.back_off.clear_restart_delay();
             outputs.push(Output::Vacate(token));
         } else if let Some(grant) = live {
-            self.start(grant, now, outputs);
+            self.start(grant, placement, now, outputs);
         }
     }
 
@@ -481,12 +401,19 @@ impl Supervisor {
         }
     }
 
-    /// Starts the program, unless it has to wait after its last end.
-    fn start(&mut self, grant: Grant, now: Time, outputs: &mut Vec<Output>) {
+    /// Starts the program, unless it has to wait after its last end, or is about to move.
+    fn start(
+        &mut self,
+        grant: Grant,
+        placement: &mut Placement,
+        now: Time,
+        outputs: &mut Vec<Output>,
+    ) {
         let limits = self.rules.timing.limits(grant.until);
-        if now < self.start_at {
+        if now < placement.back_off.restart_at || placement.is_leaving() {
             return;
         }
+        placement.restarted(now);
         self.promoted = Some(grant);
         self.program = Some(Program {
             since: now,

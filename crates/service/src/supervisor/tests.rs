@@ -5,11 +5,16 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 
 use super::*;
+use crate::{Candidacy, Machine, Timing};
 
 const GRACE: Duration = Duration::from_secs(5);
 
 fn at(milliseconds: u64) -> Time {
     Time(1_000_000_000 + milliseconds * 1_000)
+}
+
+fn machine(rules: Rules) -> Machine {
+    Machine::new(Candidacy::new("gw-1"), Some(rules))
 }
 
 fn rules() -> Rules {
@@ -48,8 +53,8 @@ fn stop(signal: Signal, kill_at: u64) -> Output {
 }
 
 /// A program that has been running since 0, under a claim that ends at 12 s.
-fn running(rules: Rules) -> Supervisor {
-    let mut supervisor = Supervisor::new(rules);
+fn running(rules: Rules) -> Machine {
+    let mut supervisor = machine(rules);
     let granted = supervisor.step(Input::Granted(grant(7, 12_000)), at(0));
     assert_eq!(granted, [spawn(grant(7, 12_000), 12_000)]);
     supervisor
@@ -136,7 +141,7 @@ fn a_new_token_never_meets_the_old_program() {
 
 #[test]
 fn nothing_starts_without_the_time_to_stop_it() {
-    let mut supervisor = Supervisor::new(rules());
+    let mut supervisor = machine(rules());
     assert_eq!(supervisor.step(Input::Granted(grant(7, 6_000)), at(0)), []);
     let until = at(6_001);
     let renewed = supervisor.step(Input::Renewed { until }, at(0));
@@ -274,7 +279,7 @@ fn the_first_sigterm_kills_nothing_whatever_ends_already() {
 
 #[test]
 fn sigterm_while_nothing_runs_is_the_end_at_once() {
-    let mut supervisor = Supervisor::new(rules());
+    let mut supervisor = machine(rules());
     let ended = supervisor.step(Input::Signal(Signal::TERM), at(0));
     assert_eq!(ended, [Output::Exit(0)]);
     let mut supervisor = running(rules());
@@ -287,7 +292,7 @@ fn sigterm_while_nothing_runs_is_the_end_at_once() {
 /// A caller that waits for its result must not take it for done.
 #[test]
 fn sigint_before_the_one_run_is_no_success() {
-    let mut supervisor = Supervisor::new(Rules {
+    let mut supervisor = machine(Rules {
         repeat: Repeat::Never,
         ..rules()
     });
@@ -299,7 +304,7 @@ fn sigint_before_the_one_run_is_no_success() {
 #[test]
 fn a_move_gives_the_whole_grace_then_demotes_then_vacates() {
     let timing = Timing::for_failover(Duration::from_secs(2), None, None, true, 1_000).unwrap();
-    let mut supervisor = Supervisor::new(Rules {
+    let mut supervisor = machine(Rules {
         timing,
         on_demote: true,
         ..rules()
@@ -331,7 +336,10 @@ fn a_move_gives_the_whole_grace_then_demotes_then_vacates() {
 fn an_unhealthy_program_is_stopped_and_started_again() {
     let mut supervisor = running(rules());
     assert_eq!(
-        supervisor.step(Input::Unhealthy, at(100)),
+        supervisor.step(
+            Input::Checked(Verdict::Unhealthy("no answer".into())),
+            at(100)
+        ),
         [stop(Signal::TERM, 5_100)]
     );
     assert_eq!(supervisor.step(Input::Gone, at(150)), []);
@@ -346,7 +354,7 @@ fn other_signals_are_passed_on() {
     let mut supervisor = running(rules());
     let passed = supervisor.step(Input::Signal(Signal::HUP), at(0));
     assert_eq!(passed, [Output::Signal(Signal::HUP)]);
-    let mut idle = Supervisor::new(rules());
+    let mut idle = machine(rules());
     assert_eq!(idle.step(Input::Signal(Signal::HUP), at(0)), []);
 }
 
@@ -467,7 +475,7 @@ struct Group {
 
 struct World {
     now: Time,
-    supervisor: Supervisor,
+    supervisor: Machine,
     grace: Duration,
     /// When another machine may start; in the past if any machine may.
     until: Time,
@@ -485,7 +493,7 @@ impl World {
     fn new(rules: Rules) -> World {
         World {
             now: at(0),
-            supervisor: Supervisor::new(rules),
+            supervisor: machine(rules),
             grace: rules.timing.grace,
             until: at(0),
             token: 0,
@@ -528,7 +536,9 @@ impl World {
             }
             Act::Exit => self.leader_exits(),
             Act::GiveWay => self.inbox.push_back(Input::GiveWay(self.token)),
-            Act::Unhealthy => self.inbox.push_back(Input::Unhealthy),
+            Act::Unhealthy => self
+                .inbox
+                .push_back(Input::Checked(Verdict::Unhealthy("no answer".into()))),
             Act::Mind(span) => self.minds = span,
             Act::Signal(ends) => {
                 let signal = if ends { Signal::TERM } else { Signal::HUP };

@@ -56,6 +56,11 @@ impl Cluster {
         keys
     }
 
+    /// The latest write of a key that exists.
+    pub(super) fn latest(&self, key: &Bytes) -> KeyEvent {
+        KeyEvent::Put(self.pairs[key].clone())
+    }
+
     /// The lease is kept alive no more, and its watches end.
     pub(super) fn end_lease(&mut self, lease: LeaseId, at: Time) {
         self.leases.insert(

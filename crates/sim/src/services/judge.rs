@@ -34,7 +34,7 @@ impl Plant {
         let (starts, worked, revision) = (self.starts.len(), self.worked, self.cluster.revision);
         self.run_for(WATCHED);
         let moves = self.starts.len() - starts;
-        let is_sound = |at: &&usize| self.machines[**at].fails_after.is_none();
+        let is_sound = |at: &&usize| self.machines[**at].program.fails_after.is_none();
         let sound: Vec<usize> = allowed.iter().filter(is_sound).copied().collect();
         // Each broken machine gets a try or two, and gives the service back.
         let broken = allowed.len() - sound.len();

@@ -1,38 +1,43 @@
-//! A machine that offers the service, as `mqraft run` does: its session, its program, and what is wrong with it.
+//! A machine that offers the service: it drives [`service::Machine`] with a simulated session, claim and program.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
 use replica::LeaseId;
-use service::{Candidacy, CandidateRecord, Decision, Placement, Seat, ServiceKey, ServiceKeys};
+use service::{
+    Candidacy, CandidateRecord, CheckRules, Decision, Grant, Input, Output, Placement, Repeat,
+    Rules, Seat, ServiceKey, ServiceKeys, Timing,
+};
 
 use super::NAME;
 use super::cluster::Cluster;
+use super::program::Program;
 
-/// How long the cluster keeps the lease of a machine that has vanished.
-const TTL: Duration = Duration::from_secs(2);
+const FAILOVER: Duration = Duration::from_secs(3);
 
-/// How long a program takes to pass its check, to end, and to be started again.
-const MOMENT: Duration = Duration::from_millis(300);
+/// How long a program has to pass its first check.
+const START_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Machine {
     pub(super) candidacy: Candidacy,
-    /// An earlier version: it stands in the queue, and knows no other rule.
+    /// An earlier version: it stands in the queue, and knows no rule of placement.
     pub(super) is_old: bool,
     pub(super) is_drained: bool,
     pub(super) is_unfit: bool,
-    /// The program fails so long after each start.
-    pub(super) fails_after: Option<Duration>,
+    pub(super) program: Program,
+    rules: Rules,
     /// `None` while the machine is off.
-    placement: Option<Placement>,
+    state: Option<service::Machine>,
+    /// When the supervisor has to be stepped.
+    tick_at: Option<Time>,
     session: Option<Session>,
-    /// A lease that is no longer kept alive, of which the cluster has yet to be told.
-    abandoned: Option<LeaseId>,
+    claim: Option<HeldClaim>,
+    /// A lease that is no longer kept alive, of which the cluster has yet to be told, and its end if it bears a claim.
+    abandoned: Option<(LeaseId, Option<Time>)>,
     /// When the link is back, or the last write is answered.
     busy_until: Time,
-    must_look: bool,
-    program: Option<Program>,
+    must_place: bool,
 }
 
 struct Session {
@@ -44,153 +49,175 @@ struct Session {
 }
 
 #[derive(Clone, Copy)]
-enum Program {
-    Starting { until: Time },
-    Running { since: Time },
-    Crashed { until: Time },
-    Stopping { until: Time },
+struct HeldClaim {
+    token: u64,
+    renewed_at: Time,
+    is_dismissed: bool,
 }
 
 impl Machine {
-    pub(super) fn new(candidacy: Candidacy, is_old: bool) -> Machine {
+    pub(super) fn new(candidacy: Candidacy, is_old: bool, on_demote: bool) -> Machine {
+        let timing = Timing::for_failover(FAILOVER, None, None, on_demote, 0);
+        let mut program = Program::default();
+        program.check = candidacy.has_check.then(|| CheckRules {
+            start: START_PERIOD,
+            ..CheckRules::for_failover(FAILOVER)
+        });
         Machine {
             candidacy,
             is_old,
             is_drained: false,
             is_unfit: false,
-            fails_after: None,
-            placement: None,
+            program,
+            rules: Rules {
+                timing: timing.expect("the default grace fits"),
+                repeat: Repeat::Always,
+                on_demote,
+                demotes_each_run: false,
+            },
+            state: None,
+            tick_at: None,
             session: None,
+            claim: None,
             abandoned: None,
             busy_until: Time(0),
-            must_look: false,
-            program: None,
+            must_place: false,
         }
     }
 
     pub(super) fn is_on(&self) -> bool {
-        self.placement.is_some()
+        self.state.is_some()
     }
 
+    /// Whether the program runs here, or is about to be restarted.
     pub(super) fn has_program(&self) -> bool {
-        self.program.is_some()
+        self.program.exists()
+            || self.claim.is_some()
+            || self.state.as_ref().is_some_and(service::Machine::is_kept)
     }
 
-    pub(super) fn runs_under_claim(&self) -> bool {
-        self.has_program() && self.token().is_some()
+    /// Whether no other machine may start now. Only a program that may be left running outlives its claim.
+    pub(super) fn excludes_others(&self, now: Time) -> bool {
+        self.claim_until().is_some_and(|until| now < until)
+            || self.program.exists() && !self.candidacy.keeps_running
     }
 
     pub(super) fn works(&self) -> bool {
-        matches!(self.program, Some(Program::Running { .. })) && self.fails_after.is_none()
+        self.program.works()
     }
 
-    fn token(&self) -> Option<u64> {
-        match self.session.as_ref()?.seat {
-            Seat::Holding(token) => Some(token),
-            _ => None,
+    fn claim_until(&self) -> Option<Time> {
+        Some(self.claim?.renewed_at + self.rules.timing.ttl)
+    }
+
+    /// When the claim is renewed, or expires for lack of a session.
+    fn claim_changes_at(&self) -> Option<Time> {
+        let Timing { ttl, renewals, .. } = self.rules.timing;
+        match self.session {
+            Some(_) => Some(self.claim?.renewed_at + ttl / renewals),
+            None => self.claim_until(),
         }
     }
 
-    fn tell(&mut self, tell: impl FnOnce(&mut Placement)) {
-        if let Some(placement) = &mut self.placement {
-            tell(placement);
+    fn update(&mut self, change: impl FnOnce(&mut Placement)) {
+        if let Some(state) = &mut self.state {
+            change(state.placement_mut());
         }
-        self.must_look = true;
+        self.must_place = true;
     }
 
     pub(super) fn boot(&mut self, now: Time) -> &'static str {
         self.power_off();
-        (self.placement, self.busy_until) = (Some(Placement::new(self.candidacy.clone())), now);
+        self.state = Some(service::Machine::new(
+            self.candidacy.clone(),
+            Some(self.rules),
+        ));
+        self.busy_until = now;
         self.set_unfit(self.is_unfit);
         "boots"
     }
 
     pub(super) fn power_off(&mut self) -> &'static str {
         self.abandon();
-        (self.placement, self.program) = (None, None);
+        self.program.lose_power();
+        (self.state, self.claim, self.tick_at) = (None, None, None);
         "loses power"
     }
 
+    /// The cut lasts at least until the claim has expired.
     pub(super) fn cut_off(&mut self, now: Time, span: Duration) -> &'static str {
-        let is_stopping = matches!(self.program, Some(Program::Stopping { .. }));
-        match self.token() {
-            Some(token) if self.candidacy.keeps_running && !is_stopping => {
-                self.tell(|placement| placement.set_kept(Some(token)))
-            }
-            Some(_) => self.program = None,
-            None => {}
-        }
         self.abandon();
-        self.busy_until = now + span;
+        self.busy_until = (now + span).max(self.claim_until().unwrap_or(now));
         "is cut off"
     }
 
     fn abandon(&mut self) {
-        self.abandoned = self
-            .abandoned
-            .or(self.session.take().map(|session| session.lease));
+        if let Some(session) = self.session.take() {
+            self.abandoned = Some((session.lease, self.claim_until()));
+        }
     }
 
     pub(super) fn set_broken(&mut self, fails_after: Option<Duration>) -> &'static str {
         // An earlier version never gives way, so its program has to work.
-        self.fails_after = fails_after.filter(|_| !self.is_old);
-        if let (None, Some(Program::Running { since })) = (self.fails_after, self.program) {
-            // It passes its next check.
-            self.program = Some(Program::Starting { until: since });
-        }
+        self.program.fails_after = fails_after.filter(|_| !self.is_old);
         "has its program broken or mended"
     }
 
     pub(super) fn set_unfit(&mut self, is_unfit: bool) -> &'static str {
         self.is_unfit = is_unfit;
-        self.tell(|placement| placement.set_unfit(is_unfit.then_some("no adapter")));
+        self.update(|placement| placement.set_unfit(is_unfit.then_some("no adapter")));
         "becomes unfit or fit"
     }
 
     pub(super) fn step_down(&mut self, now: Time) -> &'static str {
-        self.tell(|placement| placement.step_down(now));
+        if !self.is_old {
+            self.update(|placement| placement.step_down(now));
+        }
         "steps down"
     }
 
     /// When something happens next on this machine.
     pub(super) fn next_turn(&self, cluster: &Cluster, now: Time) -> Option<Time> {
-        let placement = self.placement.as_ref()?;
-        let look = match &self.session {
-            Some(session) if !self.must_look => cluster
+        let placement = self.state.as_ref()?.placement();
+        let place_at = match &self.session {
+            Some(session) if !self.must_place => cluster
                 .next_news(session.lease)
                 .into_iter()
                 .chain(placement.deadline())
                 .min(),
             _ => Some(now),
         };
-        look.map(|at| at.max(self.busy_until))
-            .into_iter()
-            .chain(self.program_changes_at())
-            .min()
-    }
-
-    fn program_changes_at(&self) -> Option<Time> {
-        match self.program? {
-            Program::Running { since } => Some(since + self.fails_after?),
-            Program::Starting { until }
-            | Program::Crashed { until }
-            | Program::Stopping { until } => Some(until),
-        }
+        let place_at = place_at.map(|at| at.max(self.busy_until));
+        [
+            place_at,
+            self.tick_at,
+            self.claim_changes_at(),
+            self.program.changes_at(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Does what is due. Returns the token if the machine has won the claim.
     pub(super) fn turn(&mut self, cluster: &mut Cluster, now: Time) -> Option<u64> {
-        if let Some(lease) = self.abandoned.take() {
-            cluster.end_lease(lease, now + TTL);
+        if let Some((lease, until)) = self.abandoned.take() {
+            cluster.end_lease(lease, until.unwrap_or(now + self.rules.timing.ttl));
         }
-        if self.program_changes_at().is_some_and(|at| at <= now) {
-            self.advance_program(cluster, now);
+        if let Some(input) = self.advance_claim(now) {
+            self.step(input, cluster, now);
         }
-        let placement = self.placement.as_mut().filter(|_| now >= self.busy_until)?;
+        while let Some(input) = self.program.advance(now) {
+            self.step(input, cluster, now);
+        }
+        if self.tick_at.is_some_and(|at| at <= now) {
+            self.step(Input::Tick, cluster, now);
+        }
+        let state = self.state.as_mut().filter(|_| now >= self.busy_until)?;
         let session = self.session.get_or_insert_with(|| {
             let (lease, keys) = cluster.grant();
-            placement.begin_session(now);
-            self.must_look = true;
+            state.placement_mut().begin_session(now);
+            self.must_place = true;
             Session {
                 lease,
                 keys,
@@ -200,57 +227,81 @@ impl Machine {
             }
         });
         let has_news = cluster.deliver(session.lease, &mut session.keys, now);
-        let is_due = placement.deadline().is_some_and(|at| at <= now);
-        (std::mem::take(&mut self.must_look) || has_news || is_due)
-            .then(|| self.look(cluster, now))?
+        let is_due = state.placement().deadline().is_some_and(|at| at <= now);
+        (std::mem::take(&mut self.must_place) || has_news || is_due)
+            .then(|| self.place(cluster, now))?
     }
 
-    fn advance_program(&mut self, cluster: &mut Cluster, now: Time) {
-        let until = now + MOMENT;
-        self.program = match self.program {
-            Some(Program::Starting { .. }) => {
-                if self.fails_after.is_none() {
-                    self.tell(|placement| placement.healthy(now));
-                }
-                Some(Program::Running { since: now })
-            }
-            Some(Program::Running { .. }) => {
-                match self.candidacy.has_check {
-                    true => self.tell(|placement| placement.unhealthy("no answer", now)),
-                    false => self.tell(|placement| placement.crashed("exit code 1", now)),
-                }
-                // The pauses between starts grow in `mqraft run`.
-                Some(Program::Crashed {
-                    until: now + 10 * MOMENT,
-                })
-            }
-            Some(Program::Crashed { .. }) => {
-                self.tell(|placement| placement.restarted(now));
-                Some(Program::Starting { until })
-            }
-            Some(Program::Stopping { .. }) | None => {
-                if let Some(session) = self.session.take() {
-                    let released_at = now + cluster.delay();
-                    cluster.end_lease(session.lease, released_at);
-                }
-                None
-            }
-        };
-    }
-
-    fn look(&mut self, cluster: &mut Cluster, now: Time) -> Option<u64> {
-        let (session, placement) = (self.session.as_mut()?, self.placement.as_mut()?);
-        let view = session.keys.view(NAME);
-        if placement.is_superseded(&view) {
-            placement.set_kept(None);
-            self.program = None;
+    fn advance_claim(&mut self, now: Time) -> Option<Input> {
+        self.claim_changes_at().filter(|at| *at <= now)?;
+        if self.session.is_some() {
+            self.claim.as_mut()?.renewed_at = now;
+            return Some(Input::Renewed {
+                until: self.claim_until()?,
+            });
         }
+        match self
+            .state
+            .as_mut()?
+            .outlasts_claim(self.claim.take()?.token)
+        {
+            true => Some(Input::Tick),
+            false => Some(Input::Lost),
+        }
+    }
+
+    fn step(&mut self, input: Input, cluster: &mut Cluster, now: Time) {
+        let Some(state) = &mut self.state else { return };
+        self.must_place |= !matches!(input, Input::Tick | Input::Renewed { .. });
+        for output in state.step(input, now) {
+            self.must_place |= !matches!(output, Output::Limits(_));
+            self.program.obey(output, now);
+            if self
+                .claim
+                .take_if(|claim| output == Output::Vacate(claim.token))
+                .is_some()
+                && let Some(session) = self.session.take()
+            {
+                let released_at = now + cluster.delay();
+                cluster.end_lease(session.lease, released_at);
+            }
+        }
+        self.tick_at = state.deadline(now);
+    }
+
+    /// The supervisor's input after a decision about the place.
+    fn input_for(&mut self, decision: Decision, won: Option<u64>, now: Time) -> Option<Input> {
+        if let Some(token) = won {
+            self.claim = Some(HeldClaim {
+                token,
+                renewed_at: now,
+                is_dismissed: false,
+            });
+            let until = self.claim_until()?;
+            return Some(match self.state.as_mut()?.resumes() {
+                true => Input::Renewed { until },
+                false => Input::Granted(Grant {
+                    token,
+                    term: 1,
+                    until,
+                }),
+            });
+        }
+        let claim = self.claim.as_mut().filter(|claim| !claim.is_dismissed)?;
+        claim.is_dismissed = matches!(decision, Decision::GiveWay(_));
+        claim.is_dismissed.then_some(Input::GiveWay(claim.token))
+    }
+
+    fn place(&mut self, cluster: &mut Cluster, now: Time) -> Option<u64> {
+        let (session, state) = (self.session.as_mut()?, self.state.as_mut()?);
+        let view = session.keys.view(NAME);
         let decision = match session.seat {
-            _ if !self.is_old => placement.step(&view, session.seat, now),
+            _ if !self.is_old => state.place(&view, session.seat, now),
             Seat::Outside => Decision::Join,
             Seat::Waiting(token) if view.status(NAME).token == Some(token) => Decision::Start,
             _ => Decision::Stay,
         };
+        let placement = state.placement_mut();
         let (mut won, revision) = (None, cluster.revision);
         if let (Decision::Start, Seat::Waiting(token)) = (decision, session.seat) {
             let start = placement.start(&view, token, now, 0);
@@ -258,9 +309,6 @@ impl Machine {
                 cluster.put_json(ServiceKey::Start, &start, LeaseId::NONE, now);
             }
             (session.seat, won) = (Seat::Holding(token), Some(token));
-            self.program = Some(Program::Starting {
-                until: now + MOMENT,
-            });
         }
         let Candidacy {
             machine, priority, ..
@@ -274,6 +322,10 @@ impl Machine {
                 now,
             );
             if session.published.replace(record).is_none() {
+                // The library copies its first record without waiting for the watch.
+                session
+                    .keys
+                    .apply(cluster.latest(&ServiceKey::Candidate(session.lease).of(NAME)));
                 cluster.put_json(ServiceKey::Machine(machine), priority, LeaseId::NONE, now);
             }
         }
@@ -292,16 +344,13 @@ impl Machine {
                 cluster.delete(&session.entry, now);
                 session.seat = Seat::Outside;
             }
-            Decision::GiveWay(_) if !matches!(self.program, Some(Program::Stopping { .. })) => {
-                self.program = Some(Program::Stopping {
-                    until: now + MOMENT,
-                });
-            }
             _ => {}
         }
         if cluster.revision > revision {
-            (self.busy_until, self.must_look) = (now + cluster.delay(), true);
+            (self.busy_until, self.must_place) = (now + cluster.delay(), true);
         }
+        let input = self.input_for(decision, won, now);
+        self.step(input.unwrap_or(Input::Tick), cluster, now);
         won
     }
 }

@@ -1,4 +1,4 @@
-//! One service on a few machines: the rules of [`service::Placement`] under faults, orders and late news.
+//! One service on a few machines: the rules of [`service::Machine`] under faults, orders and late news.
 //!
 //! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
 //! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended.
@@ -6,6 +6,7 @@
 mod cluster;
 mod judge;
 mod machine;
+mod program;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -59,7 +60,10 @@ impl Plant {
                 candidacy.has_check,
                 candidacy.keeps_running,
             ) = (failback, has_check, keeps_running);
-            Machine::new(candidacy, has_old && !keeps_running && number == 0)
+            let is_old = has_old && !keeps_running && number == 0;
+            let mut machine = Machine::new(candidacy, is_old, seed.is_multiple_of(3));
+            machine.program.ignores_sigterm = seed.is_multiple_of(5);
+            machine
         });
         Plant {
             machines: machines.collect(),
@@ -178,7 +182,7 @@ impl Plant {
             let claims = self
                 .machines
                 .iter()
-                .filter(|machine| machine.runs_under_claim());
+                .filter(|machine| machine.excludes_others(self.now));
             assert!(
                 claims.count() == 1,
                 "{}: gw-{at} starts beside another",

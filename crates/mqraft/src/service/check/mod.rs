@@ -7,7 +7,7 @@
 //!  notify.rs ───────────────────▶ Pulse ────────────────────┘
 //! ```
 //!
-//! The rules, `Tally` and `Pulse`, are pure and in the library. `args.rs` has the flags, `spec.rs` the kinds of check.
+//! The rules, `Tally` and `Pulse`, are in `crates/service`. `args.rs` has the flags, `spec.rs` the kinds of check.
 
 mod args;
 mod helper;
@@ -19,7 +19,8 @@ mod spec;
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidate, CheckRules, Finding, Pulse, now, sleep_until};
+use raft_over_mqtt::{now, sleep_until};
+use service::{CheckRules, Finding, Pulse, Verdict};
 
 pub(crate) use args::{CheckArgs, Checks};
 pub(crate) use helper::HelperArgs;
@@ -28,40 +29,12 @@ use repeat::{Repeated, Subject};
 pub(super) use shell::Environment;
 use spec::Spec;
 
-/// A change in what the checks say.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// Every check of the program passes.
-    Healthy,
-    /// A check of the program has failed too often, for this reason.
-    Unhealthy(String),
-    /// Every requirement is met.
-    Fit,
-    /// A requirement is not met, for this reason.
-    Unfit(String),
-}
-
-impl Verdict {
-    /// Logs it, and tells the other machines.
-    pub(super) fn tell(&self, candidate: &Candidate) {
-        match self {
-            Verdict::Healthy => {
-                tracing::info!("program is healthy");
-                candidate.healthy();
-            }
-            Verdict::Unhealthy(why) => {
-                tracing::warn!("program is unhealthy: {why}");
-                candidate.unhealthy(why);
-            }
-            Verdict::Fit => {
-                tracing::info!("this machine is fit: its requirements are met");
-                candidate.set_unfit(None);
-            }
-            Verdict::Unfit(why) => {
-                tracing::warn!("this machine is unfit: {why}");
-                candidate.set_unfit(Some(why));
-            }
-        }
+fn log_verdict(verdict: &Verdict) {
+    match verdict {
+        Verdict::Healthy => tracing::info!("program is healthy"),
+        Verdict::Unhealthy(why) => tracing::warn!("program is unhealthy: {why}"),
+        Verdict::Fit => tracing::info!("this machine is fit: its requirements are met"),
+        Verdict::Unfit(why) => tracing::warn!("this machine is unfit: {why}"),
     }
 }
 
@@ -141,6 +114,7 @@ impl Monitor {
     pub(super) async fn next(&mut self) -> Verdict {
         loop {
             if let Some(verdict) = self.verdict() {
+                log_verdict(&verdict);
                 return verdict;
             }
             let socket = self.socket.as_ref();
@@ -211,9 +185,9 @@ impl Program {
     }
 }
 
-/// `found` if it differs from what was `told`; otherwise nothing new.
-fn change(told: &mut Finding, found: Finding) -> Finding {
-    match std::mem::replace(told, found.clone()) == found {
+/// `found` if it differs from the `previous` finding, which it replaces; otherwise pending.
+fn change(previous: &mut Finding, found: Finding) -> Finding {
+    match std::mem::replace(previous, found.clone()) == found {
         true => Finding::Pending,
         false => found,
     }

@@ -1,13 +1,10 @@
 //! Holding the claim: telling the supervisor how long it lasts, giving way, and a program that outlasts it.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use raft_over_mqtt::{Candidate, Error, Held, Kv, LockToken, MoveReason, Time};
 use service::{Grant, Input, Timing};
-use tokio::sync::mpsc;
 
 use super::{Task, Unheard};
 use crate::service::contact::AGAIN;
@@ -15,9 +12,6 @@ use crate::service::holder::sign_lock;
 use crate::service::release::block_until_started;
 use crate::service::resources::{Attached, Resources, if_any};
 use crate::service::settings::{Settings, Wanted};
-
-/// The length of a claim with `--on-outage keep`, as the supervisor is told it.
-const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Task {
     /// Tells the supervisor how long the claim lasts, until it is lost.
@@ -36,7 +30,10 @@ impl Task {
         let given_way = self.give_way(held, &is_leaving);
         tokio::pin!(taken_away, given_way);
         // A program that was left running goes on under the new claim.
-        let mut told = self.is_kept.swap(false, Ordering::Relaxed);
+        let mut told = self
+            .candidate
+            .as_ref()
+            .is_some_and(|it| it.state().resumes());
         if told {
             tracing::info!(
                 "won {} again: the program runs on",
@@ -50,10 +47,6 @@ impl Task {
         let mut is_ready = attached.is_none();
         let (mut before, mut has_expired) = (None, true);
         while let Some(until) = held.until() {
-            let until = match self.settings.keeps_running() {
-                true => until + FOR_GOOD,
-                false => until,
-            };
             if before
                 .replace(until)
                 .is_some_and(|before| self.is_outgrown(held, before))
@@ -97,15 +90,13 @@ impl Task {
         match &self.candidate {
             _ if !told => Ok(()),
             Some(candidate)
-                if is_outage && self.settings.keeps_running() && !self.is_dismissed(held).await =>
+                if is_outage && candidate.state().outlasts_claim(held.token().value()) =>
             {
                 tracing::warn!(
                     "lost {}, and left the program running (--on-outage keep): it may now run twice",
                     self.settings.claim_in_words()
                 );
-                candidate.set_kept(Some(held.token().value()));
-                self.is_kept.store(true, Ordering::Relaxed);
-                Ok(())
+                self.tell(Input::Tick).await
             }
             _ => self.tell(Input::Lost).await,
         }
@@ -139,12 +130,6 @@ impl Task {
         Ok(())
     }
 
-    async fn is_dismissed(&self, held: &Held) -> bool {
-        tokio::time::timeout(Duration::ZERO, held.dismissed())
-            .await
-            .is_ok()
-    }
-
     /// Whether a renewal came too late for the claim that lasted `until`, and the next ones would too: the link has
     /// become slow since the session began. A new session gets a longer time to live.
     fn is_outgrown(&self, held: &Held, until: Time) -> bool {
@@ -164,20 +149,13 @@ impl Task {
     }
 }
 
-/// Tells the supervisor when a program that was left running in an outage has to end.
-pub(super) async fn end_if_superseded(
-    candidate: Option<Candidate>,
-    is_kept: Arc<AtomicBool>,
-    events: mpsc::Sender<Input>,
-) -> Infallible {
+/// Logs when a program that was left running in an outage has to end.
+pub(super) async fn log_superseded(candidate: Option<Candidate>) -> Infallible {
     while let Some(candidate) = &candidate {
         candidate.superseded().await;
-        if is_kept.swap(false, Ordering::Relaxed) {
-            tracing::warn!(
-                "ending the program that was left running: another machine has a higher token, or this one may not run it"
-            );
-            let _ = events.send(Input::Lost).await;
-        }
+        tracing::warn!(
+            "ending the program that was left running: another machine has a higher token, or this one may not run it"
+        );
         candidate.set_kept(None);
     }
     std::future::pending().await

@@ -8,7 +8,6 @@
 
 mod holding;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -85,7 +84,6 @@ impl Claim {
             candidate,
             vacated,
             resources,
-            is_kept: Arc::default(),
         };
         let task = tokio::spawn(task.run(released));
         Claim {
@@ -145,8 +143,6 @@ struct Task {
     /// `None` without `--address` and `--sync-dir`.
     resources: Option<Arc<Resources>>,
     vacated: watch::Receiver<(u64, Option<String>)>,
-    /// The program was left running when its claim ended.
-    is_kept: Arc<AtomicBool>,
 }
 
 /// The receiver of the events is gone.
@@ -171,11 +167,7 @@ impl Task {
             }
             farewell.forget
         };
-        let superseded = holding::end_if_superseded(
-            candidate.clone(),
-            Arc::clone(&self.is_kept),
-            self.events.clone(),
-        );
+        let superseded = holding::log_superseded(candidate.clone());
         let (ended, forget) = tokio::select! {
             ended = self.contend() => (ended, false),
             forget = farewell => (Ok(()), forget),
@@ -192,6 +184,13 @@ impl Task {
             }
         }
         ended
+    }
+
+    /// Whether the program was left running when its claim expired.
+    fn is_kept(&self) -> bool {
+        self.candidate
+            .as_ref()
+            .is_some_and(|it| it.state().is_kept())
     }
 
     fn contender(&self) -> Contender {
@@ -230,7 +229,7 @@ impl Task {
                     if let Err(Unheard) = self.hold(&held).await {
                         return Ok(());
                     }
-                    _expired = self.is_kept.load(Ordering::Relaxed).then_some(held);
+                    _expired = self.is_kept().then_some(held);
                 }
                 Ok(None) => return Err(self.occupied().await),
                 Err(error) => {
@@ -296,9 +295,7 @@ impl Task {
         }
         let why = match self.contact.cluster().broker_fault() {
             Some(fault) => format!("no broker: {fault}"),
-            None if kind == ErrorKind::LeaseEnded && !self.is_kept.load(Ordering::Relaxed) => {
-                SESSION_ENDED.to_owned()
-            }
+            None if kind == ErrorKind::LeaseEnded && !self.is_kept() => SESSION_ENDED.to_owned(),
             None => error.to_string(),
         };
         let is_full = kind == ErrorKind::Full;

@@ -35,10 +35,14 @@ impl Session {
     ) -> Result<Held> {
         let queue = Queue::Election.prefix(name).map_err(Error::Refused)?;
         let feed = Feed::open(self.kv(), Some(name)).await?;
-        candidate.shared.placement().begin_session(clock::now());
+        candidate
+            .shared
+            .machine()
+            .placement_mut()
+            .begin_session(clock::now());
         let (won, winning) = oneshot::channel();
         let (dismiss, reason) = watch::channel(None);
-        let standing = Standing {
+        let candidate_task = CandidateTask {
             shared: Arc::clone(&candidate.shared),
             session: self.clone(),
             name: name.to_owned(),
@@ -53,13 +57,13 @@ impl Session {
             dismiss,
         };
         let mut task = JoinSet::new();
-        task.spawn(standing.run());
+        task.spawn(candidate_task.run());
         let held = winning.await.map_err(|_| Error::Closed)??;
         Ok(held.of_service(task, reason))
     }
 }
 
-struct Standing {
+struct CandidateTask {
     shared: Arc<Shared>,
     session: Session,
     name: String,
@@ -76,7 +80,7 @@ struct Standing {
     dismiss: watch::Sender<Option<MoveReason>>,
 }
 
-impl Standing {
+impl CandidateTask {
     async fn run(mut self) {
         let session = self.session.clone();
         let error = tokio::select! {
@@ -99,7 +103,7 @@ impl Standing {
                 Decision::Stay | Decision::GiveWay(_) => {
                     let is_published = self.publish(&view).await;
                     if let Decision::GiveWay(reason) = decision {
-                        self.shared.has_told.send_replace(true);
+                        self.shared.has_announced.send_replace(true);
                         self.dismiss.send_replace(Some(reason));
                     }
                     self.wait(is_published).await?;
@@ -116,16 +120,17 @@ impl Standing {
             // An operator has removed the key, or the lease has ended.
             return Err(Error::NoSuchLease);
         }
-        let mut placement = self.shared.placement();
-        if placement.is_superseded(view) {
+        let mut machine = self.shared.machine();
+        if machine.placement().is_superseded(view) {
             self.shared.superseded.send_replace(true);
         }
-        Ok(placement.step(view, self.seat, clock::now()))
+        self.shared.placed.notify_one();
+        Ok(machine.place(view, self.seat, clock::now()))
     }
 
     async fn wait(&mut self, is_published: bool) -> Result<()> {
         let retry = (!is_published).then(|| clock::now() + RETRY);
-        let deadline = self.shared.placement().deadline();
+        let deadline = self.shared.machine().placement().deadline();
         let deadline = deadline.into_iter().chain(retry).min();
         tokio::select! {
             changed = self.feed.changed() => {
@@ -170,10 +175,11 @@ impl Standing {
         };
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall_ms = u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
-        let mut placement = self.shared.placement();
+        let mut machine = self.shared.machine();
+        let placement = machine.placement_mut();
         self.start = Some(placement.start(view, place.created, clock::now(), wall_ms));
         self.seat = Seat::Holding(place.created);
-        self.shared.has_told.send_replace(false);
+        self.shared.has_announced.send_replace(false);
         // The copy of the queue has shown the entry up to here.
         place.next = place.next.max(self.feed.queue_revision);
         won.send(Ok(Held::new(place))).map_err(|_| Error::Closed)
@@ -182,7 +188,7 @@ impl Standing {
     /// Writes the records that have changed. Returns whether all are written. A failure stops nothing: without its
     /// record a candidate counts as fit, with the default priority.
     async fn publish(&mut self, view: &ServiceView) -> bool {
-        let record = self.shared.placement().record();
+        let record = self.shared.machine().placement().record();
         if self.published.as_ref() == Some(&record) && self.start.is_none() {
             return true;
         }
@@ -206,7 +212,7 @@ impl Standing {
 
     /// The record of the start, and with the session's first write the list of machines.
     fn other_writes(&self, view: &ServiceView) -> Vec<Action> {
-        let candidacy = self.shared.placement().candidacy().clone();
+        let candidacy = self.shared.machine().placement().candidacy().clone();
         // A service that is not permanent leaves no key behind.
         let lease = (!candidacy.is_permanent).then(|| self.session.lease());
         let start = self.start.iter();
@@ -239,8 +245,8 @@ impl Standing {
     }
 }
 
-impl Drop for Standing {
+impl Drop for CandidateTask {
     fn drop(&mut self) {
-        self.shared.has_told.send_replace(true);
+        self.shared.has_announced.send_replace(true);
     }
 }

@@ -1,4 +1,7 @@
-//! How failures of a program count against a machine, and when they are forgiven.
+//! The back-off of a service: one record of a machine's failures, from which all waits follow.
+//!
+//! A program that ends is restarted in place, after a delay that doubles. After three crashes in a row, or a failed
+//! check, the machine has failed and gives way to a standby. A repair or an operator's order ends all waits.
 //!
 //! A machine on which the program kept failing cannot know that it has been repaired, short of running the program. So
 //! it becomes worth a try in two ways: once the program has worked elsewhere, which shows that the fault was the
@@ -25,21 +28,28 @@ const PROOF_FACTOR: u32 = 3;
 
 /// The first pause before a machine that gave way is fit again.
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_secs(32 * 60);
 
-/// How often the pause doubles.
-const DOUBLINGS: u32 = 5;
+/// The first delay before a program is restarted in place.
+const FIRST_RESTART: Duration = Duration::from_millis(100);
+const LONGEST_RESTART: Duration = Duration::from_secs(30);
 
 /// After so many tries in vain an outage is a long one, which only a program that has started well ends.
 const LONG_OUTAGE: u32 = 4;
 
 /// One machine's record of failures.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct BackOff {
     /// All failures so far.
     pub(super) total: u64,
     /// The cause of the latest failure that still counts.
     pub(super) why: Option<String>,
     pub(super) fitness: Fitness,
+    /// The program is not started here before this time.
+    pub(super) restart_at: Time,
+    /// Restarts in place since the program last started well, whatever its exit code.
+    restarts: u32,
+    /// Crashes since the program last proved that it works.
     in_a_row: u32,
     /// The longest of those runs, among the ones that had not started well.
     longest_run: Duration,
@@ -52,7 +62,21 @@ pub(super) struct Failures {
     retry_at: Option<Time>,
 }
 
-impl Failures {
+impl BackOff {
+    /// Delays the next start after a run of this length, which has ended or failed unasked.
+    pub(super) fn delay_restart(&mut self, run: Duration, now: Time) {
+        if run >= STARTED_WELL {
+            self.restarts = 0;
+        }
+        self.restart_at = now + doubled(FIRST_RESTART, self.restarts).min(LONGEST_RESTART);
+        self.restarts = self.restarts.saturating_add(1);
+    }
+
+    /// Lets the next start happen at once.
+    pub(super) fn clear_restart_delay(&mut self) {
+        (self.restarts, self.restart_at) = (0, Time(0));
+    }
+
     /// Counts a crash after a run of this length.
     pub(super) fn crashed(&mut self, why: &str, run: Duration) {
         self.total += 1;
@@ -142,16 +166,19 @@ impl Failures {
 
     /// Makes the machine fit. The length of its next pause stays.
     pub(super) fn forgive(&mut self) {
-        *self = Failures {
+        *self = BackOff {
             total: self.total,
+            restart_at: self.restart_at,
+            restarts: self.restarts,
             gave_way: self.gave_way,
             in_vain: self.in_vain,
-            ..Failures::default()
+            ..BackOff::default()
         };
     }
 
     /// Makes the machine fit after a repair: its next failure is the first of a new outage.
     pub(super) fn repaired(&mut self) {
+        self.clear_restart_delay();
         self.in_vain = 0;
         self.forgive();
     }
@@ -166,5 +193,9 @@ impl Failures {
 
 /// The pause of a machine that has had so many pauses before.
 pub(super) fn pause(earlier: u32) -> Duration {
-    FIRST_PAUSE * (1 << earlier.min(DOUBLINGS))
+    doubled(FIRST_PAUSE, earlier).min(LONGEST_PAUSE)
+}
+
+fn doubled(first: Duration, times: u32) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(times))
 }
