@@ -37,7 +37,12 @@ const LAYERS: [(&str, &str, &[&str]); 13] = [
         &["mqraft-http", "raft-over-mqtt", "service"],
     ),
     ("bindings", "bindings", &["mqtt", "raft-over-mqtt"]),
-const LAYERS: [(&str, &str, &[&str]); 13] = [
+    (
+        "sim",
+        "sim",
+        &["integrations", "raft", "replica", "service", "store"],
+    ),
+    ("bench", "bench", &[]),
     ("testkit", "testkit", &["mqtt", "raft-over-mqtt"]),
 ];
 
