@@ -7,19 +7,42 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 release=${1:?name the commit of a release}
 
-check() {
-  cargo semver-checks --baseline-rev "$release" --release-type minor --all-features --package "$1" 2>&1
+# The release's source. Its place is fixed, so that its built documentation can be used again.
+baseline=$(realpath -m "${CARGO_TARGET_DIR:-target}")/semver-baseline
+unpack() {
+  rm -rf "$baseline"
+  mkdir -p "$baseline"
+  git archive "$release" | tar -x -C "$baseline"
 }
 
+check() {
+  cargo semver-checks --baseline-root "$baseline" --release-type minor --all-features --package "$1" 2>&1
+}
+
+# The names that a lib.rs on stdin exports from the crates that match this pattern.
+exported_from() {
+  tr -d '\n' | grep -oP "pub use (::)?($1)::\K[^;]+" | sed -E 's/ as \w+//g' | grep -oP '\w+' | sort -u
+}
+
+unpack
 check raft-over-mqtt
 check mqraft-http
 
 # cargo-semver-checks does not follow `pub use` into other crates. So the inner crates are checked too, but only a
 # finding about a name that the library exports is a failure: all else in them may change.
-result=0
-for crate in raft replica store mqtt; do
-  exported=$(git show "$release:crates/node/src/lib.rs" | tr -d '\n' | grep -oP "pub use $crate::\K[^;]+" |
-    sed -E 's/ as \w+//g' | grep -oP '\w+')
+result=0 lib=crates/node/src/lib.rs
+released=$(exported_from 'raft|replica|store|mqtt|::service|::integrations' <"$baseline/$lib")
+if grep -vxF "$(exported_from '\w+' <"$lib")" <<<"$released"; then
+  echo "the library no longer exports the names above"
+  result=1
+fi
+for crate in raft replica store mqtt service integrations; do
+  exported=$(exported_from "$crate" <"$lib" | grep -xF "$released")
+  if [ ! -d "$baseline/crates/$crate" ]; then
+    # The release had this crate's types in replica, which stands in for it.
+    unpack
+    sed -i -E "s/\"(mqraft-)?replica\"/\"\1$crate\"/" "$baseline"/{,crates/replica/}Cargo.toml
+  fi
   report=$(check "mqraft-$crate") || true
   if ! grep -q ' Summary ' <<<"$report"; then
     echo "$report"
