@@ -1,7 +1,8 @@
 //! One candidate's decisions: whether to stand in the queue, to let another one pass, to start, and to give way.
 //!
 //! Standbys keep the queue sorted: one that sees a better one behind it goes to the back. All rank by the same
-//! published records, so they agree on the order, and the best one is first when the holder goes.
+//! published records, so they agree on the order, and the best one is first when the holder goes. A takeover then needs
+//! no further write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -104,6 +105,8 @@ pub struct Placement {
     has_passed_check: bool,
     /// Until when a better machine is waited for.
     settles_at: Time,
+    /// Since when its present entry has been the first of the queue.
+    first_since: Option<Time>,
     order_revision: Option<u64>,
     was_stopped: bool,
     /// An order has come since this machine started.
@@ -145,6 +148,7 @@ impl Placement {
             kept_token: None,
             has_passed_check: false,
             settles_at: Time(0),
+            first_since: None,
             order_revision: None,
             was_stopped: false,
             has_new_order: false,
@@ -330,7 +334,10 @@ impl Placement {
         let bar = self.bar(view);
         match seat {
             Seat::Outside if bar.is_some() => Decision::Stay,
-            Seat::Outside => Decision::Join,
+            Seat::Outside => {
+                self.first_since = None;
+                Decision::Join
+            }
             Seat::Waiting(_) if bar.is_some() => Decision::Leave,
             Seat::Waiting(token) => self.wait(view, token, now),
             Seat::Holding(token) => {
@@ -500,6 +507,11 @@ impl Placement {
             self.wake_at(self.settles_at);
             return Decision::Stay;
         }
+        let gives_up_at = *self.first_since.get_or_insert(now) + SETTLE;
+        if now < gives_up_at && rejoining(view).any(|other| rank(view, other) > own) {
+            self.wake_at(gives_up_at);
+            return Decision::Stay;
+        }
         Decision::Start
     }
 
@@ -584,6 +596,19 @@ impl Queued {
     pub(super) fn has_started(&self) -> bool {
         !self.has_record || self.record.health.is_some()
     }
+}
+
+/// The standbys that are between two entries in the queue. One may have stepped back by mistake, for an entry whose
+/// record had not reached it yet.
+fn rejoining(view: &ServiceView) -> impl Iterator<Item = &CandidateRecord> {
+    let is_queued = |lease| view.queue.iter().any(|queued| queued.lease == lease);
+    let outside = view
+        .candidates
+        .iter()
+        .filter(move |(lease, _)| !is_queued(**lease));
+    outside
+        .map(|(_, record)| record)
+        .filter(|record| record.health.is_none())
 }
 
 fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {

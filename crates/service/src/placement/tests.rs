@@ -478,3 +478,23 @@ fn an_entry_without_a_record_and_records_that_cannot_be_read_count_as_fit() {
         (Some("7"), ServiceState::Running)
     );
 }
+
+#[test]
+fn a_better_standby_that_is_between_two_entries_is_waited_for_but_not_for_long() {
+    for (returns, starts) in [(true, "ab"), (false, "ac")] {
+        let mut plant = Plant::of(&["a", "b"]);
+        plant.boot("c", |it| it.priority = 50);
+        plant.run(SETTLE);
+        let mut better = plant.machines.remove("b").unwrap();
+        plant.delete(entry(better.lease));
+        better.seat = Seat::Outside;
+        plant.power_off("a");
+        assert_eq!(plant.starts, "a");
+        if returns {
+            plant.machines.insert("b", better);
+            plant.settle();
+        }
+        plant.run(SETTLE);
+        assert_eq!(plant.starts, starts);
+    }
+}
