@@ -3,6 +3,8 @@
 //! The leader publishes each change. A message must not go on saying that a service runs once that is no longer known.
 //! So a voter that has no leader, or is the leader and stops, says `unknown`. For the case that no node is left, each
 //! message has a time limit, and is renewed before it ends.
+//!
+//! A Last Will cannot do this: a session has only one, and that is the node's status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

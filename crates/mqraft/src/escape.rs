@@ -1,4 +1,7 @@
 //! Text of users and of other machines, made harmless for a terminal.
+//!
+//! Text is escaped where it leaves the program, in `output::line` and the log, so no command can forget it.
+//! `output::field` also keeps a user's text within its row.
 
 use std::borrow::Cow;
 use std::fmt::Write;

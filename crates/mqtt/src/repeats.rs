@@ -3,6 +3,9 @@
 //! A retained message is a state: where it is lost, the one before it goes on standing. Brokers that limit the rate
 //! refuse a message (MQTT 5) or leave it without an answer (3.1.1). Only the newest message of each topic is kept
 //! here, so a copy never follows a newer one; and all is dropped with the session.
+//!
+//! The sender says for how long a message is repeated, since only it knows whether another node may have published to
+//! that topic since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,6 +11,9 @@
 //!
 //! An append counts as under way until a *quorum* has acknowledged it, so one slow follower delays no other
 //! node. While the window is full, proposals gather in the log and leave together.
+//!
+//! Each append has a round number. One echo of it tells the leader what the follower holds, that it still follows (for
+//! the lease), and that it has promised nothing to a newer leader (for reads).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -13,6 +13,9 @@
 //! lease to run out. If the target does not take over, this leader opens another epoch before it
 //! makes a claim again: so a release that arrives late names an epoch that is no longer the newest
 //! in any log that can win.
+//!
+//! A transfer releases one lease epoch, and the successor may skip the wait only if that is the newest in its log. So a
+//! release that arrives late has no effect.
 
 use std::time::Duration;
 

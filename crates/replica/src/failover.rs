@@ -5,6 +5,9 @@
 //!      │── election timeout ──│─│── it counts a claim's time to live ──│─│
 //!      └────── 0.3 F ───────────┘── or waits for the old lease ──│
 //! ```
+//!
+//! Each node has its own failover time. The leader proposes the shortest lease that a voter asks for, and heartbeats
+//! follow the lease. So nodes with different times, or none, form one cluster.
 
 use std::time::Duration;
 

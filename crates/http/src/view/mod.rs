@@ -3,6 +3,9 @@
 //! One task gathers for all open pages (`gather.rs`), so that many cost the cluster no more than one.
 //! Each gets everything once and then only what has changed since: with 2,000 nodes that is the
 //! difference between a line and a third of a megabyte.
+//!
+//! Only the list of services is followed at all times, from the node's own copy, so that they can be named during an
+//! outage.
 
 mod gather;
 mod nodes;

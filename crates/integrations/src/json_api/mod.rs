@@ -3,6 +3,8 @@
 //! Any client that the broker lets publish may send anything here, without the cluster key. `request.rs`, `service.rs`
 //! and `access.rs` are the whole of what such a client can do. There is no clock and no state in here; the caller
 //! bounds how often a client may ask.
+//!
+//! Over MQTT the leader does the work itself. Over HTTP it is asked to, so any node can take the request.
 
 mod access;
 mod answer;

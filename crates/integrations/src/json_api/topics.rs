@@ -1,4 +1,6 @@
 //! The topics of requests and answers.
+//!
+//! Answers go only to topics below the request's own. Otherwise a client could use a node's rights on the broker.
 
 use replica::{Name, name_in};
 

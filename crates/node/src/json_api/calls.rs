@@ -1,4 +1,7 @@
 //! JSON operations that are calls of the library. MQTT and HTTP both answer them here.
+//!
+//! An operation of which a late copy could do harm (a write, a transaction, `unlock`) is a leader's task instead: the
+//! leader does it once, in its own term.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //!
 //! Brokers know nothing of each other, and two processes may list them in different orders. So a
 //! link is a process's own number for a broker; a session is named by its process, link and epoch.
+//!
+//! Brokers may be bridged. A message that a bridge brings back is recognised by its session.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -4,6 +4,9 @@
 //! - `flag.rs`: the retained flag by which the broker decides.
 //!
 //! `replica/members/pair.rs` connects these to consensus.
+//!
+//! Both machines vote, and the tiebreaker allows only one change. So each holds every commit, and the survivor is an
+//! ordinary sole voter: leases, restarts and giving the vote back need nothing new.
 
 pub(crate) mod flag;
 #[cfg(test)]

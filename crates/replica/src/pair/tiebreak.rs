@@ -19,6 +19,9 @@
 //! had the same configuration.
 //!
 //! Nothing here is stored, and time decides only when a node tries.
+//!
+//! An epoch lives in memory, so it costs no write, and a restart forgets it as both tiebreakers require. Permission is
+//! always a message that was received, never one that is missing. So loss can only delay it.
 
 use std::time::Duration;
 

@@ -6,6 +6,9 @@
 //! ```json
 //! {"v":1,"key":"…32 hex…","incarnation":"…32 hex…","role":"voter","metric":10.0,"tags":{"zone":"b"}}
 //! ```
+//!
+//! A new leader keeps this list, and asks only the nodes that it has no proof of. If they are many, it asks by one
+//! broadcast, which they answer at random moments of a window that grows with their number.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Limits on the size of the replicated state.
+//!
+//! The leader refuses a write that does not fit before it is logged, because an entry must have the same effect in
+//! every build. It keeps a quota for locks and elections.
 
 use crate::state::sessions::MAX_SESSIONS;
 

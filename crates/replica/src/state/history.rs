@@ -1,5 +1,8 @@
 //! The changes of late, so that a watch misses none: part of the replicated state, and so the same
 //! on every node.
+//!
+//! So a watch can continue at another node. The client's receipts alone decide which changes are sent next or again;
+//! loss, slow readers and reconnects need nothing else.
 
 use std::collections::VecDeque;
 

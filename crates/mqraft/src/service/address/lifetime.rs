@@ -5,6 +5,9 @@
 //!        │─── lead ─────│──────────│── lingering ──│ the successor may add the address
 //!        └──── one second, and the kernel's delay ─┘
 //! ```
+//!
+//! The kernel removes the address when its lifetime is no longer refreshed. So no process has to survive, and the
+//! watchdog never waits for a lock of the network stack.
 
 use std::time::Duration;
 
