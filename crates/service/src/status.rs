@@ -1,4 +1,4 @@
-//! A service as operators see it, in every face.
+//! A service as operators see it, in every interface.
 
 use std::cmp::Reverse;
 use std::fmt;

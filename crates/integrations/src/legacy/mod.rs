@@ -27,7 +27,7 @@
 //! nothing of consensus, and consensus nothing of it. Like [`replica::Replica`] it is pure: time is an
 //! argument, and what it wants published comes back.
 
-mod said;
+mod message;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use replica::{
     sha256,
 };
 
-use said::{Said, Term};
+use message::{LegacyMessage, Term};
 
 /// The role of the fleet's nodes in a list of nodes.
 pub const LEGACY_ROLE: &str = "legacy";
@@ -265,7 +265,7 @@ impl Legacy {
             return true;
         }
         let text = String::from_utf8_lossy(payload);
-        let said = Said::read(&text);
+        let said = LegacyMessage::read(&text);
         // Whatever its topic, 1.2.1 takes what has a colon for a term and a sender.
         if said.sender.is_some() {
             self.hear_term(said.term);
@@ -361,7 +361,7 @@ impl Legacy {
         }
     }
 
-    fn on_election(&mut self, said: &Said<'_>, now: Time) {
+    fn on_election(&mut self, said: &LegacyMessage<'_>, now: Time) {
         let Some(candidate) = said.sender else { return };
         if self.unruly.is_none() {
             self.event(LegacyEvent::Stood(shortened(candidate)));
@@ -369,7 +369,7 @@ impl Legacy {
         self.challenge(now, false);
     }
 
-    fn on_heartbeat(&mut self, said: &Said<'_>, now: Time) {
+    fn on_heartbeat(&mut self, said: &LegacyMessage<'_>, now: Time) {
         let Some(leader) = said.sender else { return };
         match self.origin(said) {
             Origin::Cluster(publisher) => self.on_kept(leader, publisher, said, now),
@@ -389,7 +389,7 @@ impl Legacy {
 
     /// Only what keeps the fleet counts as one of ours, whichever client published it: a forgery can do no
     /// more than we do ourselves.
-    fn origin<'a>(&self, said: &Said<'a>) -> Origin<'a> {
+    fn origin<'a>(&self, said: &LegacyMessage<'a>) -> Origin<'a> {
         let Some(mark) = said.mark.filter(|_| said.metric == Some(BEST)) else {
             return Origin::Fleet;
         };
@@ -405,7 +405,7 @@ impl Legacy {
     }
 
     /// One of us keeps the fleet.
-    fn on_kept(&mut self, leader: &str, publisher: Name, said: &Said<'_>, now: Time) {
+    fn on_kept(&mut self, leader: &str, publisher: Name, said: &LegacyMessage<'_>, now: Time) {
         let term = match Term::read(said.term, MAX_LEGACY_TERM) {
             Term::Counted(term) => term,
             // Without a number: never behind.

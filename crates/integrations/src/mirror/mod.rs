@@ -215,7 +215,7 @@ impl Mirror {
             self.want(topic, value, false, now);
         }
         self.listed.insert(range);
-        self.look_at_all(now);
+        self.scan_all(now);
     }
 
     /// These keys were mirrored once and are gone, or no longer to be mirrored.
@@ -223,7 +223,7 @@ impl Mirror {
         let topics = keys.into_iter().map(|key| topic_of(&self.root, &key));
         let room = MAX_FOREIGN.saturating_sub(self.gone.len());
         self.gone.extend(topics.map(Arc::from).take(room));
-        self.look_at_all(now);
+        self.scan_all(now);
     }
 
     /// The characters that the broker turned out not to carry in topics: to be encoded from now on.
@@ -233,7 +233,7 @@ impl Mirror {
             for mirrored in self.topics.values_mut() {
                 mirrored.vain = 0;
             }
-            self.look_at_all(now);
+            self.scan_all(now);
         }
         uncarried
     }
@@ -304,7 +304,7 @@ impl Mirror {
             && until <= now
         {
             self.sync = Sync::Done;
-            self.look_at_all(now);
+            self.scan_all(now);
         }
         let mut publishes = Vec::new();
         while let Some((at, topic)) = self.due.first().cloned()
@@ -381,7 +381,7 @@ impl Mirror {
         sync.into_iter().chain(due).min()
     }
 
-    fn look_at_all(&mut self, now: Time) {
+    fn scan_all(&mut self, now: Time) {
         if !matches!(self.sync, Sync::Done) {
             return;
         }

@@ -7,7 +7,7 @@
 
 /// A message on one of the fleet's topics, cut at its colons.
 #[derive(Debug, PartialEq)]
-pub(super) struct Said<'a> {
+pub(super) struct LegacyMessage<'a> {
     pub(super) term: &'a str,
     /// Absent in a message without a colon, which 1.2.1 passes over.
     pub(super) sender: Option<&'a str>,
@@ -16,11 +16,11 @@ pub(super) struct Said<'a> {
     pub(super) mark: Option<&'a str>,
 }
 
-impl Said<'_> {
-    pub(super) fn read(text: &str) -> Said<'_> {
+impl LegacyMessage<'_> {
+    pub(super) fn read(text: &str) -> LegacyMessage<'_> {
         // A common name may have colons of its own, and stands in the last field.
         let mut fields = text.splitn(4, ':');
-        Said {
+        LegacyMessage {
             term: fields.next().unwrap_or_default(),
             sender: fields.next(),
             metric: fields.next(),
@@ -80,23 +80,23 @@ mod tests {
     /// What follows the third colon is read by us alone; a name with a colon falls apart.
     #[test]
     fn a_message_is_cut_at_its_colons() {
-        let plain = Said {
+        let plain = LegacyMessage {
             term: "7",
             sender: Some("node-1"),
             metric: Some("10"),
             mark: None,
         };
-        assert_eq!(Said::read("7:node-1:10"), plain);
-        let marked = Said {
+        assert_eq!(LegacyMessage::read("7:node-1:10"), plain);
+        let marked = LegacyMessage {
             mark: Some("raft/plant-a/gw-1"),
             ..plain
         };
-        assert_eq!(Said::read("7:node-1:10:raft/plant-a/gw-1"), marked);
-        let mark = Said::read("7:gw-1:-Infinity:Plant:7/raft/gw-1").mark;
+        assert_eq!(LegacyMessage::read("7:node-1:10:raft/plant-a/gw-1"), marked);
+        let mark = LegacyMessage::read("7:gw-1:-Infinity:Plant:7/raft/gw-1").mark;
         assert_eq!(mark, Some("Plant:7/raft/gw-1"));
-        assert_eq!(Said::read("node-1").sender, None);
-        assert_eq!(Said::read("7:a:b:10").metric, Some("b"));
-        assert_eq!(Said::read("").term, "");
+        assert_eq!(LegacyMessage::read("node-1").sender, None);
+        assert_eq!(LegacyMessage::read("7:a:b:10").metric, Some("b"));
+        assert_eq!(LegacyMessage::read("").term, "");
     }
 
     /// The term in which a heartbeat is not behind, for a node of the fleet that has taken this text for one.
