@@ -214,3 +214,9 @@ fn a_short_run_does_not_end_a_long_outage() {
 fn fifty_seeds_hold() {
     assert_eq!(run(0..50, false), [0; 0]);
 }
+
+/// The failed machine's entry in the queue reaches the sound standby before its record does.
+#[test]
+fn a_failed_machine_does_not_win_again_ahead_of_a_sound_one() {
+    assert_eq!(run(101_602..101_603, false), [0; 0]);
+}
