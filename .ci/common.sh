@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The environment and the table of times of .ci/run and .ci/campaign, and the build that the campaign uses.
+# The environment, the build and the table of times of .ci/run and .ci/campaign.
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 export CARGO_TERM_COLOR=never
 # A test that lacks a broker, root or anything else fails here instead of saying "skipped".
@@ -8,15 +8,17 @@ export MQRAFT_REQUIRE_ALL=1
 export CARGO_INCREMENTAL=0
 # A panic names its line without debug information.
 export CARGO_PROFILE_DEV_DEBUG=0
+# Few parts, each optimised once, take the least processor time.
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=4 CARGO_PROFILE_DEV_LTO=off
 
 # Where build_everything leaves the programs and the packages' native libraries.
 # shellcheck disable=SC2034
 built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
 
-# The program, the simulator, the packages' libraries, the examples and the tests. One command, because cargo builds
+# The program, the packages' libraries, the examples and the tests. One command, because cargo builds
 # a crate again for each other set of features.
 build_everything() {
-  cargo build --locked --workspace --lib --bins --examples --tests
+  cargo build --locked --workspace --lib --examples --tests
 }
 
 # timed NAME COMMAND…: runs a command or function that stops at its first error, and adds a row to the table that is

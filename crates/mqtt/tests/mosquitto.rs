@@ -207,6 +207,7 @@ async fn a_restarted_broker_is_found_again_in_a_new_session_with_its_subscriptio
 
 #[tokio::test]
 async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     for publishing in [false, true] {
         let broker = Mosquitto::start();
@@ -464,6 +465,7 @@ async fn a_websocket_url_on_a_plain_port_is_an_error_and_no_hang() {
 /// and an unprepared client acknowledges after 40 ms. Two publishes in two writes provoke it.
 #[tokio::test]
 async fn a_round_trip_through_a_nagling_broker_takes_no_40_ms() {
+    let _turn = testkit::Turn::timed();
     let broker = broker_or_skip!(Mosquitto::builder().nodelay(false));
     let mut asker = start(options(&broker.url()), "asker", &["answers"]);
     let mut answerer = start(options(&broker.url()), "answerer", &["questions"]);

@@ -115,6 +115,7 @@ impl Writer {
 /// Each of three brokers in turn is killed, ended and stopped under load: no write fails, none is done
 /// twice, and no node campaigns.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/campaign tests"]
 async fn any_of_three_brokers_may_go() {
     require_mosquitto!();
     let mut plant = Plant::start(3).await;

@@ -53,6 +53,7 @@ async fn names_stand_in_topics_as_they_are() {
 
 /// RabbitMQ delivers `a.b` as `a/b`.
 #[tokio::test]
+#[ignore = "long: .ci/campaign tests"]
 async fn dots_are_encoded_on_rabbitmq() {
     require!(rabbitmq_or_skip());
     let broker = RabbitMq::start();

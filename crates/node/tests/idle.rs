@@ -102,6 +102,7 @@ async fn thirty_idle_nodes_say_hardly_more_than_five() {
 
 /// node-raft-over-mqtt 1.2.1 published 10.4 with its election timeout, which was 8 seconds.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/campaign tests"]
 async fn thirty_idle_nodes_publish_a_tenth_of_what_1_2_1_did() {
     require_mosquitto!();
     thirty_idle_nodes(Duration::from_secs(8), 10, 1.04).await;

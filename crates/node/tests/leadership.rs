@@ -75,6 +75,7 @@ fn run_in(mut runtime: tokio::runtime::Builder, test: impl Future<Output = ()>) 
 /// and the successor does not wait for the lease to run out. Tokens grow.
 #[test]
 fn a_hand_over_waits_for_the_guard() {
+    let _turn = testkit::Turn::timed();
     // Far longer than a hand-over takes on a busy machine.
     const LEASE: Duration = Duration::from_secs(4);
     run(async {

@@ -61,6 +61,7 @@ fn follow(mut watch: Watch, told: &mpsc::UnboundedSender<Result<u64, Error>>) {
 async fn thousands_that_watch_one_key_are_told_soon() {
     require_mosquitto!();
     const WATCHES: usize = 5_000;
+    let _turn = testkit::Turn::timed_and_heavy();
     let cluster = Cluster::start().await;
     let mut kvs = vec![cluster.node.kv()];
     for _ in 0..100 {

@@ -46,7 +46,7 @@ SUITES = {
     REPLICA: [Suite(REPLICA)],
     SERVICE: [Suite(SERVICE)],
     INTEGRATIONS: [Suite(INTEGRATIONS)],
-    STORE: [Suite(STORE, ("--tests",), ("store", "stories", "crashes", "rot"))],
+    STORE: [Suite(STORE, ("--tests",), ("store", "recovery"))],
     MQTT: [Suite(MQTT)],
 }
 

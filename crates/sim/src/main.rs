@@ -284,6 +284,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: .ci/campaign tests"]
     fn full_length_seeds_of_clusters_hold() {
         assert_full_length_seeds_hold(Scenario::Listed, 4);
     }
@@ -295,6 +296,7 @@ mod tests {
 
     /// They found a cluster by themselves, and it goes through what any other does.
     #[test]
+    #[ignore = "long: .ci/campaign tests"]
     fn twenty_short_seeds_without_a_list_hold() {
         let scale = Scale {
             seconds: 55,

@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod certificates;
+mod executable;
 mod hosts;
 mod http_proxy;
 mod lan;
@@ -31,9 +32,11 @@ mod server;
 mod skip;
 mod slow_disk;
 mod text;
+mod turn;
 mod wait;
 
 pub use certificates::{Certificates, KeyPair};
+pub use executable::{copy_program, write_script};
 pub use fastrand::Rng;
 pub use hosts::rerun_with_hosts;
 pub use http_proxy::HttpProxy;
@@ -51,6 +54,7 @@ pub use skip::{mosquitto_clients_or_skip, node_js_or_skip, program_or_skip, pyth
 pub use slow_disk::slow_disk;
 pub use tempfile::TempDir;
 pub use text::Text;
+pub use turn::Turn;
 pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};
 
 /// A fresh directory, removed on drop.

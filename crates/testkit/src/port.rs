@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use tokio::net::TcpSocket;
 
 /// How many of a process's newest ports stay reserved. Each costs a file descriptor.
-const RESERVED: usize = 128;
+const RESERVED: usize = 384;
 
 /// A port on which nothing listens.
 ///

@@ -6,8 +6,8 @@ use std::process::Command;
 /// With this variable set to 1, no test may skip.
 const REQUIRE_ALL: &str = "MQRAFT_REQUIRE_ALL";
 
-/// Prints `skipped: why`, and adds the running test to the file that `MQRAFT_SKIPPED` names: `test.sh` lists
-/// what was not run at its end, since the output of tests that pass is not shown.
+/// Adds the running test to the file that `MQRAFT_SKIPPED` names, which `scripts/test.sh` lists at its end. Without the
+/// variable, prints `NAME skipped: why`.
 ///
 /// # Panics
 ///
@@ -16,22 +16,18 @@ const REQUIRE_ALL: &str = "MQRAFT_REQUIRE_ALL";
 pub fn skip(why: &str) {
     let is_required = std::env::var_os(REQUIRE_ALL).is_some_and(|value| value == "1");
     assert!(!is_required, "{REQUIRE_ALL}=1 but {why}");
-    println!("skipped: {why}");
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("a test");
     let Some(list) = std::env::var_os("MQRAFT_SKIPPED") else {
+        // Not `eprintln!`, whose output is hidden if the test passes.
+        let _ = writeln!(std::io::stderr(), "{name} skipped: {why}");
         return;
     };
-    let line = format!("{}\t{}\n", test_name(), why.replace('\n', " "));
+    let line = format!("{name}\t{}\n", why.replace('\n', " "));
     let list = std::fs::OpenOptions::new().append(true).open(list);
     // One write, which other tests cannot split.
     let written = list.and_then(|mut list| list.write_all(line.as_bytes()));
     written.expect("MQRAFT_SKIPPED names a file that can be written");
-}
-
-/// nextest knows the name in any thread; `cargo test` gives it to the test's first thread.
-fn test_name() -> String {
-    let thread = std::thread::current();
-    std::env::var("NEXTEST_TEST_NAME")
-        .unwrap_or_else(|_| thread.name().unwrap_or("a test").to_owned())
 }
 
 /// True if the shell command `probe` succeeds; else skips the test, which `needs` what is missing.

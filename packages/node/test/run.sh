@@ -8,7 +8,11 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 folder=$(mktemp -d)
-trap 'rm -rf "$folder"' EXIT
+# For the tests' own files, which killed programs cannot remove. Programs that give up root need to reach it.
+scratch=$(mktemp -d)
+chmod 1777 "$scratch"
+export TMPDIR=$scratch
+trap 'rm -rf "$folder" "$scratch"' EXIT
 
 if [ "${1:-}" = --install ]; then
   "$here/../../../scripts/install-debian.sh" mosquitto:mosquitto node:nodejs npm:npm openssl:openssl

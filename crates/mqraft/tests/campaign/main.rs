@@ -1,3 +1,5 @@
-//! The tests that only `.ci/campaign` builds and runs.
+//! The tests that only `.ci/campaign` builds. It runs them one at a time, so they take no `Turn`.
 
+mod dashboard;
+mod flood;
 mod upgrade;

@@ -212,6 +212,7 @@ fn in_a_cut_one_machine_fences_a_second_before_the_other() {
 
 /// With a snapshot on their disks they can agree on an epoch before they have elected a leader.
 #[test]
+#[ignore = "long: .ci/campaign tests"]
 fn machines_that_boot_one_after_the_other_stay_together() {
     for kind in [Tiebreaker::Broker, Tiebreaker::Fence] {
         for tenths in 200..210 {

@@ -438,6 +438,7 @@ fn a_record_says_what_its_node_is_to_the_cluster() {
 /// each, what the leader publishes grows with their number and no faster, and nothing is published
 /// for each of them once all is quiet.
 #[test]
+#[ignore = "long: .ci/campaign tests"]
 fn many_observers_cost_a_few_messages_each() {
     const MANY: u128 = 200;
     let mut world = World::formed(&["a", "b", "c"]);

@@ -100,8 +100,8 @@ macro_rules! cases {
     };
 }
 
-/// One test, because nextest starts a process for each, and the run that all cases share takes seconds. The compiler
-/// names a case that is missing here as dead code.
+/// One test, because the run that all cases share takes seconds. The compiler names a case that is missing here as
+/// dead code.
 #[test]
 fn each_checker_objects_to_its_violation() {
     cases![

@@ -103,3 +103,13 @@ pub fn port_of(node: &Process) -> u16 {
     let (_, port) = address.rsplit_once(':').expect("a port");
     port.parse().expect("a number")
 }
+
+/// The port and the token of the address that `mqraft ui` prints.
+pub fn ui_address(ui: &Process) -> (u16, String) {
+    ui.expect_soon(|| ui.stdout().contains("Ctrl-C"));
+    let said = ui.stdout();
+    let url = said.split_whitespace().nth(1).expect("an address");
+    let (address, token) = url.split_once("/#").expect("a token");
+    let (_, port) = address.rsplit_once(':').expect("a port");
+    (port.parse().expect("a number"), token.to_owned())
+}

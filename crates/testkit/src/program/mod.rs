@@ -4,6 +4,7 @@
 //! again. Both start a [`Process`].
 
 mod bench;
+mod browser;
 pub mod http;
 pub mod machines;
 mod nodes;
@@ -16,6 +17,7 @@ mod usage;
 pub mod writer;
 
 pub use bench::{Answer, Bench, VOTERS, client, remote};
+pub use browser::Browser;
 pub use nodes::{Node, Nodes, Report, Status};
 pub use process::{
     Process, children_of, is_dead, logs_of, take_node, todays_program, written_so_far,

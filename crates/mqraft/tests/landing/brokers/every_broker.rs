@@ -44,6 +44,7 @@ fn on_a_broker_that_hangs_up_at_large_packets() {
 
 #[test]
 fn on_rabbitmq() {
+    let _turn = testkit::Turn::heavy();
     require!(mosquitto_clients_or_skip());
     if rabbitmq_or_skip() {
         let broker = RabbitMq::start();

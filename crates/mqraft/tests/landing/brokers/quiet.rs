@@ -33,6 +33,7 @@ fn three_quiet_nodes_publish_once_a_second_at_most_and_fail_over_at_once() {
     let rate = (published() - before) as f64 / since.elapsed().as_secs_f64();
     assert!(rate > 0.0 && rate <= 1.0, "{rate} publishes a second");
 
+    let _turn = testkit::Turn::timed();
     let killed = Instant::now();
     nodes.retain(|node| !node.is_called(&leader));
     bench.run_ok(&put);

@@ -34,6 +34,7 @@ fn change(bench: &Bench, words: &str) -> Answer {
 /// the pause that docs/internals/measuring.md states.
 #[test]
 fn all_voters_are_replaced_under_load() {
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = bench_or_skip!();
     let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);

@@ -3,7 +3,6 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
@@ -149,8 +148,10 @@ fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
     require_mosquitto!();
     for (state, voters) in [("stopping", "1 of 3"), ("running", "1 of 1")] {
         let bench = Bench::start();
-        let systemctl = bench.write("systemctl", format!("#!/bin/sh\necho {state}\n"));
-        fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
+        testkit::write_script(
+            bench.path("systemctl"),
+            format!("#!/bin/sh\necho {state}\n"),
+        );
         let path = format!(
             "{}:{}",
             bench.path("").display(),

@@ -21,6 +21,7 @@ const RAISE: u64 = 1 << 32;
 /// begins with it, and nothing that the old one gave out is given out again.
 #[test]
 fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
+    let _turn = testkit::Turn::heavy();
     let bench = bench_or_skip!();
     let flags = bench.insecure();
     let nodes = bench.cluster_with_leader();
@@ -274,6 +275,7 @@ fn recover_is_refused_unless_it_is_meant() {
 /// opens nothing.
 #[test]
 fn a_key_is_rotated_under_load_without_an_outage() {
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = bench_or_skip!();
     let key = bench.path("key");
     let shown = key.display();

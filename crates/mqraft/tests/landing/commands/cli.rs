@@ -410,7 +410,7 @@ fn commands_find_the_configuration_in_its_usual_place() {
     open(bench.dir.path(), 0o755);
     // Root has its files in /etc, which is none of ours: the command runs as another user there.
     let program = bench.path("mqraft");
-    fs::copy(env!("CARGO_BIN_EXE_mqraft"), &program).unwrap();
+    testkit::copy_program(env!("CARGO_BIN_EXE_mqraft"), &program);
     let ask = |words: &str| {
         let mut command = bench.command_of(&program, words);
         command
@@ -492,6 +492,7 @@ fn a_run_that_was_killed_is_told_from_one_that_was_stopped() {
 /// SIGTERM ends a node at once, also while its broker is not reachable.
 #[test]
 fn a_node_without_a_broker_ends_when_told() {
+    let _turn = testkit::Turn::timed();
     let bench = Bench::without_broker();
     let dir = bench.path("data").display().to_string();
     let mut node = bench.process(&format!(

@@ -58,6 +58,7 @@ fn commands_that_asked(bench: &mut Bench) -> usize {
 
 #[test]
 fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
+    let _turn = testkit::Turn::timed();
     let bench = Bench::without_broker();
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = silent.local_addr().expect("an address").port();
@@ -78,6 +79,7 @@ fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
 /// Connecting and asking share the time; neither gets the whole of it.
 #[test]
 fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     let bench = Bench::without_broker();
     let port = free_port();
@@ -110,6 +112,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
 
 #[test]
 fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
+    let _turn = testkit::Turn::timed();
     let mut bench = bench_or_skip!();
     let port = bench.broker().port();
     let begun = Instant::now();
@@ -125,6 +128,7 @@ fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
 
 #[test]
 fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let begun = Instant::now();
     let words = "lock press --no-wait --timeout 2s";
@@ -137,6 +141,7 @@ fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
 /// A broker that no longer answers keeps no command from ending with the answer that it has.
 #[test]
 fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
+    let _turn = testkit::Turn::timed();
     let mut bench = bench_or_skip!();
     let _node = bench.lone_voter();
     Answer::of(
@@ -161,6 +166,7 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
 /// When its time is over, a command asks the nodes why it had no answer.
 #[test]
 fn a_missing_majority_is_named_within_a_second_more() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let mut nodes = bench.cluster(&bench.insecure());
     let put = format!("put door open {}", bench.insecure());

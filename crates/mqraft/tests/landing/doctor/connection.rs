@@ -13,6 +13,7 @@ use super::{at, doctor, examine, retained};
 /// waited for beyond the time that was given.
 #[test]
 fn who_is_not_let_in_is_told_why() {
+    let _turn = testkit::Turn::timed();
     let broker = broker_or_skip!(Mosquitto::builder().user("gw-1", "right"));
     let url = broker.url();
     let bench = Bench::of(broker);

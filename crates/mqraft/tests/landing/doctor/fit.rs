@@ -94,6 +94,7 @@ fn a_status_of_before_is_put_back() {
 /// RabbitMQ gives retained messages only to subscriptions without wildcards: a word, no fault. What stood
 /// there before stands there afterwards, though no wildcard shows it.
 #[test]
+#[ignore = "long: .ci/campaign tests"]
 fn rabbitmq_is_fit() {
     require!(testkit::rabbitmq_or_skip());
     let broker = RabbitMq::start();

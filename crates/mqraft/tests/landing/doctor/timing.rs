@@ -64,6 +64,7 @@ fn a_silent_clients_will_is_waited_for_if_asked() {
 /// The examination ends when its time is over, says what it left out, and leaves nothing behind.
 #[test]
 fn it_ends_in_time() {
+    let _turn = testkit::Turn::timed();
     let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
     let path = SlowPath::to(broker.port(), Duration::from_millis(100));
     let given = Duration::from_millis(2_500);

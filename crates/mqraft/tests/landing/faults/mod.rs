@@ -2,7 +2,6 @@
 //! through the variables that each module names.
 
 mod chaos;
-mod flood;
 mod founding;
 mod pair;
 mod requests;

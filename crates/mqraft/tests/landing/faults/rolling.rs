@@ -197,6 +197,7 @@ impl Drop for Site {
 /// over first, and its successor is the only leader at once.
 #[test]
 fn a_rolling_restart_costs_a_hand_over() {
+    let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
     let mut site = Site::start("");
     let mut hand_overs = 0;
@@ -217,6 +218,7 @@ fn a_rolling_restart_costs_a_hand_over() {
 /// until the last is replaced, and works then.
 #[test]
 fn a_rolling_upgrade_costs_a_change_of_the_leader() {
+    let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
     let old = "--frame-version 1";
     for _ in 0..rounds() {

@@ -493,6 +493,7 @@ fn pid(raw: i32) -> Pid {
 /// Two sites and every fault; `MQRAFT_SINGLETON_FAULTS` says how many, one of each kind by default.
 #[test]
 fn one_program_on_two_sites_never_runs_twice() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     let count = testkit::number_from_env("MQRAFT_SINGLETON_FAULTS", FAULTS.len() as u64) as usize;
     let mut stage = Stage::set();

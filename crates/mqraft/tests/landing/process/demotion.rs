@@ -79,6 +79,7 @@ impl Plant {
 /// The program uses up its grace, and the demotion hangs: both are over when the next site starts.
 #[test]
 fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     let plant = Plant::start();
     let flags = "--grace 1500ms --ttl 11600ms";
@@ -94,6 +95,7 @@ fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
 
 #[test]
 fn a_site_without_its_cluster_is_demoted_at_once_and_starts_again_under_the_same_claim() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     let plant = Plant::start();
     // SIGTERM is due 9 s after a renewal, and the claim lasts 7 s longer.

@@ -66,6 +66,7 @@ fn write_daemon(bench: &Bench) {
 
 #[test]
 fn a_daemon_that_forks_is_the_program() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let _node = bench.lone_voter();
     write_daemon(&bench);

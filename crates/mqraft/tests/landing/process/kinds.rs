@@ -4,7 +4,6 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use rustix::process::Signal;
@@ -41,8 +40,7 @@ fn start(bench: &Bench, id: &str, flags: &[&str]) -> Process {
 
 fn install(bench: &Bench, tool: &str, script: &str) {
     fs::create_dir_all(bench.path("bin")).expect("a directory");
-    let path = bench.write(&format!("bin/{tool}"), script);
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("ours");
+    testkit::write_script(bench.path(&format!("bin/{tool}")), script);
 }
 
 /// The first notes must be these.

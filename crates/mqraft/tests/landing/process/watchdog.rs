@@ -160,6 +160,7 @@ impl Watchdog {
 /// all processes at the second.
 #[test]
 fn without_a_renewal_the_watchdog_acts_alone() {
+    let _turn = testkit::Turn::timed();
     let mut watchdog = Watchdog::start(STUBBORN, 1_500, 2_500);
     let kill_at = now() + 2_500_000;
     let group = watchdog.expect_started();
@@ -236,6 +237,7 @@ fn a_slow_watchdog_starts_under_the_newest_limits() {
 /// kill -9 of mqraft.
 #[test]
 fn when_mqraft_dies_everything_is_killed_at_once() {
+    let _turn = testkit::Turn::timed();
     let mut watchdog = Watchdog::start(STUBBORN, LONG, LONG);
     watchdog.expect_started();
     let family = watchdog.family();

@@ -79,13 +79,26 @@ fn an_address_on_two_machines_is_noticed() {
     let mut monitor = Monitor::start(&site);
     for address in super::mosquitto::ADDRESSES {
         let flags = if address.contains(':') { "nodad" } else { "" };
-        let add = format!("ip address add {address}/32 dev eth0 {flags}");
-        let briefly = format!("{add}; ip address del {address}/32 dev eth0");
-        site.must(1, &briefly);
-        site.must(2, &add);
+        // The kernel announces an IPv6 address from a work queue, and not at all if it is deleted before that.
+        let add = |machine, monitor: &Monitor| {
+            let before = monitor.events.stdout().len();
+            site.must(
+                machine,
+                &format!("ip address add {address}/32 dev eth0 {flags}"),
+            );
+            let is_announced =
+                || monitor.events.stdout()[before..].contains(&format!(" {address}/"));
+            monitor.events.expect_soon(is_announced);
+        };
+        let hold_briefly = |monitor: &mut Monitor| {
+            add(1, monitor);
+            site.must(1, &format!("ip address del {address}/32 dev eth0"));
+            monitor.catch_up(&site);
+        };
+        hold_briefly(&mut monitor);
+        add(2, &monitor);
         assert_eq!(monitor.assert_never_twice(&site, address), 2);
-        site.must(1, &briefly);
-        monitor.catch_up(&site);
+        hold_briefly(&mut monitor);
         assert!(additions(&monitor.events.stdout(), address).is_err());
     }
 }

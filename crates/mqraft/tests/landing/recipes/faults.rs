@@ -106,6 +106,7 @@ fn signal_all(site: &Site, machine: usize, signal: &str) {
 /// `MQRAFT_ADDRESS_SEED` is the seed of the first.
 #[test]
 fn an_address_is_never_on_two_machines_and_comes_back() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     require!(mosquitto_clients_or_skip());
     if let Err(why) = Lan::create(0) {

@@ -146,17 +146,3 @@ fn the_checks_see_links_headings_and_files() {
     assert_eq!(files(lines[1]).collect::<Vec<_>>(), ["crates/raft"]);
     assert!(anchors(page).contains("how-to-from-x"));
 }
-
-/// nextest takes a filter that matches nothing, so a renamed test would leave its group unnoticed.
-#[test]
-fn every_test_that_the_nextest_configuration_names_exists() {
-    let sources = sources(&root().join("crates"));
-    let config = fs::read_to_string(root().join(".config/nextest.toml")).expect("a configuration");
-    let filters = config.split("test(").skip(1);
-    let filters = filters.filter_map(|rest| rest.split(')').next());
-    let names: Vec<&str> = filters.filter(|name| !name.starts_with('/')).collect();
-    assert!(!names.is_empty());
-    for name in names {
-        assert!(sources.contains(&format!("fn {name}")), "no test {name}");
-    }
-}

@@ -99,6 +99,7 @@ fn a_hung_program_moves_to_the_standby_and_the_record_says_why() {
 
 #[test]
 fn without_a_standby_a_hang_is_found_in_the_failover_time_and_no_check_is_left() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let _node = bench.process(&format!("{} --failover 2s", bench.lone_node("gw-1")));
     let check = "echo >> checked; test -e hang || exit 0

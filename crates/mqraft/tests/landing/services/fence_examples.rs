@@ -5,7 +5,6 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::mpsc;
 
@@ -111,12 +110,10 @@ fn a_bmc_confirms_only_what_it_has_done() {
     for (answer, is_off) in cases {
         let dir = temp_dir();
         let tool = dir.path().join("ipmitool");
-        fs::write(
+        testkit::write_script(
             &tool,
             format!("#!/bin/sh\necho \"$*\" >> calls\n{answer}\n"),
-        )
-        .unwrap();
-        fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).unwrap();
+        );
         let mut fence = script("ipmi");
         fence
             .args(["bmc.example", "admin", "password"])

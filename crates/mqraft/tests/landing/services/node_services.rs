@@ -177,7 +177,7 @@ fn a_mistake_stops_the_start_of_a_node_and_no_other_command() {
     // A program may be on a disk that comes later, and the cluster needs its node.
     let node = node(&bench, "gw-2", "[service.door]\ncommand = ['./late']");
     node.expect_log("late: no such program");
-    fs::copy("/bin/true", bench.path("early")).expect("a copy");
+    testkit::copy_program("/bin/true", bench.path("early"));
     fs::rename(bench.path("early"), bench.path("late")).expect("a file");
     node.expect_log("service door: program started");
 }

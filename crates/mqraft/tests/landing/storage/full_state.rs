@@ -34,6 +34,7 @@ async fn fill(kv: Kv, writer: usize) {
 /// go on, and the node and its status warn.
 #[test]
 fn a_full_state_stops_no_coordination() {
+    let _turn = testkit::Turn::heavy();
     let bench = bench_or_skip!();
     let node = bench.lone_leader();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

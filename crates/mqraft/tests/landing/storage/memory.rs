@@ -20,6 +20,7 @@ fn come_and_go(bench: &Bench, clients: usize) {
 /// Each used to cost 6.5 KiB for good.
 #[test]
 fn clients_that_are_gone_cost_next_to_nothing() {
+    let _turn = testkit::Turn::heavy();
     let bench = bench_or_skip!();
     let node = bench.lone_leader();
     come_and_go(&bench, 200);

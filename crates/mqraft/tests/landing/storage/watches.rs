@@ -8,6 +8,7 @@ use testkit::{Bench, Process, eventually, require_mosquitto};
 /// for the next question.
 #[test]
 fn a_watch_goes_on_when_its_nodes_have_restarted() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     for voters in [1, 3] {
         let bench = Bench::start();

@@ -13,6 +13,7 @@ const AGE: Duration = Duration::from_secs(5);
 
 #[test]
 fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
+    let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
     require!(python_or_skip());
     let (lanes, seed) = (

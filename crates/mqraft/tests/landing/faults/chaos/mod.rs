@@ -25,6 +25,7 @@ fn three_nodes_plain() {
 }
 
 #[test]
+#[ignore = "long: .ci/campaign tests"]
 fn five_nodes_plain() {
     story(5, Transport::Plain, 2);
 }
@@ -41,6 +42,7 @@ fn three_nodes_with_client_certificates() {
 
 fn story(nodes: usize, transport: Transport, salt: u64) {
     testkit::require_mosquitto!();
+    let _turn = testkit::Turn::heavy();
     let rounds = number_from_env("MQRAFT_CHAOS_ROUNDS", 6);
     let seed = number_from_env("MQRAFT_CHAOS_SEED", 0x5eed) ^ (salt << 32);
     println!("{nodes} nodes, {transport:?}, {rounds} rounds, seed {seed:#x}");

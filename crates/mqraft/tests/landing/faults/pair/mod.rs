@@ -32,6 +32,7 @@ const BOUND: Duration = Duration::from_secs(4);
 /// machine, each single fault has to be over within [`BOUND`]. `MQRAFT_PAIR_LOGS` names a directory for the logs.
 #[test]
 fn a_pair_never_runs_twice_and_works_again() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     require!(mosquitto_clients_or_skip());
     if let Err(why) = Lan::create(0) {

@@ -117,6 +117,7 @@ async fn observe(url: String, begin: Instant, changes: Arc<Mutex<Vec<Change>>>) 
 /// `MQRAFT_REQUEST_FAULTS` says how many, eight by default; `MQRAFT_REQUEST_SEED` which.
 #[test]
 fn requests_are_done_once_or_not_at_all() {
+    let _turn = testkit::Turn::heavy();
     require_mosquitto!();
     let faults = number_from_env("MQRAFT_REQUEST_FAULTS", 8);
     let mut rng = Rng::with_seed(number_from_env("MQRAFT_REQUEST_SEED", 1));

@@ -27,6 +27,7 @@ use lane::{Lane, Outcome};
 /// `MQRAFT_SERVICE_SEED` is the seed of the first. `MQRAFT_SERVICE_LOGS` names a directory for the logs.
 #[test]
 fn services_never_run_twice_and_work_again() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     let faults = number_from_env("MQRAFT_SERVICE_FAULTS", 5);
     let lanes = number_from_env("MQRAFT_SERVICE_LANES", 1);

@@ -1,11 +1,9 @@
 //! Bytes that changed behind our back are an error or make no difference, and no bytes at all make
 //! recovery panic.
 
-mod common;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use common::{entries, entry, hard_state, open, snapshot};
+use crate::common::{entries, entry, hard_state, open, snapshot};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raft::{Durable, Persist};

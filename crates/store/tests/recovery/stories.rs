@@ -1,9 +1,7 @@
 //! What an owner and an operator see of a store, one claim each.
 
-mod common;
-
+use crate::common::{KEY, Twin, entries, entry, hard_state, open, options, snapshot};
 use bytes::Bytes;
-use common::{KEY, Twin, entries, entry, hard_state, open, options, snapshot};
 use raft::{Durable, NodeKey, Persist, PersistSeq};
 use store::{CrashDisk, Disk, OpenError, RealDisk, Store, StoreOptions, WriteError};
 

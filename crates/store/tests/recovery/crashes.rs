@@ -1,9 +1,7 @@
 //! Whatever a power cut does, an acknowledged write is there afterwards, and one that was under way
 //! is there whole or not at all.
 
-mod common;
-
-use common::{Action, Twin, open, persists};
+use crate::common::{Action, Twin, open, persists};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raft::Durable;

@@ -1,11 +1,5 @@
 //! A store small enough to roll often, and its deliberately dumb twin.
 
-#![allow(
-    dead_code,
-    unreachable_pub,
-    reason = "each test program compiles its own copy and uses its share"
-)]
-
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -16,21 +10,21 @@ use raft::{
 };
 use store::{CrashDisk, OpenError, Recovered, Store, StoreOptions};
 
-pub const KEY: NodeKey = NodeKey(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
+pub(crate) const KEY: NodeKey = NodeKey(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 
 /// The smallest segments there are.
-pub fn options() -> StoreOptions {
+pub(crate) fn options() -> StoreOptions {
     StoreOptions {
         segment_bytes: 4096,
         ..StoreOptions::new("a", "test")
     }
 }
 
-pub fn open(disk: &CrashDisk) -> Result<(Store<CrashDisk>, Recovered), OpenError> {
+pub(crate) fn open(disk: &CrashDisk) -> Result<(Store<CrashDisk>, Recovered), OpenError> {
     Store::open(disk.clone(), &options(), || KEY)
 }
 
-pub fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Entry {
+pub(crate) fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Entry {
     Entry::new(
         Index(index),
         Term(term),
@@ -38,7 +32,7 @@ pub fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Entry {
     )
 }
 
-pub fn entries(from: u64, count: u64) -> Persist {
+pub(crate) fn entries(from: u64, count: u64) -> Persist {
     Persist::of_entries(
         (from..from + count)
             .map(|index| entry(index, 2, format!("entry {index}")))
@@ -46,14 +40,14 @@ pub fn entries(from: u64, count: u64) -> Persist {
     )
 }
 
-pub fn hard_state(term: u64) -> Persist {
+pub(crate) fn hard_state(term: u64) -> Persist {
     Persist {
         hard_state: Some(HardState::new(Term(term), Some(KEY))),
         ..Persist::default()
     }
 }
 
-pub fn snapshot(index: u64, data: impl Into<Bytes>, discard_log: bool) -> Persist {
+pub(crate) fn snapshot(index: u64, data: impl Into<Bytes>, discard_log: bool) -> Persist {
     let meta = SnapshotMeta::new(
         LogPosition::new(Index(index), Term(2)),
         Configuration::of(BTreeMap::from([(KEY, "a".to_owned())]), Settings::default()),
@@ -72,9 +66,9 @@ pub fn snapshot(index: u64, data: impl Into<Bytes>, discard_log: bool) -> Persis
 
 /// What a disk without faults would hold: a value, changed as each write says.
 #[derive(Clone, Debug, Default)]
-pub struct Twin {
+pub(crate) struct Twin {
     /// With every snapshot in the place of what it contains.
-    pub durable: Durable,
+    pub(crate) durable: Durable,
     /// With none of those that are saved by and by.
     least: Durable,
     /// Those.
@@ -83,7 +77,7 @@ pub struct Twin {
 
 impl Twin {
     /// A disk that holds just this.
-    pub fn of(durable: Durable) -> Twin {
+    pub(crate) fn of(durable: Durable) -> Twin {
         Twin {
             least: durable.clone(),
             durable,
@@ -91,7 +85,7 @@ impl Twin {
         }
     }
 
-    pub fn write(&mut self, writes: &[Persist]) {
+    pub(crate) fn write(&mut self, writes: &[Persist]) {
         for write in writes {
             apply(&mut self.durable, write);
             match &write.snapshot {
@@ -110,7 +104,7 @@ impl Twin {
 
     /// Whether a disk that was written so may give this back: with any of the snapshots that are saved by
     /// and by, or none.
-    pub fn is(&self, found: &Durable) -> bool {
+    pub(crate) fn is(&self, found: &Durable) -> bool {
         let saved = self.saving.iter().map(|snapshot| {
             let mut saved = self.least.clone();
             let last = snapshot.meta.last.index;
@@ -121,14 +115,14 @@ impl Twin {
         self.least == *found || saved.into_iter().any(|saved| saved == *found)
     }
 
-    pub fn snapshot_index(&self) -> u64 {
+    pub(crate) fn snapshot_index(&self) -> u64 {
         self.durable
             .snapshot
             .as_ref()
             .map_or(0, |s| s.meta.last.index.0)
     }
 
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.durable
             .entries
             .last()
@@ -154,7 +148,7 @@ fn apply(durable: &mut Durable, write: &Persist) {
 
 /// One thing the owner of a store does, in numbers that fit whatever the log holds by then.
 #[derive(Clone, Debug)]
-pub enum Action {
+pub(crate) enum Action {
     Append {
         count: u64,
         size: usize,
@@ -181,7 +175,7 @@ pub enum Action {
 }
 
 /// What the core would ask for, given what it has asked for so far.
-pub fn persists(action: &Action, twin: &Twin, seq: u64) -> Vec<Persist> {
+pub(crate) fn persists(action: &Action, twin: &Twin, seq: u64) -> Vec<Persist> {
     let last = twin.last_index();
     let term = twin.durable.hard_state.term.0;
     let appended = |from: u64, count: u64, size: usize, fill: u8| {

@@ -5,10 +5,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::http::send;
-use testkit::{TempDir, temp_dir, wait_for};
 
-pub(crate) struct Browser {
+use super::http::send;
+use crate::{TempDir, temp_dir, wait_for};
+
+/// A browser, closed on drop.
+pub struct Browser {
     driver: Child,
     port: u16,
     session: String,
@@ -18,7 +20,7 @@ pub(crate) struct Browser {
 
 impl Browser {
     /// `None`, and why, where it is not installed.
-    pub(crate) fn start() -> Option<Browser> {
+    pub fn start() -> Option<Browser> {
         let temp = temp_dir();
         let started = Command::new("chromedriver")
             .arg("--port=0")
@@ -28,7 +30,7 @@ impl Browser {
             .spawn();
         let Ok(mut driver) = started else {
             let why = "chromedriver is not installed (chromium-driver)";
-            testkit::skip(why);
+            crate::skip(why);
             return None;
         };
         let lines = BufReader::new(driver.stdout.take().expect("a pipe")).lines();
@@ -63,13 +65,14 @@ impl Browser {
         reply.json()["value"].take()
     }
 
-    pub(crate) fn open(&self, url: &str) {
+    /// Loads a page.
+    pub fn open(&self, url: &str) {
         let path = format!("/session/{}/url", self.session);
         self.order("POST", &path, &json!({ "url": url }));
     }
 
     /// Gives the page the screen of a phone.
-    pub(crate) fn as_phone(&self) {
+    pub fn as_phone(&self) {
         let screen = json!({ "width": 390, "height": 760, "deviceScaleFactor": 1, "mobile": true });
         let command = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": screen });
         let path = format!("/session/{}/goog/cdp/execute", self.session);
@@ -77,13 +80,13 @@ impl Browser {
     }
 
     /// What a script returns.
-    pub(crate) fn run(&self, script: &str) -> Value {
+    pub fn run(&self, script: &str) -> Value {
         let path = format!("/session/{}/execute/sync", self.session);
         self.order("POST", &path, &json!({ "script": script, "args": [] }))
     }
 
     /// Types into a field and ends with the Enter key.
-    pub(crate) fn enter(&self, selector: &str, text: &str) {
+    pub fn enter(&self, selector: &str, text: &str) {
         let found = json!({ "using": "css selector", "value": selector });
         let element = self.order(
             "POST",
@@ -102,14 +105,14 @@ impl Browser {
     }
 
     /// What the page shows there.
-    pub(crate) fn text(&self, selector: &str) -> String {
+    pub fn text(&self, selector: &str) -> String {
         let script = format!("return document.querySelector({selector:?})?.innerText ?? ''");
         self.run(&script).as_str().unwrap_or_default().to_owned()
     }
 
     /// Waits until the page shows it there.
     #[track_caller]
-    pub(crate) fn await_text(&self, selector: &str, expected: &str, patience: Duration) {
+    pub fn await_text(&self, selector: &str, expected: &str, patience: Duration) {
         let shown = wait_for(patience, || self.text(selector).contains(expected));
         assert!(shown, "{expected:?} is not in {:?}", self.text(selector));
     }

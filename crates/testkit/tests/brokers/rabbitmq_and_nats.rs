@@ -21,6 +21,7 @@ fn admits_a_client(port: u16) -> bool {
 }
 
 #[test]
+#[ignore = "long: .ci/campaign tests"]
 fn rabbitmq_runs_several_at_once_and_restarts_on_its_port() {
     require!(rabbitmq_or_skip());
     let other = std::thread::spawn(RabbitMq::start);

@@ -1,9 +1,7 @@
 //! Services on the dashboard.
 
 use testkit::http::port_of;
-use testkit::{Bench, PATIENCE, Process, require_mosquitto};
-
-use super::browser::Browser;
+use testkit::{Bench, Browser, PATIENCE, Process, require_mosquitto};
 
 const TOKEN: &str = "a-token-for-the-tests";
 

@@ -1,0 +1,82 @@
+//! Keeps tests that bound real time apart from tests that load the machine.
+//!
+//! Most tests wait, so many run at once and need no turn. The locks are on files, so they hold between threads and
+//! between processes. A test takes at most one turn at a time: a second one could wait for the first.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+const QUEUE: &str = "turn-queue.lock";
+const TIMED: &str = "turn-timed.lock";
+const HEAVY: &str = "turn-heavy.lock";
+
+/// A test's turn, until it is dropped: `let _turn = Turn::timed();`.
+#[must_use = "the turn ends when it is dropped"]
+pub struct Turn {
+    _locks: Vec<File>,
+}
+
+impl Turn {
+    /// For a test that fails if something takes too long. It runs beside other timed tests, and beside no heavy one.
+    pub fn timed() -> Turn {
+        Turn::take(&build_dir(), &[TIMED], &[HEAVY])
+    }
+
+    /// For a test that keeps a core or the disk busy. It runs beside other heavy tests, and beside no timed one.
+    pub fn heavy() -> Turn {
+        Turn::take(&build_dir(), &[HEAVY], &[TIMED])
+    }
+
+    /// For a test that is both. It runs beside no other test that has a turn.
+    pub fn timed_and_heavy() -> Turn {
+        Turn::take(&build_dir(), &[TIMED, HEAVY], &[TIMED, HEAVY])
+    }
+
+    fn take(dir: &Path, joins: &[&str], avoids: &[&str]) -> Turn {
+        let open = |name: &str| {
+            let path = dir.join(name);
+            // Reading suffices for a lock, and an earlier run may have created the file as root.
+            let file = File::open(&path).or_else(|_| File::create(&path));
+            file.unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+        };
+        // While one test waits, no other begins a turn, so none starves.
+        let queue = open(QUEUE);
+        queue.lock().expect("a lock");
+        for group in avoids {
+            open(group).lock().expect("a lock");
+        }
+        let locks: Vec<File> = joins.iter().copied().map(open).collect();
+        for lock in &locks {
+            lock.lock_shared().expect("a lock");
+        }
+        Turn { _locks: locks }
+    }
+}
+
+/// Where the test programs are.
+fn build_dir() -> PathBuf {
+    let program = std::env::current_exe().expect("the test program");
+    program.with_file_name("")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{eventually, temp_dir, wait_for};
+
+    #[test]
+    fn a_heavy_test_waits_for_all_timed_ones() {
+        let dir = temp_dir();
+        let timed = [(); 2].map(|()| Turn::take(dir.path(), &[TIMED], &[HEAVY]));
+        let path = dir.path().to_owned();
+        let heavy = std::thread::spawn(move || Turn::take(&path, &[HEAVY], &[TIMED]));
+        for turn in timed {
+            assert!(!wait_for(Duration::from_millis(100), || heavy.is_finished()));
+            drop(turn);
+        }
+        eventually!(|| heavy.is_finished());
+        drop(heavy.join().expect("it got its turn"));
+    }
+}
