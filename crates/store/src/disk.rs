@@ -247,9 +247,14 @@ pub fn leave_to_owner(file: &File, path: &Path) -> io::Result<()> {
 
 impl Drop for RealDisk {
     fn drop(&mut self) {
-        if let Some(lock) = self.lock.as_ref().filter(|_| !self.read_only) {
+        let Some(lock) = &self.lock else {
+            return;
+        };
+        if !self.read_only {
             let _ = lock.set_len(0);
         }
+        // Closing is not enough: a process that another thread is starting shares the lock until its `exec`.
+        let _ = lock.unlock();
     }
 }
 
@@ -364,5 +369,17 @@ mod tests {
             let file = fs::metadata(dir.path().join(name)).expect("it was made");
             assert_eq!((file.mode() & 0o777, file.uid()), (0o600, owner), "{name}");
         }
+    }
+
+    #[test]
+    fn a_closed_directory_is_free_although_a_child_inherited_its_lock() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut disk = RealDisk::open(dir.path()).expect("a disk");
+        disk.lock().expect("it is free");
+        let lock = disk.lock.as_ref().expect("it is locked");
+        let _inherited = lock.try_clone().expect("a second descriptor");
+        drop(disk);
+        let mut disk = RealDisk::open(dir.path()).expect("a disk");
+        disk.lock().expect("it is free again");
     }
 }
