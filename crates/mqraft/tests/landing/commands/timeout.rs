@@ -58,7 +58,7 @@ fn commands_that_asked(bench: &mut Bench) -> usize {
 
 #[test]
 fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
-    let _turn = testkit::Turn::timed();
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::without_broker();
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = silent.local_addr().expect("an address").port();

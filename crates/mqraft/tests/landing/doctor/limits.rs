@@ -10,6 +10,7 @@ use super::{at, doctor, examine, troubles};
 /// A broker's own limits, each found and named.
 #[test]
 fn each_limit_of_a_broker_is_found() {
+    let _turn = testkit::Turn::timed();
     require_mosquitto!();
     type IsIt = fn(&Finding) -> bool;
     let limited: IsIt = |finding| matches!(finding, Finding::Payload { largest, .. } if (46_000..=50_000).contains(largest));

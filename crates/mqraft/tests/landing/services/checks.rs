@@ -142,6 +142,7 @@ fn failures_count_only_after_the_start_period() {
 
 #[test]
 fn http_and_tcp_checks_must_all_pass() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let _node = bench.lone_leader();
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
@@ -168,7 +169,11 @@ fn http_and_tcp_checks_must_all_pass() {
     let tcp = format!("tcp://localhost:{}", address.1);
     let flags = format!("{QUICK} --check-timeout 400ms");
     let run = machine(&bench, "a", &flags, &["--check", &http, "--check", &tcp]);
-    let await_healthy = |times| run.expect_soon(|| run.log().matches(HEALTHY).count() >= times);
+    let await_healthy = |times: usize| {
+        run.expect_soon(|| run.log().matches(HEALTHY).count() >= times);
+        // The checks pass without the program, which must note its start before it is stopped again.
+        start(&bench, &run, times - 1);
+    };
 
     await_healthy(1);
     for (times, code, why) in [
