@@ -106,6 +106,7 @@ fn with_files(url: &str, ca: &std::path::Path, pair: Option<&KeyPair>) -> Option
 
 #[tokio::test]
 async fn every_transport_carries_both_versions() {
+    let _turn = testkit::Turn::heavy();
     require_mosquitto!();
     let dir = temp_dir();
     let certificates = Certificates::generate(dir.path());
@@ -258,6 +259,7 @@ async fn an_idle_session_outlives_its_timeouts() {
 
 #[tokio::test]
 async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order() {
+    let _turn = testkit::Turn::heavy();
     let broker = broker_or_skip!(Mosquitto::builder().line("max_queued_messages 0"));
     let mut narrow = options(&broker.url());
     narrow.inbound_queue = 4;

@@ -102,7 +102,9 @@ async fn a_legacy_fleet_follows_a_cluster() {
     let before = SystemTime::now() - Duration::from_secs(1);
     listener.say("41:node-9:7");
     until("the report", || {
-        nodes.iter().all(|n| legacy(n).leader.is_some())
+        // The former leader of the fleet may have been reported already.
+        let names_it = |node| legacy(node).leader.is_some_and(|led| led.node == "node-9");
+        nodes.iter().all(names_it)
     })
     .await;
     let led = legacy(&nodes[0]).leader.expect("one led");

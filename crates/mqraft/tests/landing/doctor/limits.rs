@@ -37,7 +37,7 @@ fn each_limit_of_a_broker_is_found() {
     for (line, planted) in table {
         let broker = Mosquitto::builder().nodelay(true).line(line).start();
         let wait = Duration::from_secs(60);
-        let report = examine(doctor(at(&broker.url())).timing(wait, None));
+        let report = examine(doctor(at(&broker.url())).timing(wait, None).timeout(wait));
         for is_it in planted {
             let found = report.findings.iter().any(is_it);
             assert!(found, "{line}: {report:?}");
