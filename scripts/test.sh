@@ -30,7 +30,7 @@ cargo build --locked --workspace --lib --examples --tests
 [ -z "$installer" ] || wait "$installer"
 
 result=0
-TMPDIR=$scratch/tmp cargo test --workspace --locked --no-fail-fast "$@" | tee "$scratch/output" || result=$?
+TMPDIR=$scratch/tmp cargo test --workspace --locked --no-fail-fast "$@" 2>&1 | tee "$scratch/output" || result=$?
 if [ -n "$(ls -A "$scratch/tmp")" ]; then
   printf '\nThe tests left files in their temporary directory, which is now removed:\n'
   find "$scratch/tmp" -mindepth 1 -maxdepth 3

@@ -54,7 +54,7 @@ const MEASURES: [(&str, &[&str], &[&str]); 5] = [
 /// On a broker that others use: every row is there, and what the broker retains afterwards is theirs.
 #[test]
 fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
-    let _turn = testkit::Turn::heavy();
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = bench_or_skip!();
     let _live = bench.lone_voter();
     bench.ask_ok("put door open");
@@ -77,7 +77,7 @@ fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
 /// Without a broker it brings one along, and prints floor and cluster in one table.
 #[test]
 fn without_a_broker_it_brings_one_along() {
-    let _turn = testkit::Turn::heavy();
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::without_broker();
     for (measure, floor, ours) in MEASURES {
         let text = run(&bench, &format!("bench {measure}"))
@@ -121,7 +121,7 @@ fn an_interrupted_bench_leaves_nothing_behind() {
 /// Several brokers are used at once, and all of them are tidied up.
 #[test]
 fn several_brokers_are_measured_together() {
-    let _turn = testkit::Turn::heavy();
+    let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
     let (bench, other) = (Bench::start(), Mosquitto::start());
     let urls = [bench.url(), other.url()];
@@ -141,7 +141,7 @@ fn several_brokers_are_measured_together() {
 /// A broker that lets in only clients with a password, and lets them write only below one prefix.
 #[test]
 fn a_broker_with_passwords_and_an_acl_will_do() {
-    let _turn = testkit::Turn::heavy();
+    let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
     let broker = Mosquitto::builder()
         .user("ann", "a secret")
@@ -162,7 +162,7 @@ fn a_broker_with_passwords_and_an_acl_will_do() {
 /// The nodes and observers are let in as the bench is: here by certificates, named in the environment.
 #[test]
 fn a_broker_that_asks_for_certificates_will_do() {
-    let _turn = testkit::Turn::heavy();
+    let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(dir.path());
