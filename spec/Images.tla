@@ -64,7 +64,10 @@ Agree(n, m, i, byChecksum) ==
     \/ i = 0
     \/ /\ i > 0 /\ i <= Len(log[n]) /\ i <= Len(log[m]) /\ log[n][i].term = log[m][i].term
        /\ byChecksum => Checksum(n, i) = Checksum(m, i)
-Fits(n, m, i) == Agree(n, m, i, Guard("an append compares checksums"))
+Fits(n, m, i) == Agree(n, m, i, FALSE)
+
+\* Raft would take the two logs for equal up to i, and their checksums differ.
+Diverged(n, m, i) == Fits(n, m, i) /\ ~Agree(n, m, i, Guard("an append compares checksums"))
 
 Init ==
     /\ term = [n \in Node |-> 1] /\ leads = {}
@@ -137,24 +140,26 @@ Follow(n, l, entries, index) ==
         IF m = n /\ Guard("an answer lapses when the node follows another leader")
         THEN checked[n] \intersect {l} ELSE checked[m] \ {n}]
     /\ harm' = harm \union
-        IF ~IsPrefix(stored[n], entries) THEN {"lost"}
-        ELSE IF entries # log[n] /\ ~IsPrefix(stored[n], log[l]) THEN {"mixed"} ELSE {}
+        (IF ~IsPrefix(stored[n], entries) THEN {"lost"}
+         ELSE IF entries # log[n] /\ ~IsPrefix(stored[n], log[l]) THEN {"mixed"} ELSE {}) \union
+        (IF index > commit[n] /\ ~IsPrefix(Prefix(entries, index), log[l]) THEN {"applied"} ELSE {})
     /\ UNCHANGED restored
 
-\* Nothing at or below the commit index is truncated.
+\* Nothing at or below the commit index is truncated.  A node whose log has diverged keeps it, and takes nothing.
 TakeEntry(n, l) ==
     /\ l \in leads \ {n}
     /\ term[l] = LastTerm(n) => l \in checked[n]
     /\ \E i \in 1..Len(log[l]) :
         LET index == Max(commit[n], Min(commit[l], i)) IN
-        /\ Fits(n, l, i - 1)
+        /\ Fits(n, l, i - 1) /\ ~Diverged(n, l, i - 1) /\ ~Diverged(n, l, i)
         /\ IF Fits(n, l, i) THEN Follow(n, l, log[n], index)
            ELSE i > commit[n] /\ Follow(n, l, Append(Prefix(log[n], i - 1), log[l][i]), index)
 
 \* A snapshot is the entries that it stands for.
 TakeSnapshot(n, l) ==
     /\ l \in checked[n]
-    /\ \E i \in (commit[n] + 1)..commit[l] : Follow(n, l, IF Fits(n, l, i) THEN log[n] ELSE Prefix(log[l], i), i)
+    /\ \E i \in (commit[n] + 1)..commit[l] :
+        ~Diverged(n, l, i) /\ Follow(n, l, IF Fits(n, l, i) THEN log[n] ELSE Prefix(log[l], i), i)
 
 -----------------------------------------------------------------------------
 (* Disks. *)
@@ -190,6 +195,11 @@ CommittedIsKept == "lost" \notin harm
 \* No node takes entries from a leader that lacks one of those.
 HistoriesStayApart == "mixed" \notin harm
 
-\* Without an old image no node is called forked.
-NoFalseAlarm == "false alarm" \notin harm
+\* A follower applies only entries of its leader's log, also where it held uncommitted ones with equal index and term.
+NoDivergedEntryIsApplied == "applied" \notin harm
+
+\* Without an old image no node is called forked, and no append is refused for its checksum.
+NoFalseAlarm ==
+    /\ "false alarm" \notin harm
+    /\ restored \/ \A n, m \in Node, i \in 1..MaxLog : ~Diverged(n, m, i)
 =============================================================================
