@@ -121,6 +121,7 @@ fn append(reader: &mut Reader<'_>) -> Append {
         commit_index: Index(reader.number()),
         entries,
         asked: (reader.below(2) == 0).then(|| vec![NodeKey(reader.below(4) as u128)]),
+        checksum: None,
     }
 }
 

@@ -297,6 +297,11 @@ pub enum Rejection {
         /// Where.
         index: Index,
     },
+    /// The sender's log differs from this one although indexes and terms agree: a disk was put back from an old copy.
+    Diverged {
+        /// They differ at this entry or before it.
+        index: Index,
+    },
     /// Entries whose terms go back or lie beyond the message's own.
     DisorderedEntries,
     /// An acknowledgement of entries that were never sent.

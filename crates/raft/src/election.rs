@@ -644,6 +644,7 @@ mod tests {
             commit_index: Index(1),
             entries: Vec::new(),
             asked: None,
+            checksum: None,
         };
         hear(raft, PEER, term, Body::Append(append));
     }

@@ -39,6 +39,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crate::checksum::Checksum;
 use crate::effect::Rejection;
 use crate::entry::{Entry, Snapshot};
 use crate::follow::{Incoming, Misfit, Received, has_no_voters, terms_ascend};
@@ -73,6 +74,7 @@ pub(crate) struct Broadcast {
     pub(crate) prev: LogPosition,
     pub(crate) commit_index: Index,
     pub(crate) entries: Vec<Entry>,
+    pub(crate) checksum: Option<Checksum>,
 }
 
 impl Broadcast {
@@ -194,15 +196,17 @@ impl Raft {
             prev,
             commit_index,
             entries,
+            checksum,
         } = append;
         let through = entries.last().map_or(prev.index, |entry| entry.index);
-        match self.try_append(prev, entries) {
+        match self.try_append(prev, entries, checksum) {
             Ok(()) => {
                 self.following.verified = self.following.verified.max(through);
                 self.commit_to(commit_index.min(self.following.verified));
             }
             // The disk is behind: what was left is missing by the next append.
             Err(Misfit::Gap | Misfit::NoRoom) => {}
+            Err(Misfit::Diverged(index)) => self.reject_peer(from, Rejection::Diverged { index }),
             Err(Misfit::BelowCommit(index)) => {
                 self.reject_peer(from, Rejection::ConflictBelowCommit { index });
             }
@@ -397,6 +401,7 @@ impl Raft {
             prev,
             ends,
             entries,
+            checksum,
         } = committed;
         if !terms_ascend(prev.term, &entries, self.term()) {
             return self.reject_peer(from, Rejection::DisorderedEntries);
@@ -408,7 +413,7 @@ impl Raft {
         if through <= self.commit_index {
             return;
         }
-        match self.try_append(prev, entries) {
+        match self.try_append(prev, entries, checksum) {
             Ok(()) => {
                 self.following.verified = self.following.verified.max(through);
                 self.commit_to(through);
@@ -422,6 +427,7 @@ impl Raft {
             Err(Misfit::Gap) => {}
             // The rest is asked for as soon as the disk has room.
             Err(Misfit::NoRoom) => self.fetching.ask_at = self.soonest(),
+            Err(Misfit::Diverged(index)) => self.reject_peer(from, Rejection::Diverged { index }),
             Err(Misfit::BelowCommit(index)) => {
                 self.reject_peer(from, Rejection::ConflictBelowCommit { index });
             }
@@ -508,6 +514,7 @@ impl Raft {
                 prev,
                 ends,
                 entries,
+                checksum: self.log.checksum_at(after),
             }));
         }
         answers

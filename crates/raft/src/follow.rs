@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::checksum::Checksum;
 use crate::effect::{Effect, Rejection};
 use crate::entry::{Entry, Payload, Snapshot, SnapshotMeta};
 use crate::fetch::{Broadcast, Held};
@@ -113,6 +114,7 @@ impl Raft {
             commit_index,
             entries,
             asked,
+            checksum,
             ..
         } = append;
         let through = entries.last().map_or(prev.index, |entry| entry.index);
@@ -124,10 +126,11 @@ impl Raft {
                     prev,
                     commit_index,
                     entries,
+                    checksum,
                 },
             );
         }
-        match self.try_append(prev, entries) {
+        match self.try_append(prev, entries, checksum) {
             Ok(()) => {
                 self.following.verified = self.following.verified.max(through);
                 self.commit_to(commit_index.min(self.following.verified));
@@ -144,6 +147,7 @@ impl Raft {
                 self.commit_to(commit_index.min(self.following.verified));
                 self.decline(from, stream);
             }
+            Err(Misfit::Diverged(index)) => self.reject_peer(from, Rejection::Diverged { index }),
             Err(Misfit::BelowCommit(index)) => {
                 self.reject_peer(from, Rejection::ConflictBelowCommit { index });
             }
@@ -200,8 +204,16 @@ impl Raft {
         &mut self,
         prev: LogPosition,
         mut entries: Vec<Entry>,
+        checksum: Option<Checksum>,
     ) -> Result<(), Misfit> {
-        match self.log.fit(prev, &entries) {
+        let fit = self.log.fit(prev, &entries);
+        if let Some(known) = fit.known(entries.len()) {
+            let kept = prev.index + known as u64;
+            if Checksum::differ(self.log.checksum_with(kept, &entries[known..]), checksum) {
+                return Err(Misfit::Diverged(kept));
+            }
+        }
+        match fit {
             Fit::Mismatch => return Err(Misfit::Gap),
             Fit::Known => {}
             Fit::New(first) if !self.disk_takes(&entries[first..]) => return Err(Misfit::NoRoom),
@@ -419,16 +431,33 @@ impl Raft {
         }
         let incoming = receiving.take().expect("just inserted");
         let data: Bytes = incoming.data.freeze();
-        Ok(Received::Whole(Snapshot {
+        let snapshot = Snapshot {
             meta: incoming.meta,
             data,
-        }))
+        };
+        self.compare_snapshot(&snapshot)?;
+        Ok(Received::Whole(snapshot))
+    }
+
+    /// The log goes on behind a snapshot that ends at one of its entries, so the two must be of one history.
+    fn compare_snapshot(&self, Snapshot { meta, data }: &Snapshot) -> Result<(), Rejection> {
+        let index = meta.last.index;
+        let theirs =
+            (self.read_digest)(data).map(|digest| Checksum::new(digest, &meta.configuration));
+        let is_in_log = self.log.position_at(index) == Some(meta.last);
+        match is_in_log && Checksum::differ(self.log.checksum_at(index), theirs) {
+            true => Err(Rejection::Diverged { index }),
+            false => Ok(()),
+        }
     }
 
     /// Puts a snapshot in place of all up to its end, which this node does not hold yet.
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
         let last = snapshot.meta.last.index;
         let discard_log = self.log.install(&snapshot.meta);
+        if let Some(digest) = (self.read_digest)(&snapshot.data) {
+            self.log.chain_from(digest);
+        }
         self.save_snapshot(snapshot.clone(), discard_log);
         self.commit_index = last;
         self.following.verified = self.following.verified.max(last);
@@ -449,6 +478,7 @@ pub(crate) enum Misfit {
     Gap,
     NoRoom,
     BelowCommit(Index),
+    Diverged(Index),
 }
 
 pub(crate) enum Received {
@@ -515,6 +545,7 @@ mod tests {
             commit_index: Index(u64::MAX),
             entries: terms.iter().zip(1..).map(entry).collect(),
             asked: None,
+            checksum: None,
         })
     }
 

@@ -461,6 +461,7 @@ impl Raft {
             stream,
             prev,
             commit_index: self.commit_index,
+            checksum: self.log.checksum_at(prev.index + entries.len() as u64),
             entries,
             asked: None,
         }

@@ -19,13 +19,14 @@
 //!
 //! Read next: [`Effect`] and [`Input`] for the vocabulary, [`message`] for what travels, then
 //! `raft.rs` (the door), `election.rs`, `follow.rs`, `lead.rs`, `lease.rs`, `reads.rs`, `catch_up.rs`,
-//! `fetch.rs`, `reconfigure.rs`, `transfer.rs` and `alone.rs`.
+//! `fetch.rs`, `reconfigure.rs`, `transfer.rs`, `alone.rs` and `checksum/`.
 //!
 //! What is deliberately absent: names and topics (the replica maps keys to them), the metric
 //! (only its rank comes in), encryption, presence, the state machine.
 
 mod alone;
 mod catch_up;
+mod checksum;
 pub mod codec;
 mod configuration;
 mod effect;
@@ -49,6 +50,7 @@ mod round_trip;
 mod sessions;
 mod transfer;
 
+pub use checksum::{Checksum, DigestReader};
 pub use configuration::{ChangeError, Configuration, MemberChange, Members, Settings};
 pub use effect::{
     ChangeRefusal, Durable, Effect, Input, Persist, Refusal, Rejection, SaveSnapshot,

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use crate::checksum::Checksum;
 use crate::configuration::Configuration;
 use crate::effect::Durable;
 use crate::entry::{Entry, Payload, SnapshotMeta};
@@ -19,6 +20,8 @@ pub(crate) struct Log {
     base: LogPosition,
     /// Consecutive from `base.index + 1`; terms never descend.
     entries: VecDeque<Entry>,
+    /// The digest at `base` and at each entry (`checksum/`); empty if the one at `base` is unknown.
+    digests: VecDeque<u32>,
     /// The configurations by the index that set them, ascending; the first is in force at `base`.
     configurations: VecDeque<(Index, Configuration)>,
     /// The lease epochs by the index that opened them, in the same manner.
@@ -43,6 +46,17 @@ pub(crate) enum Fit {
     Conflict(Index, usize),
 }
 
+impl Fit {
+    /// How many of the append's `count` entries the log holds already, by index and term.
+    pub(crate) fn known(self, count: usize) -> Option<usize> {
+        match self {
+            Fit::Mismatch => None,
+            Fit::Known => Some(count),
+            Fit::New(first) | Fit::Conflict(_, first) => Some(first),
+        }
+    }
+}
+
 impl Log {
     /// The log as the disk gave it back, all of it durable.
     pub(crate) fn recover(durable: &Durable) -> Log {
@@ -54,6 +68,7 @@ impl Log {
         let mut log = Log {
             base: meta.last,
             entries: VecDeque::new(),
+            digests: VecDeque::new(),
             configurations: VecDeque::from([(meta.last.index, meta.configuration)]),
             epochs: VecDeque::from([(meta.last.index, meta.epoch)]),
             persisted: meta.last.index,
@@ -68,6 +83,34 @@ impl Log {
         );
         log.persisted = log.last().index;
         log
+    }
+
+    /// Works out the digests of all entries from the one at the base.
+    pub(crate) fn chain_from(&mut self, mut digest: u32) {
+        self.digests = VecDeque::from([digest]);
+        for entry in &self.entries {
+            digest = entry.extend_digest(digest);
+            self.digests.push_back(digest);
+        }
+    }
+
+    /// The checksum of the log up to `index`, where that is known.
+    pub(crate) fn checksum_at(&self, index: Index) -> Option<Checksum> {
+        self.checksum_with(index, &[])
+    }
+
+    /// The checksum that the log would have with `added` in place of all entries after `kept`.
+    pub(crate) fn checksum_with(&self, kept: Index, added: &[Entry]) -> Option<Checksum> {
+        let offset = kept.0.checked_sub(self.base.index.0)?;
+        let mut digest = *self.digests.get(usize::try_from(offset).ok()?)?;
+        let mut configuration = self.configuration_at(kept);
+        for entry in added {
+            digest = entry.extend_digest(digest);
+            if let Payload::Configuration(newer) = &entry.payload {
+                configuration = newer;
+            }
+        }
+        Some(Checksum::new(digest, configuration))
     }
 
     /// The last entry's position, or the base's where there is none.
@@ -188,6 +231,9 @@ impl Log {
             if let Some(epoch) = entry.opens() {
                 self.epochs.push_back((entry.index, epoch));
             }
+            if let Some(digest) = self.digests.back() {
+                self.digests.push_back(entry.extend_digest(*digest));
+            }
             self.entries.push_back(entry);
         }
     }
@@ -220,6 +266,7 @@ impl Log {
         );
         let keep = from - (self.base.index + 1);
         self.entries.truncate(keep as usize);
+        self.digests.truncate(keep as usize + 1);
         while self.configurations.len() > 1
             && self
                 .configurations
@@ -279,6 +326,7 @@ impl Log {
         } else {
             self.base = meta.last;
             self.entries.clear();
+            self.digests.clear();
             self.configurations.clear();
             self.configurations
                 .push_back((meta.last.index, meta.configuration.clone()));
@@ -313,6 +361,7 @@ impl Log {
     pub(crate) fn compact(&mut self, through: Index) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= through) {
             self.base = entry.position();
+            self.digests.pop_front();
         }
         while self.configurations.len() > 1 && self.configurations[1].0 <= self.base.index {
             self.configurations.pop_front();

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use crate::checksum::Checksum;
 use crate::entry::{Entry, Payload, SnapshotMeta};
 use crate::id::{Index, LeaseEpoch, LogPosition, NodeKey, Round, StreamId, Term, Time};
 use crate::sessions::Sessions;
@@ -128,6 +129,8 @@ pub struct Append {
     /// The nodes that are to answer; `None` for all. A follower with something new to say answers in any
     /// case, and so does a build that does not know this field.
     pub asked: Option<Vec<NodeKey>>,
+    /// Of the leader's log up to the last of `entries`, or up to `prev` without any. Older releases send none.
+    pub checksum: Option<Checksum>,
 }
 
 /// Confirms what a follower holds.
@@ -252,6 +255,8 @@ pub struct CommittedEntries {
     pub ends: bool,
     /// Consecutive entries from `prev.index + 1` on.
     pub entries: Vec<Entry>,
+    /// Of the sender's log up to the last of them. Older releases send none.
+    pub checksum: Option<Checksum>,
 }
 
 /// A piece of a snapshot that was asked for.
@@ -293,14 +298,18 @@ mod entries_codec {
             e: &mut Encoder<W>,
             ctx: &mut C,
         ) -> Result<(), EncodeError<W::Error>> {
-            e.array(FIELDS + u64::from(self.asked.is_some()))?;
+            let has_asked = self.asked.is_some() || self.checksum.is_some();
+            e.array(FIELDS + u64::from(has_asked) + u64::from(self.checksum.is_some()))?;
             self.round.encode(e, ctx)?;
             self.sessions.encode(e, ctx)?;
             self.stream.encode(e, ctx)?;
             self.prev.encode(e, ctx)?;
             self.commit_index.encode(e, ctx)?;
             encode_entries(&self.entries, e, ctx)?;
-            self.asked.iter().try_for_each(|asked| asked.encode(e, ctx))
+            if has_asked {
+                self.asked.encode(e, ctx)?;
+            }
+            self.checksum.iter().try_for_each(|sum| sum.encode(e, ctx))
         }
     }
 
@@ -320,7 +329,11 @@ mod entries_codec {
                 true => Option::<Vec<NodeKey>>::decode(d, ctx)?,
                 false => None,
             };
-            for _ in FIELDS + 1..fields {
+            let checksum = match fields > FIELDS + 1 {
+                true => d.decode()?,
+                false => None,
+            };
+            for _ in FIELDS + 2..fields {
                 d.skip()?;
             }
             Ok(Append {
@@ -331,6 +344,7 @@ mod entries_codec {
                 commit_index,
                 entries,
                 asked,
+                checksum,
             })
         }
     }
@@ -341,10 +355,11 @@ mod entries_codec {
             e: &mut Encoder<W>,
             ctx: &mut C,
         ) -> Result<(), EncodeError<W::Error>> {
-            e.array(COMMITTED_FIELDS)?;
+            e.array(COMMITTED_FIELDS + u64::from(self.checksum.is_some()))?;
             self.prev.encode(e, ctx)?;
             self.ends.encode(e, ctx)?;
-            encode_entries(&self.entries, e, ctx)
+            encode_entries(&self.entries, e, ctx)?;
+            self.checksum.iter().try_for_each(|sum| sum.encode(e, ctx))
         }
     }
 
@@ -357,13 +372,18 @@ mod entries_codec {
             let prev = LogPosition::decode(d, ctx)?;
             let ends = bool::decode(d, ctx)?;
             let entries = decode_entries(d, ctx, prev.index)?;
-            for _ in COMMITTED_FIELDS..fields {
+            let checksum = match fields > COMMITTED_FIELDS {
+                true => d.decode()?,
+                false => None,
+            };
+            for _ in COMMITTED_FIELDS + 1..fields {
                 d.skip()?;
             }
             Ok(CommittedEntries {
                 prev,
                 ends,
                 entries,
+                checksum,
             })
         }
     }
@@ -424,6 +444,7 @@ mod tests {
             commit_index: Index(3),
             entries: (5..8).map(entry).collect(),
             asked: None,
+            checksum: None,
         }
     }
 
@@ -444,7 +465,7 @@ mod tests {
     #[test]
     fn appends_of_other_versions() {
         assert_eq!(decode(&with_fields(6, &[])).expect("decodes"), append());
-        let longer = with_fields(8, &[0xf6, 0x82, 0x01, 0x02]);
+        let longer = with_fields(9, &[0xf6, 0xf6, 0x82, 0x01, 0x02]);
         assert_eq!(decode(&longer).expect("decodes"), append());
         let mut decoder = minicbor::Decoder::new(&longer);
         let _: Append = decoder.decode().expect("decodes");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::checksum::{Checksum, DigestReader};
 use crate::configuration::Configuration;
 use crate::effect::{Durable, Effect, Input, Persist, Refusal, Rejection, SaveSnapshot};
 use crate::election::{Candidacy, Election};
@@ -182,6 +183,7 @@ pub struct Raft {
     hard_state_seq: PersistSeq,
     pub(crate) log: Log,
     pub(crate) snapshot: Option<Snapshot>,
+    pub(crate) read_digest: DigestReader,
     /// Never goes back while the process lives.
     pub(crate) commit_index: Index,
     pub(crate) state: State,
@@ -279,6 +281,7 @@ impl Raft {
             commit_index: log.base().index,
             log,
             snapshot: durable.snapshot,
+            read_digest: |_| None,
             state: State::Follower,
             following: Following::default(),
             election: Election::default(),
@@ -300,6 +303,18 @@ impl Raft {
         raft.following.verified = raft.commit_index;
         raft.schedule_first_election();
         raft
+    }
+
+    /// Makes a new node send and compare the [`Checksum`] of its log. Its state machine has to keep the result of
+    /// [`Entry::extend_digest`] in its snapshots, where `read_digest` finds it.
+    #[must_use]
+    pub fn with_checksums(mut self, read_digest: DigestReader) -> Raft {
+        self.read_digest = read_digest;
+        let snapshot = self.snapshot.as_ref();
+        if let Some(digest) = snapshot.map_or(Some(0), |held| read_digest(&held.data)) {
+            self.log.chain_from(digest);
+        }
+        self
     }
 
     /// From now on messages are cut so that their entries, or their part of a snapshot, have at most
@@ -417,6 +432,11 @@ impl Raft {
     /// Index and term of an entry in memory, or of the last one before those.
     pub fn position_at(&self, index: Index) -> Option<LogPosition> {
         self.log.position_at(index)
+    }
+
+    /// The checksum of the log up to such an entry, if this node keeps checksums.
+    pub fn checksum_at(&self, index: Index) -> Option<Checksum> {
+        self.log.checksum_at(index)
     }
 
     /// An entry that is held in memory.
@@ -956,6 +976,7 @@ mod tests {
             commit_index: Index(commit),
             entries: Vec::new(),
             asked: None,
+            checksum: None,
         })
     }
 

@@ -144,6 +144,9 @@ pub(crate) fn rejected(from: &str, reason: &Rejection) -> String {
         Rejection::ConflictBelowCommit { index } => {
             format!("it contradicts the committed entry {index}")
         }
+        Rejection::Diverged { index } => {
+            format!("its log differs from this node's at or before entry {index}")
+        }
         Rejection::DisorderedEntries => "its entries are out of order".to_owned(),
         Rejection::AcknowledgedTooMuch { match_index } => {
             format!("it acknowledges entry {match_index}, which was never sent")

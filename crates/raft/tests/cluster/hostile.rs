@@ -70,6 +70,7 @@ fn append(dice: &mut Dice) -> Append {
         commit_index: Index(number(dice)),
         entries,
         asked: (dice.percent(50)).then(|| vec![NodeKey(u128::from(dice.between(1, 5)))]),
+        checksum: None,
     }
 }
 
@@ -109,6 +110,7 @@ fn fetched(dice: &mut Dice) -> Fetched {
                 prev,
                 ends,
                 entries,
+                checksum: None,
             })
         }
         _ => {

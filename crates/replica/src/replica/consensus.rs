@@ -9,6 +9,9 @@ use crate::replica::{Effect, Event, Part, Phase, Replica, StopReason};
 use crate::state::store::Store;
 use crate::wire::{Body, Formation, Hello, Holds, command, to_vec};
 
+/// A node that is kept at an older frame version than this has no checksums, like the releases of that version.
+const CHECKSUM_VERSION: u8 = 3;
+
 /// This node's bookkeeping around consensus.
 #[derive(Default)]
 pub(super) struct ConsensusState {
@@ -107,7 +110,11 @@ impl Replica {
             self.restore(&snapshot.clone());
         }
         let seed = self.endpoint.nonces.draw();
-        self.raft = Some(Raft::new(key, self.options, seed, durable, now));
+        let raft = Raft::new(key, self.options, seed, durable, now);
+        self.raft = Some(match self.endpoint.speaks() >= CHECKSUM_VERSION {
+            true => raft.with_checksums(Store::digest_of),
+            false => raft,
+        });
         self.save_after(saved);
         self.begin_membership();
         self.outdated.rank = true;
@@ -201,6 +208,9 @@ impl Replica {
             raft::Effect::MeasureRoundTrip => self.measure_now(),
             raft::Effect::StatusChanged => self.on_status_changed(),
             raft::Effect::Rejected { from, reason } => {
+                if let raft::Rejection::Diverged { .. } = reason {
+                    self.forks.on_diverged(from);
+                }
                 let from = self
                     .name_of(from)
                     .map_or_else(|| from.to_string(), |n| n.to_string());

@@ -97,6 +97,7 @@ fn append(entries: Vec<Payload>) -> Body {
         commit_index: Index(999),
         entries: entries.collect(),
         asked: None,
+        checksum: None,
     }))
 }
 
@@ -544,6 +545,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
                 prev: at(1_000, 6),
                 ends: true,
                 entries: vec![Entry::new(Index(1_001), Term(7), command(put(16)))],
+                checksum: None,
             }))),
         ),
         (
@@ -950,6 +952,7 @@ fn frames_about_other_clusters() {
         prev: LogPosition::default(),
         ends: true,
         entries: vec![Entry::new(Index(1), Term(2), Payload::Command(command))],
+        checksum: None,
     });
     let message = raft::Message {
         term: Term(2),
@@ -971,6 +974,7 @@ fn frames_about_other_clusters() {
                 entries: 1,
                 checksum: 5,
                 last_writer: Some((ClientId(2), Index(3))),
+                chained: None,
             }),
             awaited: BTreeMap::from([(NodeKey(1), "gw-1".into())]),
             highest_token: 6,
@@ -988,6 +992,27 @@ fn frames_about_other_clusters() {
     }
     assert_eq!(body.version(), OLDEST);
     assert_pinned(VERSION, OLDEST, "hello-report", &body);
+}
+
+/// Older releases skip a checksum, so it raises no version.
+#[test]
+fn frames_with_checksums() {
+    let checksum = Some(raft::Checksum(0x0102_0304));
+    let mut bodies: BTreeMap<&str, Body> = bodies().into_iter().collect();
+    for label in ["heartbeat", "heartbeat-to-answer", "fetched-entries"] {
+        let body = bodies.get_mut(label).expect("an example");
+        let version = body.version();
+        let Body::Consensus(message, _) = body else {
+            panic!("{label}")
+        };
+        match &mut message.body {
+            Raft::Append(append) => append.checksum = checksum,
+            Raft::Fetched(Fetched::Entries(fetched)) => fetched.checksum = checksum,
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(body.version(), version);
+        assert_pinned(VERSION, version, &format!("{label}-checksum"), body);
+    }
 }
 
 /// To a node that speaks version 1 alone, what it knows is still written byte for byte as its own build wrote

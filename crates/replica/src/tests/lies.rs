@@ -53,6 +53,7 @@ fn append(prev: LogPosition, entries: Vec<Entry>) -> Raft {
         commit_index: Index(MAX),
         entries,
         asked: None,
+        checksum: None,
     })
 }
 
@@ -466,7 +467,8 @@ fn raft_body() -> BoxedStrategy<Raft> {
                 commit_index: Index(commit),
                 entries,
                 asked: None,
-            })
+            checksum: None,
+})
         ),
         3 => numbers().prop_map(|(round, stream, index)| Raft::Acknowledge(Acknowledge {
             round: Round(round),

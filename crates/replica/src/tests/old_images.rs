@@ -5,8 +5,11 @@ use raft::Raft;
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
-use crate::Input;
 use crate::wire::{Operation, Write};
+use crate::{Input, VERSION};
+
+/// A node that is kept at this frame version has no chained checksum, like an older release.
+const UNCHAINED: u8 = 2;
 
 /// The founder's image from when it was alone, and the machines `others` that joined after it.
 fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
@@ -197,33 +200,36 @@ fn a_pair_keeps_the_one_key_that_was_written_after_the_image() {
 /// The image leads the term of the intact node's last entry, so its appends fit, and its answer is lost.
 #[test]
 fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
-    let (mut plant, image) = grown(&["b"], false, 1);
-    let kept = plant.disk("b").durable.entries;
-    plant.cut_power();
-    plant.boot_from(image);
-    plant.stop_programs();
-    plant.run(3 * SECOND);
-    let last = kept.last().expect("entries");
-    assert_eq!(plant.world.node("a").replica.term(), last.term);
-    plant.world.loses_lobby = true;
-    plant.boot("b");
-    plant.run(SECOND);
-    while plant.world.node("a").replica.status().last_index <= last.index.0 + 1 {
-        let put = Operation::Write(Write::put("position", "v"));
-        plant.world.ask("a", put, SECOND).expect("it leads alone");
+    for version in [VERSION, UNCHAINED] {
+        let (mut plant, mut image) = grown(&["b"], false, 1);
+        image.config.frame_version = version;
+        let kept = plant.disk("b").durable.entries;
+        plant.cut_power();
+        plant.boot_from(image);
+        plant.stop_programs();
+        plant.run(3 * SECOND);
+        let last = kept.last().expect("entries");
+        assert_eq!(plant.world.node("a").replica.term(), last.term);
+        plant.world.loses_lobby = true;
+        plant.boot("b");
+        plant.run(SECOND);
+        while plant.world.node("a").replica.status().last_index <= last.index.0 + 1 {
+            let put = Operation::Write(Write::put("position", "v"));
+            plant.world.ask("a", put, SECOND).expect("it leads alone");
+        }
+        plant.run(SECOND);
+        assert_eq!(plant.trouble("b"), "", "it has no answer");
+        assert_eq!(plant.disk("b").durable.entries, kept);
+        plant.world.loses_lobby = false;
+        plant.run(3 * SECOND);
+        assert_eq!(plant.disk("b").durable.entries, kept);
+        assert!(plant.trouble("b").contains("put back from an old copy"));
     }
-    plant.run(SECOND);
-    assert_eq!(plant.trouble("b"), "", "it has no answer");
-    assert_eq!(plant.disk("b").durable.entries, kept);
-    plant.world.loses_lobby = false;
-    plant.run(3 * SECOND);
-    assert_eq!(plant.disk("b").durable.entries, kept);
-    assert!(plant.trouble("b").contains("put back from an old copy"));
 }
 
 /// The image of `a` helps to elect two leaders of one term. `c` keeps entries of the first, not known to be committed,
-/// and the second has written so many others.
-fn with_two_leaders_in_a_term(writes: usize) -> Plant {
+/// and the second has written so many others. Then `c` starts with this frame version.
+fn with_two_leaders_in_a_term(writes: usize, version: u8) -> Plant {
     let mut plant = Plant::of(&["a", "b", "c"]);
     plant.put("a", "common");
     plant.cut_power();
@@ -244,6 +250,7 @@ fn with_two_leaders_in_a_term(writes: usize) -> Plant {
     assert_eq!(terms[0], terms[1]);
     let mut disk = plant.disk("c");
     disk.durable.hard_state.committed = committed;
+    disk.config.frame_version = version;
     plant.boot_from(disk);
     plant.stop_programs();
     plant.run(5 * SECOND);
@@ -253,7 +260,7 @@ fn with_two_leaders_in_a_term(writes: usize) -> Plant {
 #[test]
 fn an_uncommitted_entry_of_a_second_leader_is_noticed() {
     for writes in [3, 200] {
-        let mut plant = with_two_leaders_in_a_term(writes);
+        let mut plant = with_two_leaders_in_a_term(writes, UNCHAINED);
         let trouble = plant.trouble("c");
         assert!(
             trouble.contains("put back from an old copy"),
@@ -266,17 +273,104 @@ fn an_uncommitted_entry_of_a_second_leader_is_noticed() {
 
 #[test]
 fn no_new_node_fetches_the_entry_of_a_second_leader() {
-    let mut plant = with_two_leaders_in_a_term(3);
-    for who in ["d", "e", "f", "g"] {
-        let disk = plant.empty_disk(who, |_| ());
+    for version in [VERSION, UNCHAINED] {
+        let mut plant = with_two_leaders_in_a_term(3, version);
+        for who in ["d", "e", "f", "g"] {
+            let disk = plant.empty_disk(who, |_| ());
+            plant.boot_from(disk);
+        }
+        plant.stop_programs();
+        plant.run(20 * SECOND);
+        for who in ["d", "e", "f", "g"] {
+            assert!(
+                plant.holds(who, "door") && !plant.holds(who, "lost"),
+                "{who}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_entry_of_a_second_leader_is_never_applied() {
+    for writes in [3, 200] {
+        let mut plant = with_two_leaders_in_a_term(writes, VERSION);
+        // Neither its own restart nor another leader makes it follow.
+        for restarted in [&[][..], &["c"], &["a", "b"]] {
+            for who in restarted {
+                plant.kill(who);
+                plant.boot(who);
+            }
+            plant.stop_programs();
+            plant.run(15 * SECOND);
+            let case = format!("{writes} {restarted:?}");
+            assert!(
+                plant.trouble("c").contains("put back from an old copy"),
+                "{case}"
+            );
+            let state = plant.world.node("c").replica.store();
+            assert_eq!(state.get(b"lost").value, None, "{case}");
+            assert!(
+                plant.holds("c", "lost") && !plant.holds("c", "door"),
+                "{case}"
+            );
+            plant.put("a", "after");
+        }
+    }
+}
+
+/// Each node in turn misses so much that it needs a snapshot, also from a leader without checksums.
+#[test]
+fn witnesses_snapshots_and_older_nodes_raise_no_alarm() {
+    let mut plant = Plant::empty();
+    let all = ["a", "b", "w"];
+    for who in all {
+        let disk = plant.empty_disk(who, |config| {
+            config.bounds.log_bytes = 500;
+            config.raft.trailing_entries = 0;
+            config.witness = who == "w";
+            config.frame_version = if who == "b" { UNCHAINED } else { VERSION };
+        });
         plant.boot_from(disk);
     }
-    plant.stop_programs();
     plant.run(20 * SECOND);
-    for who in ["d", "e", "f", "g"] {
-        assert!(
-            plant.holds(who, "door") && !plant.holds(who, "lost"),
-            "{who}"
-        );
+    for (away, writer) in [("a", "b"), ("b", "a"), ("w", "a")] {
+        plant.kill(away);
+        plant.run(5 * SECOND);
+        for _ in 0..40 {
+            let put = Operation::Write(Write::put(away, "v"));
+            plant.world.ask(writer, put, SECOND).expect("a majority");
+        }
+        plant.boot(away);
+        plant.stop_programs();
+        plant.run(10 * SECOND);
+        for who in all {
+            assert!(plant.holds(who, away), "{who} after {away}");
+            assert_eq!(plant.trouble(who), "", "{who} after {away}");
+        }
+        let [node, witness] = ["a", "w"].map(|who| {
+            let raft = plant.world.node(who).replica.raft().expect("it runs");
+            assert!(raft.snapshot().is_some());
+            raft.checksum_at(raft.last_index()).expect("a chain")
+        });
+        assert_eq!(node, witness);
     }
+}
+
+/// The image has written past the intact node's log in the same term, and no append is let through to be compared.
+#[test]
+fn the_question_alone_finds_another_history() {
+    let (mut plant, image) = grown(&["b"], false, 1);
+    plant.cut_power();
+    plant.boot_from(image);
+    plant.run(3 * SECOND);
+    (0..40).for_each(|_| plant.put("a", "position"));
+    plant.boot("b");
+    plant.run(5 * SECOND);
+    assert!(plant.trouble("b").contains("put back from an old copy"));
+    let events = &plant.world.node("b").events;
+    assert!(
+        !events
+            .iter()
+            .any(|event| matches!(event, crate::Event::Rejected { .. }))
+    );
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
-use raft::{ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Settings, Term};
+use raft::{Checksum, ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Settings, Term};
 
 use crate::hash::sha256;
 use crate::wire::to_vec;
@@ -113,6 +113,9 @@ pub(crate) struct Committed {
     /// For a leader that has compacted the entry: the client that wrote last up to it, and where.
     #[n(3)]
     pub(crate) last_writer: Option<(ClientId, Index)>,
+    /// The checksum of the whole log up to the entry. Older releases have only `checksum`.
+    #[n(4)]
+    pub(crate) chained: Option<Checksum>,
 }
 
 /// What another cluster has to know to choose which of the two ends.

@@ -59,7 +59,7 @@ impl World {
     pub(crate) fn observe(&mut self, host: usize, effects: &[Effect]) {
         self.note_cluster(host);
         if !self.is_judged() {
-            return;
+            return self.check_commits_are_the_leaders(host);
         }
         let h = &mut self.hosts[host];
         let Some(replica) = h.process.as_ref().and_then(|process| process.replica()) else {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft::{NodeKey, Role};
+use raft::{Index, NodeKey, Role};
 use replica::{Input, Survivor};
 
 use super::SiteEvent;
@@ -34,6 +34,8 @@ pub(crate) struct Plant {
     intact: Vec<(NodeKey, Bytes)>,
     /// How many faults have struck, those that keep a machine from starting included.
     faults: u64,
+    /// For each host whose node was a member after its last step: its process, and its commit index then.
+    committed: BTreeMap<usize, (u64, Index)>,
 }
 
 /// What a disk comes to with its entries up to the commit index that it has stored, or with all.
@@ -246,6 +248,36 @@ impl World {
             Checker::Convergence
         );
         self.happened("a plant needs an operator");
+    }
+
+    /// Even after a disk has gone back, a member commits only entries that its leader holds too.
+    pub(crate) fn check_commits_are_the_leaders(&mut self, host: usize) {
+        let h = &self.hosts[host];
+        let before = self.sites.plant.committed.remove(&host);
+        let raft = h.replica().and_then(replica::Replica::raft);
+        let Some(raft) = raft.filter(|raft| raft.configuration().is_member(raft.me())) else {
+            return;
+        };
+        self.sites
+            .plant
+            .committed
+            .insert(host, (h.life, raft.commit_index()));
+        let mut others = self.hosts.iter().filter_map(|h| h.replica()?.raft());
+        let leader =
+            others.find(|other| Some(other.me()) == raft.leader() && other.term() == raft.term());
+        let Some((leader, (_, known))) = leader.zip(before.filter(|(life, _)| *life == h.life))
+        else {
+            return;
+        };
+        for entry in raft.entries_through(known.max(raft.first_index()) + 1, raft.commit_index()) {
+            if leader
+                .entry(entry.index)
+                .is_some_and(|theirs| *theirs != entry)
+            {
+                let what = format_args!("commits another entry {} than its leader", entry.index);
+                self.at(host).broken(Checker::StateMachineSafety, what);
+            }
+        }
     }
 
     /// No node has mixed two histories: those that follow one leader have applied the same.

@@ -1,9 +1,11 @@
 //! Two histories of one cluster: a data directory was put back from an old copy, and its node has led since.
 //!
 //! Raft assumes that no disk goes back. An image of a sole voter elects itself, in terms that the real history has used
-//! too, so equal positions in two logs may hold different entries. Therefore a node asks each leading process once
-//! whether it holds the node's last committed entry, by position and checksum. A leader that has compacted that entry
-//! is asked whether it knows the client that wrote last: clients' ids are random, and the state remembers them.
+//! too, so equal positions in two logs may hold different entries. Consensus refuses an append whose checksum shows that
+//! (`raft/src/checksum`). But a leader's log may also end before the node's committed entries, or begin after them.
+//! Therefore a node asks each leader, once in each term, whether it holds the node's last committed entry. A leader that
+//! has compacted that entry is asked whether it knows the client that wrote last: clients' ids are random, and the state
+//! remembers them.
 //!
 //! ```text
 //! b (intact)                                        a (old image, leads)
@@ -16,8 +18,8 @@
 //! question delays no failover: a node waits for the answer only after a restart, its own or the leader's, and
 //! before it takes a snapshot.
 //!
-//! An image of one voter among several can vote twice, so that a term has two leaders. An uncommitted entry of one of them
-//! then passes for the other's. Therefore a node that had uncommitted entries asks again once they are committed.
+//! Older releases have no chained checksum. With them the question covers the last 64 entries, and a node that had
+//! uncommitted entries asks again once they are committed: they may be of another leader of the same term.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +36,7 @@ use crate::wire::{Committed, Hello, Holds, Report, to_vec};
 /// How many leading processes are remembered.
 const MAX_LEADERS: usize = 16;
 
-/// How many entries a checksum covers at most, and how much of each command: clients' ids are random.
+/// How many entries the checksum of older releases covers at most, and how much of each command: clients' ids are random.
 const CHECKED_ENTRIES: u64 = 64;
 const CHECKED_BYTES: usize = 256;
 
@@ -42,11 +44,20 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(crate) struct Forks {
-    leaders: BTreeMap<NodeKey, (Incarnation, Check)>,
+    leaders: BTreeMap<NodeKey, Leader>,
     tail: Option<Tail>,
 }
 
-/// The entries that were uncommitted in our log when a leader was first heard, until it has compared them.
+/// A process that has led in this node's hearing.
+struct Leader {
+    incarnation: Incarnation,
+    /// An answer holds for this term only: by the next, this node may have committed entries under another leader.
+    term: Term,
+    check: Check,
+    ask_at: Time,
+}
+
+/// The entries that were uncommitted in our log when a leader without checksums was first heard, until it has compared them.
 struct Tail {
     leader: NodeKey,
     end: Index,
@@ -58,12 +69,34 @@ impl Forks {
     pub(crate) fn forget_leaders(&mut self) {
         self.leaders.clear();
     }
+
+    /// Consensus has refused a message of this node for its checksum.
+    pub(crate) fn on_diverged(&mut self, key: NodeKey) {
+        if let Some(leader) = self.leaders.get_mut(&key) {
+            (leader.check, leader.ask_at) = (Check::Diverged, Time(0));
+        }
+    }
+
+    fn leader(&mut self, (key, incarnation): (NodeKey, Incarnation)) -> Option<&mut Leader> {
+        self.leaders
+            .get_mut(&key)
+            .filter(|leader| leader.incarnation == incarnation)
+    }
+
+    fn has_diverged(&self, (key, incarnation): (NodeKey, Incarnation)) -> bool {
+        let leader = self
+            .leaders
+            .get(&key)
+            .filter(|leader| leader.incarnation == incarnation);
+        leader.is_some_and(|leader| matches!(leader.check, Check::Diverged))
+    }
 }
 
 enum Check {
     Passed,
+    /// Its log is known to differ. It is asked only so that its answer makes it a foreign node.
+    Diverged,
     Open {
-        ask_at: Time,
         /// Equal positions in its log and ours may hold different entries.
         holds_appends: bool,
         /// The newest message that waits for the answer.
@@ -110,38 +143,44 @@ impl Replica {
         if !is_snapshot && !matches!(message.body, RaftBody::Append(_)) {
             return self.consensus(raft::Input::Message { from: key, message });
         }
-        let known = self.forks.leaders.get(&key);
-        if known.is_none_or(|(known, _)| *known != incarnation) {
-            self.open_check(from, (key, incarnation), message.term);
+        let has_lapsed = |leader: &mut Leader| {
+            matches!(leader.check, Check::Passed) && message.term > leader.term
+        };
+        if self.forks.leader((key, incarnation)).is_none_or(has_lapsed) {
+            self.open_check(from, (key, incarnation), &message);
         }
         // Consensus refuses these by itself.
         let is_refused = self.raft.as_ref().is_some_and(|raft| {
             let has_other_leader = raft.leader().is_some_and(|leader| leader != key);
             message.term < raft.term() || (message.term == raft.term() && has_other_leader)
         });
-        let Some((
-            _,
-            Check::Open {
-                ask_at,
+        match self
+            .forks
+            .leaders
+            .get_mut(&key)
+            .map(|leader| &mut leader.check)
+        {
+            Some(Check::Diverged) => {}
+            Some(Check::Open {
                 holds_appends,
                 held,
                 ..
-            },
-        )) = self.forks.leaders.get_mut(&key)
-        else {
-            self.consensus(raft::Input::Message { from: key, message });
-            return self.ask_about_tail(from, key);
+            }) if (is_snapshot || *holds_appends) && !is_refused => *held = Some(Box::new(message)),
+            _ => self.consensus(raft::Input::Message { from: key, message }),
+        }
+        self.ask_about_history(from, key);
+    }
+
+    /// Asks a process that has just sent entries or a snapshot, if a question to it is open and due.
+    fn ask_about_history(&mut self, name: &Name, key: NodeKey) {
+        let Some(leader) = self.forks.leaders.get_mut(&key) else {
+            return;
         };
-        let asks = self.now >= *ask_at;
-        if asks {
-            *ask_at = self.now + ASK_INTERVAL;
-        }
-        match (is_snapshot || *holds_appends) && !is_refused {
-            true => *held = Some(Box::new(message)),
-            false => self.consensus(raft::Input::Message { from: key, message }),
-        }
-        if asks {
-            self.say_hello(from, key, true);
+        if matches!(leader.check, Check::Passed) {
+            self.ask_about_tail(name, key);
+        } else if self.now >= leader.ask_at {
+            leader.ask_at = self.now + ASK_INTERVAL;
+            self.say_hello(name, key, true);
         }
     }
 
@@ -157,20 +196,26 @@ impl Replica {
         }
     }
 
-    /// A process leads that has not done so in our hearing before.
-    fn open_check(&mut self, name: &Name, (key, incarnation): (NodeKey, Incarnation), term: Term) {
+    /// A process leads a term in which it has not been checked.
+    fn open_check(
+        &mut self,
+        name: &Name,
+        (key, incarnation): (NodeKey, Incarnation),
+        message: &Message,
+    ) {
+        let term = message.term;
         let Some(raft) = &self.raft else { return };
         let leaders = &mut self.forks.leaders;
         // Observers come by the thousand, so they ask only after their own start.
         let may_ask = raft.configuration().is_member(raft.me()) || leaders.is_empty();
         // A successor that is elected while we watch was checked as a follower of its predecessor.
-        let is_predecessor = |(other, (_, check)): (&NodeKey, &(Incarnation, Check))| {
-            *other != key && matches!(check, Check::Passed)
+        let is_predecessor = |(other, leader): (&NodeKey, &Leader)| {
+            let has_restarted = *other == key && leader.incarnation != incarnation;
+            !has_restarted && matches!(leader.check, Check::Passed)
         };
         let is_failover = term > raft.last().term && leaders.iter().any(is_predecessor);
         let check = match may_ask && raft.known_committed() > Index(1) {
             true => Check::Open {
-                ask_at: self.now,
                 holds_appends: !is_failover,
                 held: None,
                 last_writer: None,
@@ -179,7 +224,9 @@ impl Replica {
         };
         if term >= raft.term() {
             let has_tail = may_ask && raft.last_index() > raft.known_committed().max(Index(1));
-            self.forks.tail = has_tail.then(|| Tail {
+            let is_chained = matches!(&message.body, RaftBody::Append(append) if append.checksum.is_some())
+                && raft.checksum_at(raft.last_index()).is_some();
+            self.forks.tail = (has_tail && !is_chained).then(|| Tail {
                 leader: key,
                 end: raft.last_index(),
                 asked_at: None,
@@ -191,12 +238,18 @@ impl Replica {
         }
         if term > raft.term() || raft.leader().is_none() {
             // Earlier leaders may lack the entries that we commit under this one.
-            leaders.retain(|_, (_, check)| !matches!(check, Check::Passed));
+            leaders.retain(|_, leader| !matches!(leader.check, Check::Passed));
         }
         if leaders.len() >= MAX_LEADERS {
             leaders.pop_first();
         }
-        leaders.insert(key, (incarnation, check));
+        let leader = Leader {
+            incarnation,
+            term,
+            check,
+            ask_at: self.now,
+        };
+        leaders.insert(key, leader);
     }
 
     /// Our last entry that is known to be committed, or the end of the tail that the node with this key is to compare.
@@ -211,8 +264,9 @@ impl Replica {
             position: raft.position_at(index)?,
             entries,
             checksum: checksum(raft, index, entries)?,
-            last_writer: match self.forks.leaders.get(&to) {
-                Some((_, Check::Open { last_writer, .. })) => *last_writer,
+            chained: raft.checksum_at(index),
+            last_writer: match self.forks.leaders.get(&to).map(|leader| &leader.check) {
+                Some(Check::Open { last_writer, .. }) => *last_writer,
                 _ => None,
             },
         })
@@ -230,7 +284,8 @@ impl Replica {
             return false;
         };
         let names_us = report.forked_from == Some(self.endpoint.incarnation.0.into());
-        let is_known = self.conflicts.strangers.is_fork(key, incarnation);
+        let is_known = self.conflicts.strangers.is_fork(key, incarnation)
+            || self.forks.has_diverged((key, incarnation));
         key != self.endpoint.key
             && (names_us || is_known || self.holds_committed(report) == Some(false))
     }
@@ -243,8 +298,12 @@ impl Replica {
             return None;
         }
         if index >= raft.first_index() {
-            let ours = checksum(raft, index, theirs.entries);
-            let is_same = ours.is_none_or(|ours| ours == theirs.checksum);
+            let is_same = match raft.checksum_at(index).zip(theirs.chained) {
+                Some((ours, theirs)) => ours == theirs,
+                None => {
+                    checksum(raft, index, theirs.entries).is_none_or(|ours| ours == theirs.checksum)
+                }
+            };
             return Some(is_same && raft.position_at(index) == Some(theirs.position));
         }
         if theirs.position.term > raft.position_at(raft.first_index())?.term {
@@ -276,33 +335,33 @@ impl Replica {
     ) {
         let was_asked = |tail: &mut Tail| tail.leader == key && tail.asked_at.is_some();
         self.forks.tail.take_if(was_asked);
-        let Some((known, Check::Open { last_writer, .. })) = self.forks.leaders.get(&key) else {
+        let Some(leader) = self.forks.leader((key, incarnation)) else {
+            return;
+        };
+        let Check::Open {
+            last_writer, held, ..
+        } = &mut leader.check
+        else {
             return;
         };
         match &hello.report {
-            _ if *known != incarnation => {}
             Some(report) if !report.has_compared => {
                 if report.leads && last_writer.is_none() {
                     self.ask_for_last_writer(from, key);
                 }
             }
             // An older build compares nothing.
-            _ => self.pass_check(key, incarnation),
-        }
-    }
-
-    fn pass_check(&mut self, key: NodeKey, incarnation: Incarnation) {
-        let open = self.forks.leaders.insert(key, (incarnation, Check::Passed));
-        if let Some((
-            _,
-            Check::Open {
-                held: Some(message),
-                ..
-            },
-        )) = open
-        {
-            let message = *message;
-            self.consensus(raft::Input::Message { from: key, message });
+            _ => {
+                let held = held.take().map(|message| *message);
+                leader.check = Check::Passed;
+                leader.term = hello
+                    .report
+                    .as_ref()
+                    .map_or(leader.term, |report| report.term);
+                if let Some(message) = held {
+                    self.consensus(raft::Input::Message { from: key, message });
+                }
+            }
         }
     }
 
@@ -319,7 +378,9 @@ impl Replica {
                 store.sessions.last_writer()
             }
         };
-        if let Some((_, Check::Open { last_writer, .. })) = self.forks.leaders.get_mut(&key) {
+        if let Some(leader) = self.forks.leaders.get_mut(&key)
+            && let Check::Open { last_writer, .. } = &mut leader.check
+        {
             *last_writer = Some(writer);
         }
         self.say_hello(name, key, true);

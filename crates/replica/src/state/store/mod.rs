@@ -294,7 +294,7 @@ impl Store {
             "entries are applied in order, each once"
         );
         self.applied = entry.index;
-        self.extend_digest(entry);
+        self.digest = entry.extend_digest(self.digest);
         match &entry.payload {
             Payload::Command(command) => self.apply_command(command, entry.term),
             Payload::Configuration(configuration) => {
@@ -303,18 +303,6 @@ impl Store {
             }
             Payload::Noop | Payload::LeaseEpoch(_) => None,
         }
-    }
-
-    fn extend_digest(&mut self, entry: &Entry) {
-        let mut crc = crc32fast::Hasher::new_with_initial(self.digest);
-        crc.update(&entry.index.0.to_be_bytes());
-        crc.update(&entry.term.0.to_be_bytes());
-        if let Payload::Command(command) = &entry.payload {
-            crc.update(&command.client.0.to_be_bytes());
-            crc.update(&command.request.0.to_be_bytes());
-            crc.update(&command.data);
-        }
-        self.digest = crc.finalize();
     }
 
     fn apply_command(&mut self, command: &Command, term: Term) -> Option<Applied> {
@@ -619,6 +607,14 @@ impl Store {
         let version: u32 = decoder.decode().ok()?;
         let (revision, _, _): (u64, Index, u32) = decoder.decode().ok()?;
         (version == SNAPSHOT_VERSION).then_some(revision)
+    }
+
+    /// The digest in a snapshot, without reading the state. All versions begin alike.
+    pub(crate) fn digest_of(bytes: &[u8]) -> Option<u32> {
+        let mut decoder = minicbor::Decoder::new(bytes);
+        let version: u32 = decoder.decode().ok()?;
+        let (_, _, digest): (u64, Index, u32) = decoder.decode().ok()?;
+        (version <= SNAPSHOT_VERSION).then_some(digest)
     }
 
     /// The state that a snapshot holds.

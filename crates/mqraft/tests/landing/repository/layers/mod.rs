@@ -48,7 +48,7 @@ const LAYERS: [(&str, &str, &[&str]); 13] = [
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.
 const PURE: [(&str, &[&str]); 4] = [
-    ("raft", &["bytes", "minicbor"]),
+    ("raft", &["bytes", "crc32fast", "minicbor"]),
     (
         "replica",
         &[
