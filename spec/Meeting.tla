@@ -1,7 +1,7 @@
 ------------------------------- MODULE Meeting -------------------------------
 (***************************************************************************)
 (* Clusters on one broker, of which one at a time may let claims begin.    *)
-(* The rules are those of precedence.rs in crates/replica/src/replica.     *)
+(* The rules are those of handshake.rs in crates/replica/src/split_brain.  *)
 (*                                                                         *)
 (* A leader that believes it has precedence bids, under a fresh number.    *)
 (* One that believes otherwise yields: it lets its leases run out, and     *)

@@ -6,7 +6,8 @@
 //!
 //! - `wire`: the bodies of frames;
 //! - `channel`: sealed frames, fresh and for us, and the sessions they come by;
-//! - `formation`: how a cluster is founded, once, and other clusters under its name;
+//! - `formation`: how a cluster is founded, once;
+//! - `split_brain`: other clusters under its name, and other histories of it;
 //! - `presence`: which nodes are there, from births, wills and answers, and as the cluster has agreed;
 //! - `pair`: the tiebreaker that lets one of two voters go on without the other;
 //! - `state`: the replicated keys, leases and history, and what makes retries harmless; its snapshots;
@@ -28,6 +29,7 @@ mod name;
 mod pair;
 mod presence;
 mod replica;
+mod split_brain;
 mod state;
 mod tags;
 #[cfg(test)]
@@ -70,10 +72,11 @@ pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
 pub use state::pair::PAIR_OVERHEAD;
 pub use state::queue::{MAX_LOCK_NAME, Queue};
 pub use state::reserved::{DRAINS, FILES, SERVICES};
-pub use state::restore::{FoundError, Founder, Founding, INDEX_RAISE, Survivor, TERM_RAISE};
+pub use state::restore::{FoundError, Founder, Founding, Survivor};
 pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
 pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};
 pub use state::store::Store;
+pub use state::tokens::{INDEX_RAISE, TERM_RAISE};
 pub use state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue,
     LEASE_TTL_MS, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, MAX_ANSWER_BYTES, MAX_DELETED,

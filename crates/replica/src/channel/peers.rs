@@ -15,7 +15,7 @@
 //! ```
 //!
 //! A newly admitted incarnation ends the one before it: two processes that share a data directory
-//! do not take turns. When they hear of each other one of them stops (`replica/identity/conflicts.rs`), and
+//! do not take turns. When they hear of each other one of them stops (`replica/identity/duplicates.rs`), and
 //! with the end of its session the other may prove itself again.
 //!
 //! A kept frame may be an old one of the same process: nothing shows its age. Consensus and
@@ -473,7 +473,7 @@ impl Peers {
 
     /// Whether another process of this name, heard lately, may be doing what this one has denied. Any answer but that
     /// it does not lead is the leader's.
-    pub(crate) fn has_twin(&self, answer: &Answer, name: &Name, key: NodeKey) -> bool {
+    pub(crate) fn has_namesake(&self, answer: &Answer, name: &Name, key: NodeKey) -> bool {
         let mut peers = self.peers.iter();
         matches!(answer, Answer::NotLeader(_))
             && peers.any(|(other, peer)| *other != key && peer.name == *name)

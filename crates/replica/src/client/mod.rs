@@ -478,9 +478,9 @@ impl Client {
                 });
             }
             (Body::Reply(reply), false) => {
-                let has_twin = self.endpoint.peers.has_twin(&reply.answer, &from, key);
+                let has_namesake = self.endpoint.peers.has_namesake(&reply.answer, &from, key);
                 self.requests
-                    .answered_by(reply.number, &from, key, has_twin);
+                    .answered_by(reply.number, &from, key, has_namesake);
                 if let Answer::NotLeader(leader) = &reply.answer {
                     let leader = leader.as_deref().and_then(name);
                     self.turn_to(leader.filter(|leader| *leader != from));

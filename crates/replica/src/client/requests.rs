@@ -373,20 +373,20 @@ impl Requests {
         self.answered_in = Duration::ZERO;
     }
 
-    /// The process of this name and key answers a request. `has_twin`: another process of this name was heard, which
+    /// The process of this name and key answers a request. `has_namesake`: another process of this name was heard, which
     /// may do it without an answer.
     pub(crate) fn answered_by(
         &mut self,
         number: RequestNumber,
         name: &Name,
         key: NodeKey,
-        has_twin: bool,
+        has_namesake: bool,
     ) {
         let Some(pending) = self.pending.get_mut(&number) else {
             return;
         };
         let before = pending.answerers.insert(name.clone(), key);
-        pending.is_shared |= has_twin || before.is_some_and(|before| before != key);
+        pending.is_shared |= has_namesake || before.is_some_and(|before| before != key);
     }
 
     /// Takes an answer. Refusals become errors, and other answers are passed on. `None` where the request is settled already or is to be sent again.

@@ -14,7 +14,7 @@
 //! with empty disks it can never decide again: then a new one is founded, and its remaining nodes join that.
 //!
 //! Two nodes that do not hear each other may both found. Each cluster is sound by itself, and when they
-//! meet only one makes claims (`replica/identity/precedence.rs`).
+//! meet only one makes claims (`split_brain/handshake.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -100,7 +100,7 @@ impl Awaited {
 }
 
 impl Lobby {
-    /// With `refounds` it founds also beside a cluster that is stopped: `replica/identity/refounding.rs`.
+    /// With `refounds` it founds also beside a cluster that is stopped: `split_brain/refound.rs`.
     pub(crate) fn refounding(mut self, refounds: bool) -> Lobby {
         if let Some(signs) = &mut self.auto {
             signs.refounds = refounds;

@@ -19,13 +19,11 @@
 
 mod auto;
 mod expect;
-pub(crate) mod strangers;
-pub(crate) mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft::{NodeKey, Settings, Time};
+use raft::{NodeKey, Raft, Settings, Time};
 
 use crate::name::Name;
 use crate::trouble::Trouble;
@@ -119,6 +117,23 @@ pub(crate) enum Step {
     Save(Holds),
     /// An operator has to look.
     Trouble(Trouble),
+}
+
+/// The voters by the log, or by the formation record while the log has none.
+pub(crate) fn voters(
+    raft: Option<&Raft>,
+    formation: Option<&Formation>,
+) -> BTreeMap<NodeKey, String> {
+    let configuration = raft.map(Raft::configuration);
+    let voters = configuration.into_iter().flat_map(|configuration| {
+        let name = |key| Some((key, configuration.name(key)?.to_owned()));
+        configuration.all_voters().filter_map(name)
+    });
+    let voters: BTreeMap<NodeKey, String> = voters.collect();
+    match formation {
+        Some(formation) if voters.is_empty() => formation.voters.clone(),
+        _ => voters,
+    }
 }
 
 impl Lobby {
@@ -250,15 +265,6 @@ impl Lobby {
             .collect()
     }
 
-    /// Whether a hello is of a node of another formed cluster than ours.
-    pub(crate) fn is_foreign(&self, hello: &Hello) -> bool {
-        match (self.formation(), &hello.holds) {
-            // A record without voters cannot have been formed by any node.
-            (Some(ours), Holds::Formed(theirs)) => ours != theirs && !theirs.voters.is_empty(),
-            _ => false,
-        }
-    }
-
     /// Takes another node's hello, which is known to be fresh.
     pub(crate) fn on_hello(
         &mut self,
@@ -341,7 +347,7 @@ impl Lobby {
     fn meet(&mut self, from: &Name, formation: &Formation) -> Option<Step> {
         let knows_us = formation.voters.contains_key(&self.key);
         match &self.holds {
-            // Nodes of another cluster are dealt with in `strangers.rs`.
+            // Nodes of another cluster are dealt with in `split_brain/`.
             Holds::Formed(_) => None,
             Holds::Nothing if knows_us => self.trouble(Trouble::OldDisk),
             // Where the records share a voter, it has accepted theirs, so ours can never be formed.

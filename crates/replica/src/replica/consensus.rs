@@ -71,7 +71,8 @@ impl Replica {
         if let Some(formation) = self.lobby.formation().cloned() {
             // The others may be waiting for our word, if it counts.
             if formation.voters.contains_key(&self.endpoint.key) {
-                self.note_rivals();
+                let rivals = self.lobby.rivals();
+                self.with_split_brain(|split, node, _| split.note_rivals(node, rivals));
                 // Without a report it would be taken for an older build, which yields to no other cluster.
                 let hello = Hello {
                     report: Some(Box::default()),
@@ -94,7 +95,7 @@ impl Replica {
         let (key, now) = (self.endpoint.key, self.now);
         let voter = formation.voters.contains_key(&key);
         let empty = durable.entries.is_empty() && durable.snapshot.is_none();
-        self.conflicts.started_empty = empty;
+        self.duplicates.started_empty = empty;
         if voter && empty {
             let hard_state = HardState::new(Term(1), None);
             durable = Durable::of_log(hard_state, vec![formation.first_entry()]);
@@ -209,7 +210,7 @@ impl Replica {
             raft::Effect::StatusChanged => self.on_status_changed(),
             raft::Effect::Rejected { from, reason } => {
                 if let raft::Rejection::Diverged { .. } = reason {
-                    self.forks.on_diverged(from);
+                    self.split_brain.on_diverged(from);
                 }
                 let from = self
                     .name_of(from)
@@ -221,7 +222,7 @@ impl Replica {
 
     pub(super) fn apply(&mut self, entry: &raft::Entry) {
         self.compaction.bytes_since_snapshot += entry.size();
-        if self.witness || self.is_retiring() {
+        if self.witness || self.split_brain.is_retiring() {
             return;
         }
         let applied = self.store.apply(entry);
@@ -235,7 +236,7 @@ impl Replica {
             && command.client == command::OWN
         {
             self.on_own_applied(command.request);
-            self.notice_retirement();
+            self.with_split_brain(|split, node, _| split.notice_retirement(node));
         }
         if let Some(applied) = applied {
             self.answer_write(applied.client, applied.request, applied.answer);
@@ -257,7 +258,7 @@ impl Replica {
                 self.store = store.bounded(self.store.bounds());
                 self.compaction.bytes_since_snapshot = 0;
                 self.save_after(snapshot.data.len());
-                self.notice_retirement();
+                self.with_split_brain(|split, node, _| split.notice_retirement(node));
             }
             Err(error) => self.stop(StopReason::Snapshot(error.to_string())),
         }

@@ -102,7 +102,7 @@ impl Replica {
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
-            self.refounding.on_reconnected(self.now);
+            self.split_brain.on_reconnected(self.now);
             if let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) {
                 self.board.hint.doubtful_until =
                     Some(self.now + raft.configuration().settings.lease());
@@ -118,7 +118,6 @@ impl Replica {
                 self.expect_voters_anew();
                 self.count_quorum_anew();
                 self.doubt_everyone();
-                self.conflicts.strangers.on_reconnected(self.now);
             }
             self.announce_sessions();
         } else if was_cut_off {
@@ -195,7 +194,7 @@ impl Replica {
         }
         for (name, key, incarnation) in self.endpoint.take_admitted() {
             if key == self.endpoint.key {
-                self.on_twin_lives(&name, incarnation);
+                self.on_duplicate_lives(&name, incarnation);
             }
             // The leader had to admit us first, and has not kept our requests.
             if self.leader().as_ref() == Some(&name) {
@@ -238,13 +237,16 @@ impl Replica {
                 return Err(refused);
             }
         };
-        self.on_sign(&claim);
+        let (key, incarnation) = claim.process();
+        if !claim.is_online() {
+            self.endpoint.peers.on_end(key, incarnation);
+        }
+        self.with_split_brain(|split, node, _| split.on_status(node, &claim));
         self.note_company(&claim, retained);
         if retained {
             self.on_kept_birth();
         }
         let of_voter = self.is_voter(claim.node.key);
-        let (key, incarnation) = claim.process();
         if ours {
             // A status that the broker kept is replaced by our birth anyway. Brokers may pass on to
             // each other what we said to one of them.
@@ -305,8 +307,8 @@ impl Replica {
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
             (Body::Status(..) | Body::Stale(_), _) => {}
             _ if self.phase != Phase::Running => {}
-            (Body::Twin(twin), true) if key == self.endpoint.key => {
-                self.on_twin(&from, incarnation, twin);
+            (Body::Duplicate(duplicate), true) if key == self.endpoint.key => {
+                self.on_duplicate(&from, incarnation, duplicate);
             }
             (Body::Hello(hello), true) => self.on_hello(&from, (key, incarnation), hello),
             (Body::Consensus(_, Some(to)), false) if to != self.endpoint.key => {}
@@ -322,9 +324,9 @@ impl Replica {
             (Body::TakeOver(order), true) => self.on_take_over(order),
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),
             (Body::Reply(reply), false) => {
-                let has_twin = self.endpoint.peers.has_twin(&reply.answer, &from, key);
+                let has_namesake = self.endpoint.peers.has_namesake(&reply.answer, &from, key);
                 self.requests
-                    .answered_by(reply.number, &from, key, has_twin);
+                    .answered_by(reply.number, &from, key, has_namesake);
                 self.on_reply(reply);
             }
             (Body::Watch(request), false) => self.on_watch(&from, request),
@@ -338,7 +340,9 @@ impl Replica {
     fn answer_status_request(&mut self, from: &Name, lobby: bool) {
         let mut status = self.status();
         // Clients go to whichever leader is named, and are to find that of the cluster that goes on.
-        status.leader.take_if(|_| self.senior().is_some());
+        status
+            .leader
+            .take_if(|_| self.split_brain.senior().is_some());
         let answer = Body::Status(status, self.pair_status());
         self.answer_where_asked(from, lobby, &answer);
     }

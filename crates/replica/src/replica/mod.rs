@@ -19,6 +19,7 @@ mod interface;
 mod leadership;
 mod members;
 mod serve;
+mod split_brain;
 mod status;
 
 use raft::{ClientId, Durable, NodeKey, Raft, Time};
@@ -32,18 +33,15 @@ use crate::formation::Lobby;
 use crate::name::{Metric, Name};
 use crate::presence::Presence;
 use crate::presence::session_plan::SessionPlan;
+use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::state::store::Store;
 use crate::topic::Topics;
 use crate::wire::{Body, Holds, from_slice, name};
 use consensus::ConsensusState;
 use disk::compaction::Compaction;
 use disk::hung_disk::DiskProgress;
-use identity::conflicts::Conflicts;
-use identity::forks::Forks;
+use identity::duplicates::Duplicates;
 use identity::name_probe::NameProbe;
-use identity::precedence::Precedence;
-use identity::refounding::Refounding;
-use identity::retirement::Retirement;
 use leadership::hand_over::HandOverState;
 use leadership::pace::Pace;
 use leadership::transfer::Transfers;
@@ -101,11 +99,10 @@ pub struct Replica {
     effects: Vec<Effect>,
     // `identity`
     name_probe: NameProbe,
-    conflicts: Conflicts,
-    forks: Forks,
-    precedence: Precedence,
-    retirement: Retirement,
-    refounding: Refounding,
+    duplicates: Duplicates,
+    // `split_brain`
+    split_brain: SplitBrain,
+    log_summary: SummaryCache,
     // `members`
     membership: Membership,
     autopilot: AutopilotState,
@@ -237,11 +234,9 @@ impl Replica {
             now,
             effects: Vec::new(),
             name_probe: NameProbe::new(now),
-            conflicts: Conflicts::default(),
-            forks: Forks::default(),
-            precedence: Precedence::default(),
-            retirement: Retirement::default(),
-            refounding: Refounding::new(refound),
+            duplicates: Duplicates::default(),
+            split_brain: SplitBrain::new(refound),
+            log_summary: SummaryCache::default(),
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
             growth: Growth::default(),
@@ -274,7 +269,7 @@ impl Replica {
     /// Takes what has happened by `now`, all at once, and returns what is to be done, in order.
     /// Inputs that come together are answered together: one append, one write, one publish.
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Time) -> Vec<Effect> {
-        self.detect_pause(now);
+        self.with_split_brain(|split, node, _| split.detect_pause(node, now));
         self.now = self.now.max(now);
         self.consensus.ticked = false;
         for input in inputs {
@@ -303,9 +298,9 @@ impl Replica {
             self.raft.as_ref().and_then(Raft::next_deadline),
             self.roll_call_deadline()
                 .filter(|_| running && !self.live.is_empty()),
-            self.conflicts_deadline()
+            self.duplicates_deadline()
                 .filter(|_| running && !self.live.is_empty()),
-            self.precedence_deadline().filter(|_| running),
+            self.split_brain.deadline(&self.situation()),
             self.quorum_deadline()
                 .filter(|_| running && !self.live.is_empty()),
             match self.is_led() {
@@ -318,8 +313,6 @@ impl Replica {
             self.leaving_deadline(),
             self.growth_deadline(),
             self.pair_deadline(),
-            self.retirement_deadline(),
-            self.refounding_deadline(),
             self.leases_deadline(),
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
@@ -338,15 +331,19 @@ impl Replica {
 
     fn settle(&mut self) {
         self.pass_time();
-        self.take_stance();
-        self.rise_above_others();
+        self.with_split_brain(|split, node, nonces| {
+            split.take_stance(node, nonces);
+            split.rise_above_others(node);
+        });
         self.ask_to_join();
         self.send_requests();
         self.confirm_reads();
         self.end_leases();
         self.keep_ledger();
-        self.propose_retirement();
-        self.consider_refounding();
+        self.with_split_brain(|split, node, _| {
+            split.propose_retirement(node);
+            split.consider_refounding(node);
+        });
         self.see_to_tasks();
         let proposals = std::mem::take(&mut self.consensus.proposals);
         match proposals.is_empty() {
@@ -378,7 +375,7 @@ impl Replica {
             }
         }
         self.keep_pair();
-        self.announce_stance();
+        self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
         self.update_rank();
         self.update_limits();
         self.update_broadcast_version();
@@ -387,7 +384,7 @@ impl Replica {
         self.publish_leader();
         self.flush_publishes();
         self.check_membership();
-        self.retire();
+        self.with_split_brain(|split, node, _| split.retire(node));
     }
 
     fn pass_time(&mut self) {
@@ -419,8 +416,14 @@ impl Replica {
         self.watch_quorum();
         self.report_missing_voters();
         self.report_voters();
-        self.check_conflicts();
+        self.with_split_brain(|split, node, _| split.poll_others(node));
+        self.check_duplicates();
         self.call_the_roll();
+    }
+
+    fn is_member(&self, key: NodeKey) -> bool {
+        let raft = self.raft.as_ref();
+        raft.is_some_and(|raft| raft.configuration().is_member(key))
     }
 
     fn is_voter(&self, key: NodeKey) -> bool {

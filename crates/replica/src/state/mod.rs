@@ -11,6 +11,7 @@ pub(crate) mod restore;
 pub(crate) mod sessions;
 pub(crate) mod snapshot_file;
 pub(crate) mod store;
+pub(crate) mod tokens;
 
 use std::ops::Bound;
 

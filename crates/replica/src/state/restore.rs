@@ -18,20 +18,8 @@ use crate::channel::keys::ClusterId;
 use crate::name::Name;
 use crate::state::snapshot_file::SavedSnapshot;
 use crate::state::store::Store;
+use crate::state::tokens::{INDEX_RAISE, TERM_RAISE, can_be_raised};
 use crate::wire::{Formation, Holds, Origin, from_slice, to_vec};
-
-/// How far the new cluster's first term lies above the source's. A former cluster that holds an
-/// election a second reaches it after twelve days.
-pub const TERM_RAISE: u64 = 1 << 20;
-
-/// How far its index and its revision do. A thousand writes a second take fifty days.
-pub const INDEX_RAISE: u64 = 1 << 32;
-
-/// A node takes no term that is 2^32 ahead of its own, and a node that joins begins at zero.
-pub(crate) const MAX_TERM: u64 = 1 << 31;
-
-/// Half of the largest index of a snapshot that a node takes.
-const MAX_INDEX: u64 = 1 << 61;
 
 /// The node that is to be the new cluster's only voter.
 #[derive(Clone, Debug)]
@@ -101,7 +89,7 @@ fn found(
     founder: Founder,
 ) -> Result<Founding, FoundError> {
     let index = store.applied();
-    if term.0 > MAX_TERM - TERM_RAISE || index.0 > MAX_INDEX - INDEX_RAISE {
+    if !can_be_raised(term, index) {
         return Err(FoundError::TooFar { term, index });
     }
     let Founder { name, key, nonce } = founder;
@@ -348,11 +336,11 @@ mod tests {
         let id = |formation: &Formation| ClusterId::new("raft/c", Some(&formation.digest()));
         assert_ne!(id(formation), id(&source));
         let nonce = [8; 16];
-        let twin = Founder {
+        let second = Founder {
             nonce,
             ..founder(7)
         };
-        let again = survivor.found(twin).expect("founded twice");
+        let again = survivor.found(second).expect("founded twice");
         assert_ne!(id(formation), id(&again.formation));
 
         let save = founding.persist.snapshot.expect("a snapshot");

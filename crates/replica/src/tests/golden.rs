@@ -37,10 +37,11 @@ use crate::state::store::Store;
 use crate::tags::Tags;
 use crate::wire::command::{self, own_command};
 use crate::wire::{
-    Answer, Body, Change, Chunk, ChunkRequest, Committed, Export, Formation, Handshake, Hello,
-    Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin, Pairing,
-    Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save, SaveRequest, SavedMeta,
-    Settled, Stale, StaleRead, TakeOver, Transfer, Twin, Value, Write, Written, from_slice, to_vec,
+    Answer, Body, Change, Chunk, ChunkRequest, Committed, Duplicate, Export, Formation, Handshake,
+    Hello, Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin,
+    Pairing, Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save, SaveRequest,
+    SavedMeta, Settled, Stale, StaleRead, TakeOver, Transfer, Value, Write, Written, from_slice,
+    to_vec,
 };
 
 const ROOT: &str = "raft/plant-a";
@@ -574,7 +575,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("not-yet", reply(Answer::NotYet("soon".into()))),
         ("refused", reply(Answer::Refused("never".into()))),
         ("transferred", reply(Answer::Transferred("gw-2".into()))),
-        ("twin", Body::Twin(Twin { stood: true })),
+        ("twin", Body::Duplicate(Duplicate { stood: true })),
         (
             "roll-call",
             Body::RollCall(RollCall {
@@ -749,7 +750,7 @@ fn variant(body: &Body) -> String {
             Watched::Unavailable => "watched-unavailable",
             Watched::Refused(_) => "watched-refused",
         },
-        Body::Twin(_) => "twin",
+        Body::Duplicate(_) => "twin",
         Body::RollCall(_) => "roll-call",
         Body::RollAnswer(_) => "present",
         Body::Part(_) => "part",

@@ -328,7 +328,7 @@ fn with_copy_of_c(age: Duration) -> Sites {
     sites
 }
 
-fn is_twin(what: &Trouble) -> bool {
+fn is_duplicate(what: &Trouble) -> bool {
     matches!(what, Trouble::Twin { .. })
 }
 
@@ -350,7 +350,7 @@ fn a_copied_voter_gives_way_to_its_original() {
     let mut silent_since = None;
     for _ in 0..3_000 {
         sites.run(MS);
-        if silent_since.is_none() && times_told(&sites.there, "c", is_twin) > 0 {
+        if silent_since.is_none() && times_told(&sites.there, "c", is_duplicate) > 0 {
             silent_since = Some(sites.there.captured.len());
         }
     }
@@ -365,7 +365,7 @@ fn a_copied_voter_gives_way_to_its_original() {
         Some(StopReason::Twin(name("c")))
     );
     assert_eq!(stop_reason(&sites.here, "c"), None);
-    assert_eq!(times_told(&sites.here, "c", is_twin), 1);
+    assert_eq!(times_told(&sites.here, "c", is_duplicate), 1);
     assert!(trouble(&sites.here, "c").contains("one data directory is a copy"));
     sites.run(3 * SECOND);
     let leader = sites.here.leader().expect("a leader");
@@ -414,14 +414,14 @@ fn two_copies_of_a_whole_site_stop_each_other() {
     }
 }
 
-/// A twin that dies before it answers costs its original five seconds, not its place.
+/// A duplicate that dies before it answers costs its original five seconds, not its place.
 #[test]
-fn a_twin_that_dies_at_once_is_waited_for_and_forgotten() {
+fn a_duplicate_that_dies_at_once_is_waited_for_and_forgotten() {
     let mut sites = with_copy_of_c(15 * SECOND);
     sites.bridge();
     for _ in 0..1_000 {
         sites.run(MS);
-        if times_told(&sites.here, "c", is_twin) > 0 {
+        if times_told(&sites.here, "c", is_duplicate) > 0 {
             break;
         }
     }

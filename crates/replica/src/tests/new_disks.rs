@@ -6,7 +6,7 @@ use super::plant::{Plant, SECOND};
 use super::world::name;
 use crate::Plan;
 use crate::state::store::Store;
-use crate::state::store::claims::TOKEN_FLOOR;
+use crate::state::tokens::TOKEN_FLOOR;
 
 /// After a power cut `newcomer` boots with an empty disk, and runs the program.
 fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {

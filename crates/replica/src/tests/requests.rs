@@ -61,17 +61,17 @@ fn a_write_that_two_of_a_name_answered_ends_unknown() {
 /// The same where the leader never answers, and only its twin does.
 #[test]
 fn a_write_that_only_the_leaders_twin_denied_ends_unknown() {
-    for (has_twin, end) in [(true, RequestError::Unknown), (false, RequestError::Busy)] {
+    for (has_namesake, end) in [(true, RequestError::Unknown), (false, RequestError::Busy)] {
         let mut requests = Requests::new(ClientId(7));
         submit(&mut requests, 1);
-        let mut hear = |key: u128, answer: Answer, has_twin: bool, now: Time| {
+        let mut hear = |key: u128, answer: Answer, has_namesake: bool, now: Time| {
             assert_eq!(requests.due(now).len(), 1);
             let (client, number) = (ClientId(7), RequestNumber(1));
             let reply = Reply::new(client, number, answer);
-            requests.answered_by(number, &name("a"), NodeKey(key), has_twin);
+            requests.answered_by(number, &name("a"), NodeKey(key), has_namesake);
             assert_eq!(requests.on_reply(reply, now), None);
         };
-        hear(2, Answer::NotLeader(None), has_twin, Time(0));
+        hear(2, Answer::NotLeader(None), has_namesake, Time(0));
         hear(2, Answer::Busy, false, Time(200_000));
         assert_eq!(requests.expire(Time(0) + SECOND), [(Token(1), end)]);
     }

@@ -156,7 +156,7 @@ fn a_write_during_the_end_is_not_lost() {
     assert!(kept > 0 && refused > 0, "{kept} {refused}");
 }
 
-/// Told of a stranger's cluster once, with what to do, and of its end.
+/// Told of a foreign cluster once, with what to do, and of its end.
 #[test]
 fn the_other_cluster_is_told_of_until_it_has_ended() {
     let mut sites = founded(&["a"], &["x"]);

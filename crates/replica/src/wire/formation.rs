@@ -45,6 +45,17 @@ pub(crate) struct Hello {
     pub(crate) report: Option<Box<Report>>,
 }
 
+impl Hello {
+    /// Whether a hello is of a node of another formed cluster than ours.
+    pub(crate) fn is_foreign_to(&self, ours: Option<&Formation>) -> bool {
+        match (ours, &self.holds) {
+            // A record without voters cannot have been formed by any node.
+            (Some(ours), Holds::Formed(theirs)) => ours != theirs && !theirs.voters.is_empty(),
+            _ => false,
+        }
+    }
+}
+
 /// What decides whether two nodes are of one history, and which of two clusters may hold claims.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Report {
@@ -126,7 +137,7 @@ pub(crate) struct Standing {
     pub(crate) is_led: bool,
     /// It holds nothing that a user wrote.
     #[n(1)]
-    pub(crate) is_bare: bool,
+    pub(crate) is_free_of_keys: bool,
 }
 
 /// How far a node has come in forming the cluster.

@@ -98,7 +98,7 @@ pub(crate) enum Body {
     Watched(#[n(0)] WatchReply),
     /// "Your node key is mine as well", between two processes under one key.
     #[n(30)]
-    Twin(#[n(0)] Twin),
+    Duplicate(#[n(0)] Duplicate),
     /// "Say that you are there, at a moment of your own."
     #[n(31)]
     RollCall(#[n(0)] RollCall),
@@ -163,9 +163,9 @@ pub(crate) struct Part {
     pub(crate) data: Bytes,
 }
 
-/// What decides which of two processes under one key goes on; see `replica/identity/conflicts.rs`.
+/// What decides which of two processes under one key goes on; see `replica/identity/duplicates.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Twin {
+pub(crate) struct Duplicate {
     /// It has known a leader for long.
     #[n(0)]
     pub(crate) stood: bool,

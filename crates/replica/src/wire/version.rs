@@ -33,7 +33,7 @@ impl Body {
             | Body::Chunk(_)
             | Body::Watch(_)
             | Body::Watched(_)
-            | Body::Twin(_)
+            | Body::Duplicate(_)
             | Body::RollCall(_)
             | Body::RollAnswer(_)
             | Body::Part(_)

@@ -11,6 +11,11 @@ use crate::replica::Replica;
 use crate::topic::Topic;
 
 impl Replica {
+    /// Tells a new node that its process has just given a cluster up, and so need not wait for that one again.
+    pub fn set_cluster_given_up(&mut self) {
+        self.lobby.set_cluster_given_up();
+    }
+
     /// Takes a message on the topic `leader`, which only such a node subscribes to. It decides nothing
     /// but whether to found.
     pub(crate) fn is_leader_hint(&mut self, topic: &str, payload: &[u8]) -> bool {
@@ -59,7 +64,6 @@ impl Replica {
         if node.name == self.endpoint.name {
             return;
         }
-        self.refounding.on_claim(claim);
         match node.role.as_str() {
             // A status that one broker kept may be older than another broker's.
             "starting" if claim.is_online() && !retained => self.lobby.on_newcomer(&node.name),

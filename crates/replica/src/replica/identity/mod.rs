@@ -1,11 +1,6 @@
-//! The identity of node and cluster: a free name, the first start, and other clusters, histories or processes that
-//! claim the same.
+//! The identity of a node: a free name, the first start, and other nodes or processes that claim the same.
 
-pub(super) mod conflicts;
-pub(super) mod forks;
+pub(super) mod duplicates;
 mod founding;
 mod hellos;
 pub(super) mod name_probe;
-pub(super) mod precedence;
-pub(super) mod refounding;
-pub(super) mod retirement;

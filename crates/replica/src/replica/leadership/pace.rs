@@ -55,7 +55,12 @@ impl Replica {
     /// How long a message to another node and the answer take.
     pub(crate) fn link_time(&self) -> Duration {
         let raft = self.raft.as_ref();
-        raft.map_or(2 * self.pace.broker, Raft::link_time)
+        raft.map_or(self.first_link_time(), Raft::link_time)
+    }
+
+    /// The same before consensus has started.
+    pub(crate) fn first_link_time(&self) -> Duration {
+        2 * self.pace.broker
     }
 
     /// The time limit of an election or a transfer.
@@ -139,7 +144,8 @@ impl Replica {
 
     /// Whether consensus took the proposal. One that it refuses is made again at the next look.
     pub(super) fn propose_settings(&mut self, settings: Settings) -> bool {
-        if self.leaving.is_some() || self.is_retiring() || self.older_build().is_some() {
+        if self.leaving.is_some() || self.split_brain.is_retiring() || self.older_build().is_some()
+        {
             return false;
         }
         self.consensus(raft::Input::Reconfigure {

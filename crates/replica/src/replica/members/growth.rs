@@ -225,7 +225,7 @@ impl Replica {
     pub(super) fn next_votes(&self) -> Option<(Vec<MemberChange>, String)> {
         let raft = self.raft.as_ref()?;
         let configuration = raft.configuration();
-        if !self.may_change_voters() || self.owes_token_floor() {
+        if !self.may_change_voters() || self.split_brain.owes_token_floor(&self.situation()) {
             return None;
         }
         let target = self.most_voters();

@@ -114,7 +114,7 @@ impl Replica {
             && configuration.learners.contains_key(&key)
             && self.could_take_vote(raft, key)
             && !self.is_stopping(key)
-            && !self.owes_token_floor()
+            && !self.split_brain.owes_token_floor(&self.situation())
             && self.older_build().is_none()
     }
 

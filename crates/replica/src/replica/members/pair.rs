@@ -91,7 +91,7 @@ impl Replica {
             peer: pair.peer.as_ref().map(|(_, name)| name.to_string()),
             is_ready: self.is_ready_to_go_alone(),
             awaits_operator: self.may_take_over(),
-            is_split: self.is_split(),
+            is_split: self.split_brain.is_split(),
         })
     }
 
@@ -296,10 +296,10 @@ impl Replica {
 
     pub(crate) fn pair_deadline(&self) -> Option<Time> {
         let pair = self.pair.as_ref().filter(|_| !self.live.is_empty())?;
-        pair.tiebreak.deadline(self.situation()?)
+        pair.tiebreak.deadline(self.tiebreak_situation()?)
     }
 
-    fn situation(&self) -> Option<Situation> {
+    fn tiebreak_situation(&self) -> Option<Situation> {
         let raft = self
             .raft
             .as_ref()
@@ -309,7 +309,7 @@ impl Replica {
         let is_there = |(key, name): &(NodeKey, Name)| {
             self.shares_tiebreaker(*key)
                 && self.reaches(*key, name.as_str())
-                && self.conflicts.strangers.said(*key).is_none()
+                && !self.split_brain.is_foreign(*key)
         };
         let settled = Settled {
             configured: raft.configuration_index(),
@@ -358,7 +358,7 @@ impl Replica {
         &mut self,
         input: impl FnOnce(&mut Pair, Situation, &mut Endpoint),
     ) {
-        let (Some(at), Some(pair)) = (self.situation(), &mut self.pair) else {
+        let (Some(at), Some(pair)) = (self.tiebreak_situation(), &mut self.pair) else {
             return;
         };
         input(pair, at, &mut self.endpoint);
@@ -405,8 +405,7 @@ impl Replica {
         let before = configured_at(self);
         self.consensus(input);
         if configured_at(self) != before {
-            // If the peer leads again, it may have gone on alone as well.
-            self.forks.forget_leaders();
+            self.split_brain.on_gone_alone();
             self.voter_reports.is_stale = true;
             self.event(Event::Pair(PairEvent::GoesAlone { peer, by }));
             self.event(Event::StatusChanged);

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{NodeKey, Raft, Time};
+use raft::{NodeKey, Time};
 
 use crate::name::Name;
 use crate::replica::{Event, Replica};
@@ -117,15 +117,6 @@ impl Replica {
 
     /// All that vote, by key. Before anything has come in, what was formed is all that is known.
     pub(crate) fn voters(&self) -> BTreeMap<NodeKey, String> {
-        let configuration = self.raft.as_ref().map(Raft::configuration);
-        let voters = configuration.into_iter().flat_map(|configuration| {
-            let name = |key| Some((key, configuration.name(key)?.to_owned()));
-            configuration.all_voters().filter_map(name)
-        });
-        let voters: BTreeMap<NodeKey, String> = voters.collect();
-        match self.lobby.formation() {
-            Some(formation) if voters.is_empty() => formation.voters.clone(),
-            _ => voters,
-        }
+        crate::formation::voters(self.raft.as_ref(), self.lobby.formation())
     }
 }

@@ -73,7 +73,7 @@ const FEW: usize = 64;
 /// The agreed list of nodes, and the roll calls that keep it right.
 #[derive(Default)]
 pub(crate) struct RollCall {
-    pub(super) agreed: Agreed,
+    pub(crate) agreed: Agreed,
     /// The term of the entry applied last.
     pub(crate) applied_term: Term,
     /// While this node leads, and has applied an entry of its own term.
@@ -176,7 +176,7 @@ impl Replica {
     /// cluster is there already, such as the one that was recovered from this, a new node belongs to that.
     fn is_left_alone(&self) -> bool {
         let is_member = self.is_member(self.endpoint.key) || self.lobby.is_auto();
-        is_member && !self.is_led() && self.conflicts.strangers.first().is_none()
+        is_member && !self.is_led() && !self.split_brain.has_foreign_nodes()
     }
 
     /// We were cut off from one broker of several.

@@ -1,13 +1,13 @@
 //! A pair in which no tiebreaker can decide, and the operator's word that one node is to go on.
 //!
 //! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
-//! meet, the one with the higher floor of tokens is the one that the operator chose (`identity/precedence.rs`).
+//! meet, the one with the higher floor of tokens is the one that the operator chose (`split_brain/rank.rs`).
 
 use raft::Term;
 
 use crate::pair::Tiebreaker;
 use crate::replica::Replica;
-use crate::state::restore::{INDEX_RAISE, TERM_RAISE};
+use crate::state::tokens::TERM_RAISE;
 use crate::trouble::{Trouble, Undecided};
 use crate::wire::TakeOver;
 
@@ -36,7 +36,7 @@ impl Replica {
     }
 
     pub(super) fn may_take_over(&self) -> bool {
-        self.is_split() || matches!(self.no_quorum(), Some(Trouble::Undecided { .. }))
+        self.split_brain.is_split() || matches!(self.no_quorum(), Some(Trouble::Undecided { .. }))
     }
 
     pub(crate) fn on_take_over(&mut self, order: TakeOver) {
@@ -45,17 +45,16 @@ impl Replica {
         if !is_meant || !self.may_take_over() {
             return;
         }
-        let peer = match (self.no_quorum(), self.split_from()) {
+        let peer = match (self.no_quorum(), self.split_brain.split_from()) {
             (Some(Trouble::Undecided { peer, .. }), _) => peer,
             (_, Some(peer)) => peer.to_string(),
             _ => return,
         };
-        let floor = self.skip_tokens(INDEX_RAISE);
+        let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
         self.with_tiebreak(|pair, _, _| {
             pair.skipped_tokens = floor;
             pair.tiebreak.on_take_over();
         });
-        self.conflicts.strangers.on_reconnected(self.now);
         let terms = Term(self.term().0 + TERM_RAISE);
         self.go_alone(raft::Input::TakeOver(terms), peer, None);
     }

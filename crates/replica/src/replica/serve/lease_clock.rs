@@ -150,7 +150,8 @@ impl Replica {
         if self.lease_clock.term != Some(self.term())
             || self.lease_clock.is_ending(lease)
             || self.yields()
-            || (self.has_outdated_claims() && self.store.holds_claim(lease))
+            || (self.split_brain.has_outdated_claims(&self.situation())
+                && self.store.holds_claim(lease))
         {
             return Answer::Busy;
         }

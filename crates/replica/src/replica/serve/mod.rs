@@ -101,11 +101,11 @@ impl Replica {
             let leader = self.leader().filter(|leader| leader != me);
             return Some(Answer::NotLeader(leader.map(|name| name.to_string())));
         }
-        if self.is_split() {
-            return Some(self.not_while_contested());
+        if self.split_brain.is_split() {
+            return Some(self.split_brain.not_while_contested());
         }
         // Clients cannot tell two histories of one cluster apart.
-        if let Some((leader, _)) = self.senior().filter(|(_, said)| said.is_fork) {
+        if let Some((leader, _)) = self.split_brain.senior().filter(|(_, state)| state.is_fork) {
             return Some(Answer::NotLeader(Some(leader.to_string())));
         }
         if !operation.fits() {
@@ -130,7 +130,7 @@ impl Replica {
             Write::Grant { .. } => self.yields(),
             _ => write.may_begin_claim() && self.are_claims_frozen(),
         };
-        has_to_wait.then(|| self.not_while_contested())
+        has_to_wait.then(|| self.split_brain.not_while_contested())
     }
 
     /// The answer follows once a quorum has confirmed that we lead.
@@ -233,8 +233,8 @@ impl Replica {
     pub(super) fn on_reply(&mut self, reply: Reply) {
         if let Some((token, result)) = self.requests.on_reply(reply, self.now) {
             if let Ok(Answer::Granted(granted)) = &result {
-                self.retirement
-                    .note_lease(self.now + Duration::from_millis(granted.ttl_ms));
+                self.split_brain
+                    .on_lease_granted(self.now + Duration::from_millis(granted.ttl_ms));
             }
             self.effects.push(Effect::Done { token, result });
         }

@@ -69,7 +69,7 @@ impl Replica {
     /// our key.
     pub fn lease(&self) -> Option<Lease> {
         // A node that has stopped hears no more that its session ended.
-        let claims = self.phase == Phase::Running && !self.is_barred();
+        let claims = self.phase == Phase::Running && !self.split_brain.is_barred(&self.situation());
         let raft = self.raft.as_ref().filter(|_| claims);
         raft.and_then(Raft::lease)
     }

@@ -1,7 +1,6 @@
 //! Claims in the state: the keys by which locks, elections and shards are held or waited for, and their fencing tokens.
 //!
-//! A claim's token is the revision at which its key was created. When two clusters meet, the one that goes on writes
-//! the other's highest token to [`TOKEN_FLOOR`], which raises its own revision above it.
+//! A claim's token is the revision at which its key was created. `state/tokens.rs` has how tokens are raised.
 
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use crate::state::pair::Pair;
 use crate::state::queue::Queue;
 use crate::state::store::Store;
+use crate::state::tokens::{TOKEN_FLOOR, parse_floor};
 use crate::state::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
 use crate::wire::Write;
 
@@ -20,46 +20,11 @@ const PREFIXES: [&[u8]; 3] = [
     Queue::Lock.root().as_bytes(),
 ];
 
-/// The highest token that another cluster is known to have given out, as a decimal number.
-pub(crate) const TOKEN_FLOOR: &[u8] = b"_/token-floor";
-
-/// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
-const MARGIN: u64 = 1 << 20;
-
-/// The highest floor. Above it, tokens would soon not fit a number of JavaScript.
-pub(crate) const MAX_TOKEN_FLOOR: u64 = 1 << 52;
-
 fn is_claim(key: &[u8]) -> bool {
     PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
-fn parse_floor(value: &[u8]) -> Option<u64> {
-    let floor = std::str::from_utf8(value).ok()?.parse().ok();
-    floor.filter(|floor| *floor <= MAX_TOKEN_FLOOR)
-}
-
 impl Write {
-    /// The leader's write that puts all later tokens above `floor`.
-    pub(crate) fn raise_tokens(floor: u64) -> Write {
-        Write::Own(vec![Action::put(
-            Bytes::from_static(TOKEN_FLOOR),
-            floor.to_string(),
-        )])
-    }
-
-    /// The lowest revision that the state has before this write, if it is one of [`Write::raise_tokens`].
-    pub(crate) fn raises_revision_to(&self) -> Option<u64> {
-        let Write::Own(actions) = self else {
-            return None;
-        };
-        match actions.as_slice() {
-            [Action::Put { key, value, .. }] if *key == TOKEN_FLOOR => {
-                parse_floor(value).map(|floor| floor + MARGIN)
-            }
-            _ => None,
-        }
-    }
-
     /// Whether it may begin a claim: by making one, or by removing one that another waits behind.
     pub(crate) fn may_begin_claim(&self) -> bool {
         let touches_claims = |action: &Action| match action {

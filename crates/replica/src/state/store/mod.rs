@@ -24,9 +24,9 @@ use crate::state::history::History;
 use crate::state::leases::{Leases, MAX_LEASES};
 use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
 use crate::state::sessions::{Introduction, Session, Sessions};
-use crate::state::store::claims::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
+use crate::state::tokens::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
 use crate::state::{
     Action, ActionResult, Condition, Cursor, FILES, KeyEvent, KeyRange, LEASE_TTL_MS, LeaseGrant,
     LeaseId, MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted,

@@ -1,9 +1,9 @@
 //! A cluster that holds no keys and has lost its majority is given up, and the nodes that are left found a new one.
 //!
 //! This is for programs that only want a leader, and that may lose a name or a disk at any start
-//! ([`Config::refound`](crate::Config::refound)). A node leaves as in `retirement.rs`, and `formation/auto.rs` has it
+//! ([`Config::refound`](crate::Config::refound)). A node leaves as in `retire.rs`, and `formation/auto.rs` has it
 //! found without waiting for the old cluster. If that comes back, the two meet as any two clusters do
-//! (`precedence.rs`): one of them leads, and the other ends.
+//! (`handshake.rs`): one of them leads, and the other ends.
 //!
 //! A voter counts as alive from its first answer in this node's MQTT session until its will. A retained status proves
 //! nothing, since a broker that loses power keeps the statuses and publishes no wills. No will crosses a bridge that is
@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use raft::{NodeKey, Raft, Time};
 
+use super::SplitBrain;
+use super::situation::Situation;
 use crate::name::Name;
 use crate::presence::{Claim, MAX_NODES, Standing};
-use crate::replica::{Phase, Replica};
 
 /// How long the other voters have to answer in a new session. Their attempts to connect are up to 5 s apart.
 const RECONNECT_TIME: Duration = Duration::from_secs(7);
@@ -31,7 +32,7 @@ const MIN_RESTART_TIME: Duration = Duration::from_secs(1);
 const WAIT_COMMITS: u32 = 10;
 
 /// How often a node looks whether its claims have run out, once these times are over.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node listens in a new session for a cluster that has replaced its own, at least and in link times.
 const LISTEN: Duration = Duration::from_millis(500);
@@ -41,7 +42,7 @@ const LISTEN_LINK_TIMES: u32 = 4;
 const PAUSE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub(crate) struct Refounding {
+pub(super) struct Refounding {
     pub(super) is_on: bool,
     /// The births of this session that no will has ended.
     births: BTreeMap<Name, Birth>,
@@ -61,7 +62,7 @@ struct Birth {
 }
 
 impl Refounding {
-    pub(crate) fn new(is_on: bool) -> Refounding {
+    pub(super) fn new(is_on: bool) -> Refounding {
         Refounding {
             is_on,
             ..Refounding::default()
@@ -69,7 +70,7 @@ impl Refounding {
     }
 
     /// A session begins after a time without any, in which wills may have been missed.
-    pub(crate) fn on_reconnected(&mut self, now: Time) {
+    pub(super) fn on_reconnected(&mut self, now: Time) {
         self.births.clear();
         self.connected_at = now;
         self.listening = self.is_on.then_some((now, LISTEN));
@@ -109,105 +110,103 @@ impl Refounding {
     }
 }
 
-impl Replica {
-    /// Tells a new node that its process has just given a cluster up, and so need not wait for that one again.
-    pub fn set_cluster_given_up(&mut self) {
-        self.lobby.set_cluster_given_up();
-    }
-
+impl SplitBrain {
     /// Notices that a sole voter's process stood still before the step at `now`.
-    pub(crate) fn detect_pause(&mut self, now: Time) {
-        let is_late = || now.since(self.now) > PAUSE + self.campaign_timeout();
-        if self.refounding.is_on && self.leads() && is_late() && self.voters().len() == 1 {
+    pub(crate) fn detect_pause(&mut self, node: &Situation<'_>, now: Time) {
+        let is_late = || now.since(node.now) > PAUSE + node.campaign_timeout();
+        if self.refounding.is_on && node.leads() && is_late() && node.voters().len() == 1 {
             self.refounding.listening = Some((now, PAUSE));
         }
     }
 
-    fn listening_deadline(&self) -> Option<Time> {
+    fn listening_deadline(&self, node: &Situation<'_>) -> Option<Time> {
         let (since, least) = self.refounding.listening?;
-        Some(since + least.max(LISTEN_LINK_TIMES * self.link_time()))
+        Some(since + least.max(LISTEN_LINK_TIMES * node.link_time()))
     }
 
-    pub(crate) fn refounding_deadline(&self) -> Option<Time> {
-        let deadlines = [self.refounding.due, self.listening_deadline()];
+    pub(super) fn refounding_deadline(&self, node: &Situation<'_>) -> Option<Time> {
+        let deadlines = [self.refounding.due, self.listening_deadline(node)];
         deadlines.into_iter().flatten().min()
     }
 
     /// Leaves a cluster that has been without its majority for long enough.
-    pub(crate) fn consider_refounding(&mut self) {
+    pub(crate) fn consider_refounding(&mut self, node: &Situation<'_>) {
         if !self.refounding.is_on {
             return;
         }
-        if self.listening_deadline().is_some_and(|at| self.now >= at) {
+        if self
+            .listening_deadline(node)
+            .is_some_and(|at| node.now >= at)
+        {
             self.refounding.listening = None;
         }
-        self.record_signs_of_life();
-        if !self.may_refound() {
+        self.record_signs_of_life(node);
+        if !self.may_refound(node) {
             (self.refounding.due, self.refounding.majority_lost_at) = (None, None);
             return;
         }
-        let lost_at = *self.refounding.majority_lost_at.get_or_insert(self.now);
-        let due = self.refounding_time(lost_at);
-        if self.now < due {
+        let lost_at = *self.refounding.majority_lost_at.get_or_insert(node.now);
+        let due = self.refounding_time(node, lost_at);
+        if node.now < due {
             self.refounding.due = Some(due);
             return;
         }
-        self.refounding.due = Some(self.now + LOOK_AGAIN);
-        if self.have_claims_run_out() {
-            self.retire_now(self.endpoint.name.clone());
+        self.refounding.due = Some(node.now + POLL_INTERVAL);
+        if self.have_claims_run_out(node) {
+            self.retire_now(node, node.name.clone());
         }
     }
 
-    fn record_signs_of_life(&mut self) {
-        if let Some(at) = self.raft.as_ref().and_then(Raft::contact_at) {
+    fn record_signs_of_life(&mut self, node: &Situation<'_>) {
+        if let Some(at) = node.raft.and_then(Raft::contact_at) {
             self.refounding.contact_at = self.refounding.contact_at.max(at);
         }
-        for voter in self.voters().into_values() {
+        for voter in node.voters().into_values() {
             if let Some(birth) = self.refounding.births.get_mut(voter.as_str())
-                && let Standing::There(node, process) =
-                    self.presence.standing(&birth.claim.node.name)
+                && let Standing::There(other, process) =
+                    node.presence.standing(&birth.claim.node.name)
             {
-                birth.has_answered |= birth.claim.process() == (node.key, process);
+                birth.has_answered |= birth.claim.process() == (other.key, process);
             }
         }
     }
 
     /// The wait counts from the last contact, since the will of a frozen voter comes many seconds later.
-    fn refounding_time(&self, majority_lost_at: Time) -> Time {
-        let new_lease = self.options.election_timeout;
-        let configuration = self.raft.as_ref().map(Raft::configuration);
+    fn refounding_time(&self, node: &Situation<'_>, majority_lost_at: Time) -> Time {
+        let new_lease = node.election_timeout;
+        let configuration = node.raft.map(Raft::configuration);
         let old_lease = configuration.map_or(new_lease, |known| known.settings.lease());
         let restart = RESTART_TIME.saturating_sub(new_lease).max(MIN_RESTART_TIME);
-        let restarted = self.refounding.contact_at + self.time_limit(restart, WAIT_COMMITS);
+        let restarted = self.refounding.contact_at + node.time_limit(restart, WAIT_COMMITS);
         let reconnected =
-            self.refounding.connected_at + self.time_limit(RECONNECT_TIME, WAIT_COMMITS);
+            self.refounding.connected_at + node.time_limit(RECONNECT_TIME, WAIT_COMMITS);
         let lease_ended = majority_lost_at + old_lease.saturating_sub(new_lease);
         // Where another cluster already has a leader, reviving this one would only interrupt it.
-        let waited = match self.conflicts.strangers.leaders().next() {
-            Some(_) => majority_lost_at + self.time_limit(LISTEN, WAIT_COMMITS),
+        let waited = match self.others.leaders().next() {
+            Some(_) => majority_lost_at + node.time_limit(LISTEN, WAIT_COMMITS),
             None => restarted.max(reconnected),
         };
         waited.max(lease_ended)
     }
 
-    fn may_refound(&self) -> bool {
-        let listens = self.phase == Phase::Running && !self.live.is_empty();
-        let is_auto = self.lobby.formation().is_some_and(|ours| ours.is_auto());
+    fn may_refound(&self, node: &Situation<'_>) -> bool {
+        let listens = node.is_running && node.is_connected;
+        let is_auto = node.formation.is_some_and(|ours| ours.is_auto());
         listens
             && is_auto
-            && !self.is_led()
+            && !node.is_led
             && !self.is_retiring()
-            && !self.is_majority_alive()
-            && self.is_log_free_of_keys()
+            && !self.is_majority_alive(node)
+            && node.is_log_free_of_keys()
     }
 
-    fn is_majority_alive(&self) -> bool {
-        let is_alive = |key| key == self.endpoint.key || self.refounding.is_alive(key);
-        let configuration = self.raft.as_ref().map(|raft| raft.configuration());
+    fn is_majority_alive(&self, node: &Situation<'_>) -> bool {
+        let is_alive = |key| key == node.key || self.refounding.is_alive(key);
+        let configuration = node.raft.map(|raft| raft.configuration());
         match configuration.filter(|known| known.all_voters().next().is_some()) {
             Some(configuration) => configuration.has_quorum(is_alive),
             // Nothing of the log has come yet: the founder is all that is known.
-            None => self.voters().into_keys().all(is_alive),
+            None => node.voters().into_keys().all(is_alive),
         }
     }
 }

@@ -14,7 +14,7 @@
 //!   │ ◄── Hello { forked from b } ────────────────────│
 //! ```
 //!
-//! From then on the two ignore each other in consensus, and are two clusters to each other (`precedence.rs`). The
+//! From then on the two ignore each other in consensus, and are two clusters to each other (`handshake.rs`). The
 //! question delays no failover: a node waits for the answer only after a restart, its own or the leader's, and
 //! before it takes a snapshot.
 //!
@@ -27,10 +27,11 @@ use std::time::Duration;
 use raft::message::Body as RaftBody;
 use raft::{ClientId, Index, Message, NodeKey, Payload, Raft, Term, Time};
 
+use super::others::Sign;
+use super::situation::Situation;
+use super::{Action, SplitBrain};
 use crate::channel::keys::Incarnation;
-use crate::formation::suspects::Sign;
 use crate::name::Name;
-use crate::replica::Replica;
 use crate::wire::{Committed, Hello, Holds, Report, to_vec};
 
 /// How many leading processes are remembered.
@@ -43,7 +44,7 @@ const CHECKED_BYTES: usize = 256;
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub(crate) struct Forks {
+pub(super) struct History {
     leaders: BTreeMap<NodeKey, Leader>,
     tail: Option<Tail>,
 }
@@ -64,14 +65,14 @@ struct Tail {
     asked_at: Option<Time>,
 }
 
-impl Forks {
+impl History {
     /// Every leading process is asked again.
-    pub(crate) fn forget_leaders(&mut self) {
+    pub(super) fn forget_leaders(&mut self) {
         self.leaders.clear();
     }
 
     /// Consensus has refused a message of this node for its checksum.
-    pub(crate) fn on_diverged(&mut self, key: NodeKey) {
+    pub(super) fn on_diverged(&mut self, key: NodeKey) {
         if let Some(leader) = self.leaders.get_mut(&key) {
             (leader.check, leader.ask_at) = (Check::Diverged, Time(0));
         }
@@ -121,41 +122,49 @@ fn checksum(raft: &Raft, last: Index, entries: u64) -> Option<u32> {
     Some(crc.finalize())
 }
 
-impl Replica {
+impl SplitBrain {
     /// Passes a message to consensus, unless it is of another history or may be.
     pub(crate) fn on_consensus(
         &mut self,
+        node: &Situation<'_>,
         from: &Name,
         (key, incarnation): (NodeKey, Incarnation),
         mut message: Message,
     ) {
-        if self.conflicts.strangers.is_fork(key, incarnation) {
+        if self.others.is_fork(key, incarnation) {
             return;
         }
-        self.forks.tail = self.forks.tail.take().filter(|_| !self.leads());
+        self.history.tail = self.history.tail.take().filter(|_| !node.leads());
         // An observer compares nothing that it fetches. It is told that we have nothing new, so that it asks again soon.
-        if self.forks.tail.is_some()
-            && let (RaftBody::Fetch(fetch), Some(raft)) = (&mut message.body, &self.raft)
+        if self.history.tail.is_some()
+            && let (RaftBody::Fetch(fetch), Some(raft)) = (&mut message.body, node.raft)
         {
             fetch.after = raft.last_index();
         }
         let is_snapshot = matches!(message.body, RaftBody::SnapshotChunk(_));
         if !is_snapshot && !matches!(message.body, RaftBody::Append(_)) {
-            return self.consensus(raft::Input::Message { from: key, message });
+            return self.act(Action::Consensus(raft::Input::Message {
+                from: key,
+                message,
+            }));
         }
         let has_lapsed = |leader: &mut Leader| {
             matches!(leader.check, Check::Passed) && message.term > leader.term
         };
-        if self.forks.leader((key, incarnation)).is_none_or(has_lapsed) {
-            self.open_check(from, (key, incarnation), &message);
+        if self
+            .history
+            .leader((key, incarnation))
+            .is_none_or(has_lapsed)
+        {
+            self.open_check(node, from, (key, incarnation), &message);
         }
         // Consensus refuses these by itself.
-        let is_refused = self.raft.as_ref().is_some_and(|raft| {
+        let is_refused = node.raft.is_some_and(|raft| {
             let has_other_leader = raft.leader().is_some_and(|leader| leader != key);
             message.term < raft.term() || (message.term == raft.term() && has_other_leader)
         });
         match self
-            .forks
+            .history
             .leaders
             .get_mut(&key)
             .map(|leader| &mut leader.check)
@@ -166,46 +175,49 @@ impl Replica {
                 held,
                 ..
             }) if (is_snapshot || *holds_appends) && !is_refused => *held = Some(Box::new(message)),
-            _ => self.consensus(raft::Input::Message { from: key, message }),
+            _ => self.act(Action::Consensus(raft::Input::Message {
+                from: key,
+                message,
+            })),
         }
-        self.ask_about_history(from, key);
     }
 
     /// Asks a process that has just sent entries or a snapshot, if a question to it is open and due.
-    fn ask_about_history(&mut self, name: &Name, key: NodeKey) {
-        let Some(leader) = self.forks.leaders.get_mut(&key) else {
+    pub(crate) fn ask_about_history(&mut self, node: &Situation<'_>, name: &Name, key: NodeKey) {
+        let Some(leader) = self.history.leaders.get_mut(&key) else {
             return;
         };
         if matches!(leader.check, Check::Passed) {
-            self.ask_about_tail(name, key);
-        } else if self.now >= leader.ask_at {
-            leader.ask_at = self.now + ASK_INTERVAL;
-            self.say_hello(name, key, true);
+            self.ask_about_tail(node, name, key);
+        } else if node.now >= leader.ask_at {
+            leader.ask_at = node.now + ASK_INTERVAL;
+            self.act(Action::Ask(name.clone(), key));
         }
     }
 
-    fn ask_about_tail(&mut self, name: &Name, key: NodeKey) {
-        let (Some(raft), Some(tail)) = (&self.raft, &mut self.forks.tail) else {
+    fn ask_about_tail(&mut self, node: &Situation<'_>, name: &Name, key: NodeKey) {
+        let (Some(raft), Some(tail)) = (node.raft, &mut self.history.tail) else {
             return;
         };
         let is_committed = raft.known_committed() >= tail.end.min(raft.last_index());
-        let is_due = tail.asked_at.is_none_or(|at| self.now >= at + ASK_INTERVAL);
+        let is_due = tail.asked_at.is_none_or(|at| node.now >= at + ASK_INTERVAL);
         if raft.leader() == Some(key) && is_committed && is_due {
-            (tail.leader, tail.asked_at) = (key, Some(self.now));
-            self.say_hello(name, key, true);
+            (tail.leader, tail.asked_at) = (key, Some(node.now));
+            self.act(Action::Ask(name.clone(), key));
         }
     }
 
     /// A process leads a term in which it has not been checked.
     fn open_check(
         &mut self,
+        node: &Situation<'_>,
         name: &Name,
         (key, incarnation): (NodeKey, Incarnation),
         message: &Message,
     ) {
         let term = message.term;
-        let Some(raft) = &self.raft else { return };
-        let leaders = &mut self.forks.leaders;
+        let Some(raft) = node.raft else { return };
+        let leaders = &mut self.history.leaders;
         // Observers come by the thousand, so they ask only after their own start.
         let may_ask = raft.configuration().is_member(raft.me()) || leaders.is_empty();
         // A successor that is elected while we watch was checked as a follower of its predecessor.
@@ -226,15 +238,14 @@ impl Replica {
             let has_tail = may_ask && raft.last_index() > raft.known_committed().max(Index(1));
             let is_chained = matches!(&message.body, RaftBody::Append(append) if append.checksum.is_some())
                 && raft.checksum_at(raft.last_index()).is_some();
-            self.forks.tail = (has_tail && !is_chained).then(|| Tail {
+            self.history.tail = (has_tail && !is_chained).then(|| Tail {
                 leader: key,
                 end: raft.last_index(),
                 asked_at: None,
             });
         }
         if term < raft.term() && matches!(check, Check::Open { .. }) {
-            let suspects = &mut self.conflicts.suspects;
-            suspects.note(name, key, Sign::Frame, self.now);
+            self.others.suspect(name, key, Sign::Frame, node.now);
         }
         if term > raft.term() || raft.leader().is_none() {
             // Earlier leaders may lack the entries that we commit under this one.
@@ -247,15 +258,15 @@ impl Replica {
             incarnation,
             term,
             check,
-            ask_at: self.now,
+            ask_at: node.now,
         };
         leaders.insert(key, leader);
     }
 
     /// Our last entry that is known to be committed, or the end of the tail that the node with this key is to compare.
-    pub(super) fn committed_mark(&self, to: NodeKey) -> Option<Committed> {
-        let raft = self.raft.as_ref()?;
-        let tail = self.forks.tail.as_ref();
+    pub(super) fn committed_mark(&self, node: &Situation<'_>, to: NodeKey) -> Option<Committed> {
+        let raft = node.raft?;
+        let tail = self.history.tail.as_ref();
         let tail = tail.filter(|tail| tail.leader == to && tail.end > raft.first_index());
         let committed = raft.known_committed();
         let index = tail.map_or(committed, |tail| tail.end.min(committed));
@@ -265,7 +276,7 @@ impl Replica {
             entries,
             checksum: checksum(raft, index, entries)?,
             chained: raft.checksum_at(index),
-            last_writer: match self.forks.leaders.get(&to).map(|leader| &leader.check) {
+            last_writer: match self.history.leaders.get(&to).map(|leader| &leader.check) {
                 Some(Check::Open { last_writer, .. }) => *last_writer,
                 _ => None,
             },
@@ -275,26 +286,26 @@ impl Replica {
     /// Whether a hello of a node with our formation record shows that its history is not ours.
     pub(super) fn is_fork(
         &self,
+        node: &Situation<'_>,
         (key, incarnation): (NodeKey, Incarnation),
         hello: &Hello,
     ) -> bool {
-        let is_ours =
-            matches!(&hello.holds, Holds::Formed(of) if Some(of) == self.lobby.formation());
+        let is_ours = matches!(&hello.holds, Holds::Formed(of) if Some(of) == node.formation);
         let Some(report) = hello.report.as_ref().filter(|_| is_ours) else {
             return false;
         };
-        let names_us = report.forked_from == Some(self.endpoint.incarnation.0.into());
-        let is_known = self.conflicts.strangers.is_fork(key, incarnation)
-            || self.forks.has_diverged((key, incarnation));
-        key != self.endpoint.key
-            && (names_us || is_known || self.holds_committed(report) == Some(false))
+        let names_us = report.forked_from == Some(node.incarnation.0.into());
+        let is_known =
+            self.others.is_fork(key, incarnation) || self.history.has_diverged((key, incarnation));
+        key != node.key
+            && (names_us || is_known || self.holds_committed(node, report) == Some(false))
     }
 
     /// Whether our log holds another node's committed entry; `None` if it need not, or if that cannot be told.
-    fn holds_committed(&self, report: &Report) -> Option<bool> {
-        let (raft, theirs) = (self.raft.as_ref()?, report.committed?);
+    fn holds_committed(&self, node: &Situation<'_>, report: &Report) -> Option<bool> {
+        let (raft, theirs) = (node.raft?, report.committed?);
         let index = theirs.position.index;
-        if !self.is_complete_for(report) && index > raft.known_committed() {
+        if !self.is_complete_for(node, report) && index > raft.known_committed() {
             return None;
         }
         if index >= raft.first_index() {
@@ -310,32 +321,33 @@ impl Replica {
             return Some(false);
         }
         let (client, written) = theirs.last_writer?;
-        Some(self.witness || self.store.sessions.may_have_written(client, written))
+        Some(node.witness || node.store.sessions.may_have_written(client, written))
     }
 
     /// A leader holds all that was committed up to its term.
-    fn is_complete_for(&self, report: &Report) -> bool {
-        self.leads() && self.term() >= report.term
+    fn is_complete_for(&self, node: &Situation<'_>, report: &Report) -> bool {
+        node.leads() && node.term() >= report.term
     }
 
     /// Whether the sender of this question may follow us.
-    pub(super) fn has_compared(&self, question: &Hello) -> bool {
+    pub(crate) fn has_compared(&self, node: &Situation<'_>, question: &Hello) -> bool {
         let report = question.report.as_ref();
         report.is_some_and(|report| {
-            self.is_complete_for(report) && self.holds_committed(report) == Some(true)
+            self.is_complete_for(node, report) && self.holds_committed(node, report) == Some(true)
         })
     }
 
     /// A node has answered, and has found no other history than ours.
     pub(super) fn close_check(
         &mut self,
+        node: &Situation<'_>,
         from: &Name,
         (key, incarnation): (NodeKey, Incarnation),
         hello: &Hello,
     ) {
         let was_asked = |tail: &mut Tail| tail.leader == key && tail.asked_at.is_some();
-        self.forks.tail.take_if(was_asked);
-        let Some(leader) = self.forks.leader((key, incarnation)) else {
+        self.history.tail.take_if(was_asked);
+        let Some(leader) = self.history.leader((key, incarnation)) else {
             return;
         };
         let Check::Open {
@@ -347,7 +359,7 @@ impl Replica {
         match &hello.report {
             Some(report) if !report.has_compared => {
                 if report.leads && last_writer.is_none() {
-                    self.ask_for_last_writer(from, key);
+                    self.ask_for_last_writer(node, from, key);
                 }
             }
             // An older build compares nothing.
@@ -359,35 +371,38 @@ impl Replica {
                     .as_ref()
                     .map_or(leader.term, |report| report.term);
                 if let Some(message) = held {
-                    self.consensus(raft::Input::Message { from: key, message });
+                    self.act(Action::Consensus(raft::Input::Message {
+                        from: key,
+                        message,
+                    }));
                 }
             }
         }
     }
 
     /// Not sent at first: after a restart it takes a copy of the state to find it.
-    fn ask_for_last_writer(&mut self, name: &Name, key: NodeKey) {
-        let Some(raft) = &self.raft else { return };
+    fn ask_for_last_writer(&mut self, node: &Situation<'_>, name: &Name, key: NodeKey) {
+        let Some(raft) = node.raft else { return };
         let committed = raft.known_committed();
-        let writer = match self.store.applied() == committed {
-            true => self.store.sessions.last_writer(),
+        let writer = match node.store.applied() == committed {
+            true => node.store.sessions.last_writer(),
             false => {
-                let mut store = self.saved_state().unwrap_or_default();
+                let mut store = node.saved_state().unwrap_or_default();
                 let entries = raft.entries_through(store.applied() + 1, committed);
                 entries.iter().for_each(|entry| drop(store.apply(entry)));
                 store.sessions.last_writer()
             }
         };
-        if let Some(leader) = self.forks.leaders.get_mut(&key)
+        if let Some(leader) = self.history.leaders.get_mut(&key)
             && let Check::Open { last_writer, .. } = &mut leader.check
         {
             *last_writer = Some(writer);
         }
-        self.say_hello(name, key, true);
+        self.act(Action::Ask(name.clone(), key));
     }
 
     /// The process is of another history: if it is ever heard again, it is asked again.
     pub(super) fn fail_check(&mut self, key: NodeKey) {
-        self.forks.leaders.remove(&key);
+        self.history.leaders.remove(&key);
     }
 }

@@ -1,0 +1,243 @@
+//! Duplicates of a running node: another node of its name, its former self before it lost its disk, and another
+//! process under its key.
+//!
+//! A process that learns that its key lives twice says no more in consensus. Both tell each other
+//! whether they have *stood*, that is known a leader for [`STANDING`], and then
+//!
+//! ```text
+//!              the other has stood   it has not
+//! we have         both stop           we go on, it stops
+//! we have not     we stop, it goes on   both stop
+//! ```
+//!
+//! So an idle copy that comes to life beside its original gives way, and where both have taken part
+//! (a copy of a whole site) neither history is chosen blindly. What is **guaranteed**: from the
+//! handshake by which one of the two learns of the other until it has stopped or the other has
+//! told that it stops, it sends no vote and no acknowledgement. What is **not**: between the moment
+//! when both reach the same nodes and that handshake both may speak under one key, and what one of
+//! them acknowledged then, or voted while the two could not hear each other, counts as the other's.
+
+use std::time::Duration;
+
+use raft::{NodeKey, Time};
+
+use crate::channel::keys::Incarnation;
+use crate::name::Name;
+use crate::replica::{Event, Replica, StopReason};
+use crate::trouble::Trouble;
+use crate::wire::{Body, Duplicate};
+
+/// How long a process must have known a leader to have stood.
+const STANDING: Duration = Duration::from_secs(10);
+
+/// How often it tells its duplicate until that has answered.
+const DUPLICATE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long it waits for the answer of a duplicate before it goes on: that has died.
+const DUPLICATE_SILENT: Duration = Duration::from_secs(5);
+
+/// How long another node of our name counts after it was last heard. Its status replaces ours, and
+/// ours its, every 30 s at least.
+const NAMESAKE_SILENT: Duration = Duration::from_secs(60);
+
+/// The conflicting nodes and processes that this node has heard.
+#[derive(Default)]
+pub(crate) struct Duplicates {
+    /// Heard under our name and another key.
+    namesake: Option<Time>,
+    contest: Option<Contest>,
+    /// Since when a leader has been known, but for gaps below [`STANDING`], and since when none.
+    led_since: Option<Time>,
+    pub(crate) leaderless_since: Option<Time>,
+    reported_wiped: bool,
+    pub(crate) started_empty: bool,
+}
+
+/// The decision between two processes with one node id.
+struct Contest {
+    duplicate: Incarnation,
+    name: Name,
+    /// Fixed at the first word, so that both compare the same.
+    stood: bool,
+    notify_at: Time,
+    /// Until when we are silent in consensus; `None`: we go on.
+    until: Option<Time>,
+}
+
+impl Replica {
+    /// Whether nothing may be said in consensus.
+    pub(crate) fn is_silent(&self) -> bool {
+        let contest = self.duplicates.contest.as_ref();
+        contest.is_some_and(|contest| contest.until.is_some())
+    }
+
+    /// The conflicts that need an operator.
+    pub(crate) fn conflict_troubles(&self) -> Vec<Trouble> {
+        let name = self.endpoint.name.clone();
+        let [other_cluster, yielding] = self.split_brain.troubles(&self.situation());
+        let contest = self.duplicates.contest.as_ref();
+        let duplicate = contest.map(|contest| contest.name.clone());
+        let heard = |at: Time| self.now.since(at) < NAMESAKE_SILENT;
+        let namesake = self.duplicates.namesake.is_some_and(heard);
+        [
+            duplicate.map(|other| Trouble::Twin { other }),
+            other_cluster,
+            yielding,
+            namesake.then_some(Trouble::SharedName { name }),
+            self.wiped(),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
+    }
+
+    // Fresh messages.
+
+    /// Checks whether a sender has our name or our node id.
+    pub(crate) fn on_same(&mut self, from: &Name, key: NodeKey, incarnation: Incarnation) {
+        if key == self.endpoint.key {
+            self.on_duplicate_lives(from, incarnation);
+        } else if *from == self.endpoint.name {
+            self.on_namesake();
+        }
+    }
+
+    fn on_namesake(&mut self) {
+        let heard = self.duplicates.namesake.replace(self.now);
+        if heard.is_none_or(|at| self.now.since(at) >= NAMESAKE_SILENT) {
+            let name = self.endpoint.name.clone();
+            self.event(Event::Trouble(Trouble::SharedName { name }));
+        }
+    }
+
+    /// Another process under our key has proved that it lives.
+    pub(crate) fn on_duplicate_lives(&mut self, name: &Name, duplicate: Incarnation) {
+        let known = self.duplicates.contest.as_ref();
+        let known = known.is_some_and(|contest| contest.duplicate == duplicate);
+        // Before a cluster is formed no node votes, and the formation tells of shared keys.
+        if known || !self.endpoint.has_joined() {
+            return;
+        }
+        let contest = Contest {
+            duplicate,
+            name: name.clone(),
+            stood: self.has_stood(),
+            notify_at: self.now,
+            until: Some(self.now + self.time_limit(DUPLICATE_SILENT, 3)),
+        };
+        self.duplicates.contest = Some(contest);
+        let other = name.clone();
+        self.event(Event::Trouble(Trouble::Twin { other }));
+        self.event(Event::StatusChanged);
+        self.notify_duplicate();
+    }
+
+    fn notify_duplicate(&mut self) {
+        if let Some(contest) = &mut self.duplicates.contest {
+            contest.notify_at = self.now + DUPLICATE_INTERVAL;
+            let duplicate = Body::Duplicate(Duplicate {
+                stood: contest.stood,
+            });
+            self.endpoint.send_in_lobby(&contest.name, &duplicate);
+        }
+    }
+
+    /// Our duplicate has told us whether it has stood.
+    pub(crate) fn on_duplicate(&mut self, from: &Name, duplicate: Incarnation, theirs: Duplicate) {
+        self.on_duplicate_lives(from, duplicate);
+        self.notify_duplicate();
+        let Some(contest) = &mut self.duplicates.contest else {
+            return;
+        };
+        match (contest.stood, theirs.stood) {
+            // The duplicate knows of us, so it is silent, and stops when it hears that we have stood.
+            (true, false) => contest.until = None,
+            (true, true) | (false, _) => self.stop(StopReason::Twin(from.clone())),
+        }
+    }
+
+    fn has_stood(&self) -> bool {
+        let long = |since: Option<Time>| since.is_some_and(|at| self.now.since(at) >= STANDING);
+        long(self.duplicates.led_since) && !long(self.duplicates.leaderless_since)
+    }
+
+    /// Consensus knows another leader, or none any more.
+    pub(crate) fn on_leader_known(&mut self, known: bool) {
+        let (now, duplicates) = (self.now, &mut self.duplicates);
+        if !known {
+            duplicates.leaderless_since.get_or_insert(now);
+            return;
+        }
+        let gap = duplicates.leaderless_since.take();
+        if gap.is_some_and(|since| now.since(since) >= STANDING) {
+            duplicates.led_since = None;
+        }
+        duplicates.led_since.get_or_insert(now);
+    }
+
+    // As time passes.
+
+    pub(crate) fn check_duplicates(&mut self) {
+        self.wait_for_duplicate();
+        self.report_wiped();
+    }
+
+    fn wait_for_duplicate(&mut self) {
+        let waiting = |contest: &&Contest| contest.until.is_some();
+        let Some(contest) = self.duplicates.contest.as_ref().filter(waiting) else {
+            return;
+        };
+        if contest.until.is_some_and(|until| self.now >= until) {
+            self.duplicates.contest = None;
+        } else if self.now >= contest.notify_at {
+            self.notify_duplicate();
+        }
+    }
+
+    pub(crate) fn duplicates_deadline(&self) -> Option<Time> {
+        let contest = self.duplicates.contest.as_ref();
+        contest.and_then(|contest| Some(contest.until?.min(contest.notify_at)))
+    }
+
+    // A wiped voter.
+
+    /// Our name is that of a voter under another key: what we were before we lost our disk.
+    fn wiped(&self) -> Option<Trouble> {
+        // The remedy needs a leader.
+        if !self.is_led() {
+            return None;
+        }
+        if self.lobby.is_auto() && self.grows() {
+            return None; // It takes that voter's place by itself.
+        }
+        if self.is_voter(self.endpoint.key) {
+            return None; // Most often, and at every step: no list is made for it.
+        }
+        let (voters, name) = (self.voters(), &self.endpoint.name);
+        let votes = voters.contains_key(&self.endpoint.key);
+        let is_there = !votes && voters.values().any(|voter| voter == name.as_str());
+        let is_there = is_there || self.replaces_peer();
+        is_there.then(|| Trouble::Wiped { name: name.clone() })
+    }
+
+    /// A lost disk under `--auto`, which mends it. Storage that forgets at each boot shows only so, whatever its kind.
+    fn new_disk(&self) -> Option<Trouble> {
+        let raft = self
+            .raft
+            .as_ref()
+            .filter(|_| self.lobby.is_auto() && self.duplicates.started_empty)?;
+        let (configuration, name) = (raft.configuration(), &self.endpoint.name);
+        let is_namesake = |key| key != raft.me() && configuration.name(key) == Some(name.as_str());
+        let is_known = configuration.all_members().any(is_namesake);
+        is_known.then(|| Trouble::NewDisk { name: name.clone() })
+    }
+
+    fn report_wiped(&mut self) {
+        if !self.duplicates.reported_wiped
+            && let Some(trouble) = self.wiped().or_else(|| self.new_disk())
+        {
+            self.duplicates.reported_wiped = true;
+            self.event(Event::Trouble(trouble));
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The node's side of `split_brain/`: describing its situation, and carrying out the actions.
+
+use bytes::Bytes;
+use raft::message::Body;
+use raft::{Message, NodeKey};
+
+use crate::channel::keys::{Incarnation, Nonces};
+use crate::name::Name;
+use crate::replica::{Event, Phase, Replica};
+use crate::split_brain::{Action, Situation, SplitBrain};
+use crate::topic::Topic;
+use crate::wire::Write;
+
+/// A macro borrows single fields where a method would borrow the node, so `split_brain` can be changed meanwhile.
+macro_rules! situation {
+    ($node:ident) => {
+        Situation {
+            now: $node.now,
+            name: &$node.endpoint.name,
+            key: $node.endpoint.key,
+            incarnation: $node.endpoint.incarnation,
+            witness: $node.witness,
+            is_running: $node.phase == Phase::Running,
+            is_connected: !$node.live.is_empty(),
+            is_silent: $node.is_silent(),
+            formation: $node.lobby.formation(),
+            raft: $node.raft.as_ref(),
+            store: &$node.store,
+            summary: &$node.log_summary,
+            presence: &$node.presence,
+            agreed: &$node.roll_call.agreed,
+            is_led: $node.is_led(),
+            leaderless_since: $node.duplicates.leaderless_since,
+            applied_term: $node.roll_call.applied_term,
+            queued_proposals: $node.consensus.proposals.len() as u64,
+            is_mixed: $node.is_mixed(),
+            can_raise_tokens: $node.split_brain.has_token_floor()
+                && $node.all_speak(Write::RAISE_VERSION),
+            pair_skipped_tokens: $node.pair_skipped_tokens(),
+            election_timeout: $node.options.election_timeout,
+            first_link_time: $node.first_link_time(),
+        }
+    };
+}
+
+impl Replica {
+    pub(super) fn situation(&self) -> Situation<'_> {
+        situation!(self)
+    }
+
+    /// Gives split-brain handling an input, and carries out the actions that follow.
+    pub(super) fn with_split_brain<T>(
+        &mut self,
+        input: impl FnOnce(&mut SplitBrain, &Situation<'_>, &mut Nonces) -> T,
+    ) -> T {
+        let node = situation!(self);
+        let result = input(&mut self.split_brain, &node, &mut self.endpoint.nonces);
+        while let Some(action) = self.split_brain.next_action() {
+            self.carry_out_split_brain(action);
+        }
+        result
+    }
+
+    fn carry_out_split_brain(&mut self, action: Action) {
+        match action {
+            Action::Ask(name, key) => self.send_hello(&name, key, true),
+            Action::Notify(name, key) => self.send_hello(&name, key, false),
+            Action::Consensus(input) => self.consensus(input),
+            Action::Propose(write) => {
+                self.propose_own(write);
+            }
+            Action::RetryRequests => self.requests.on_new_leader(self.now),
+            Action::Trouble(trouble) => self.event(Event::Trouble(trouble)),
+            Action::TroubleEnded(trouble) => self.event(Event::TroubleEnded(trouble)),
+            Action::StatusChanged => self.event(Event::StatusChanged),
+            Action::Retire(other) => {
+                self.flush_publishes();
+                self.shut_down();
+                self.event(Event::Retired(other));
+            }
+        }
+    }
+
+    pub(super) fn on_consensus(
+        &mut self,
+        from: &Name,
+        process: (NodeKey, Incarnation),
+        message: Message,
+    ) {
+        let is_of_leader = matches!(message.body, Body::Append(_) | Body::SnapshotChunk(_));
+        self.with_split_brain(|split, node, _| split.on_consensus(node, from, process, message));
+        // The question is about the log as consensus has left it.
+        if is_of_leader {
+            self.with_split_brain(|split, node, _| split.ask_about_history(node, from, process.0));
+        }
+    }
+
+    pub(super) fn on_foreign_frame(&mut self, topic: &Topic, payload: &Bytes) {
+        if self.split_brain.may_open_frame(self.now)
+            && let Some((name, key)) = self.endpoint.foreign_sender(topic, payload)
+        {
+            let is_broadcast = matches!(topic, Topic::Broadcast { .. });
+            self.with_split_brain(|split, node, _| {
+                split.on_foreign_frame(node, &name, key, is_broadcast)
+            });
+        }
+    }
+
+    fn pair_skipped_tokens(&self) -> Option<u64> {
+        let pair = self.pair.as_ref().filter(|_| self.is_in_pair());
+        pair.map(|pair| pair.skipped_tokens)
+    }
+
+    pub(super) fn yields(&self) -> bool {
+        self.split_brain.yields(&self.situation())
+    }
+
+    pub(super) fn are_claims_frozen(&self) -> bool {
+        self.split_brain.are_claims_frozen(&self.situation())
+    }
+}

@@ -1,0 +1,354 @@
+//! Of two clusters on one broker, only one may hold claims: locks, elections and shards.
+//!
+//! The leaders rank their clusters (`rank.rs`). The first one *bids*. The second one *yields*: it renews and grants no
+//! lease, and once its claims have run out it echoes the bid. So does a cluster without a leader.
+//!
+//! ```text
+//! a (bids)                                          x (yields)
+//!   │ ─── Hello { bid 7 } ──────────────────────────►│  renews no lease; its programs stop
+//!   │     claims that are held go on, none begins    │  its claims end, all with one entry
+//!   │ ◄── Hello { echo 7, highest token, term } ─────│
+//!   │     raises its tokens and term above those; claims begin again
+//! ```
+//!
+//! A leader also waits for nodes that may be of another cluster and have not said so yet.
+//!
+//! Safety does not need the two to agree on the rank, which may change at any time. A bid is drawn anew whenever a
+//! leader begins to bid, so an echo was sent after that, by a cluster that needs an echo itself before it claims again.
+//! The model is `spec/Meeting.tla`.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use raft::{Index, NodeKey, Raft, Term, Time};
+
+use super::others::{Announced, ForeignClusterState};
+use super::rank::Rank;
+use super::situation::Situation;
+use super::{Action, SplitBrain};
+use crate::channel::keys::Nonces;
+use crate::name::Name;
+use crate::presence::agreed::AgreedRole;
+use crate::state::tokens::Floors;
+use crate::trouble::Trouble;
+use crate::wire::{Answer, Report, Write};
+
+/// How long a founder waits for the nodes that it has heard to join it, on a fast link and in commits on a slow one.
+const RIVALS_JOIN: Duration = Duration::from_secs(1);
+const RIVALS_JOIN_COMMITS: u32 = 3;
+
+/// How soon the floor of tokens is proposed again if it has not been applied.
+const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Handshake {
+    stance: Stance,
+    pub(super) floors: Floors,
+
+    propose_at: Time,
+    /// The floor in the state, and whether a claim with a token at or below it is left.
+    outdated: (u64, bool),
+    /// The nodes that could have founded a cluster when this one did, and until when they are waited for.
+    rivals: (Vec<Name>, Time),
+    was_barred: bool,
+    was_frozen: bool,
+    reported_yielding: Option<Trouble>,
+}
+
+/// A leader's position towards other clusters.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Stance {
+    #[default]
+    None,
+    Bids {
+        term: Term,
+        bid: u64,
+    },
+    /// No entry after `since` begins a claim.
+    Yields {
+        term: Term,
+        since: Index,
+    },
+}
+
+impl SplitBrain {
+    /// Whether both nodes of a pair have gone on alone, and wait for an operator.
+    pub(crate) fn is_split(&self) -> bool {
+        self.split_from().is_some()
+    }
+
+    pub(crate) fn split_from(&self) -> Option<&Name> {
+        let mut others = self.others.all();
+        let split = others.find(|(_, _, state)| state.rank.by_operator() == Some(Ordering::Equal));
+        split.map(|(name, ..)| name)
+    }
+
+    /// An operator has chosen this node. Puts all later tokens far above those that are known, and returns their floor.
+    pub(crate) fn on_take_over(&mut self, node: &Situation<'_>) -> u64 {
+        // The other history is to learn of the choice at once.
+        self.others.on_reconnected(node.now);
+        self.handshake.floors.skip_tokens(node.highest_token())
+    }
+
+    /// How this node and its cluster stand, for the process with this key.
+    pub(crate) fn report(&self, node: &Situation<'_>, to: NodeKey) -> Report {
+        let mut report = Report {
+            leads: node.leads(),
+            is_led: node.is_led,
+            term: node.term(),
+            members: node.member_count(),
+            committed: self.committed_mark(node, to),
+            is_yielding: self.senior().is_some() || self.would_strand_newcomers(node),
+            ..Report::default()
+        };
+        if let Some(state) = self.others.state(to) {
+            let announced = self.announcement(node, to, state);
+            (report.bid, report.echo) = (announced.bid, announced.echo);
+            report.knows_founder = announced.knows_founder;
+            report.highest_token = node.highest_token();
+            report.highest_term = node.raft.map_or(Term(0), |raft| raft.last().term);
+            report.longest_claim_ms = self.longest_claim(node).as_millis() as u64;
+            report.active_members = announced.active_members;
+            report.token_floor = node.pair_token_floor().filter(|_| state.is_fork);
+            report.forked_from = state.is_fork.then_some(state.incarnation.0.into());
+        }
+        report
+    }
+
+    /// The facts that a foreign node has to learn at once when they change.
+    fn announcement(
+        &self,
+        node: &Situation<'_>,
+        key: NodeKey,
+        state: &ForeignClusterState,
+    ) -> Announced {
+        // Not even while it restarts does a node of a pair give way against an operator's choice, or before it.
+        let may_echo = state.rank.by_operator().is_none_or(Ordering::is_lt);
+        Announced {
+            leads: node.leads(),
+            active_members: if state.is_fork {
+                self.active_members(node)
+            } else {
+                0
+            },
+            bid: self.bid(node),
+            echo: state
+                .report
+                .bid
+                .filter(|_| may_echo && self.have_claims_ended(node)),
+            knows_founder: self.knows_founder(node, state.newcomer.clone(), key),
+            token_floor: node.store.token_floor(),
+        }
+    }
+
+    fn bid(&self, node: &Situation<'_>) -> Option<u64> {
+        match self.handshake.stance {
+            Stance::Bids { term, bid } if node.leads() && term == node.term() => Some(bid),
+            _ => None,
+        }
+    }
+
+    /// Whether this node can vouch that no claim of its cluster is alive.
+    fn have_claims_ended(&self, node: &Situation<'_>) -> bool {
+        match self.handshake.stance {
+            Stance::Yields { term, since } if node.leads() && term == node.term() => {
+                let is_applied = node.applied_term == term && node.store.applied() >= since;
+                // A leader that was replaced knows nothing of its successor's claims.
+                let lease = node.raft.and_then(Raft::lease);
+                let is_confirmed = lease.is_some_and(|lease| node.now < lease.until);
+                is_applied && is_confirmed && node.store.claims().next().is_none()
+            }
+            _ => !node.is_led && self.have_claims_run_out(node),
+        }
+    }
+
+    /// The leader of another cluster that goes on in the place of ours.
+    pub(crate) fn senior(&self) -> Option<(&Name, &ForeignClusterState)> {
+        let mut leaders = self.others.leaders();
+        leaders.find(|(_, state)| state.outranks_us())
+    }
+
+    /// Whether this leader renews and grants no leases, so that its claims run out.
+    pub(crate) fn yields(&self, node: &Situation<'_>) -> bool {
+        node.leads() && (self.senior().is_some() || self.is_split())
+    }
+
+    /// Whether every other cluster that is there has let its claims run out for this leader.
+    fn is_unopposed(&self, node: &Situation<'_>) -> bool {
+        let others = &self.others;
+        let has_echo = |bid| !self.yields(node) && others.all_echo(bid);
+        others.first().is_none() || self.bid(node).is_some_and(has_echo)
+    }
+
+    /// Whether another cluster keeps this node from being the only leader.
+    fn is_opposed(&self, node: &Situation<'_>) -> bool {
+        self.awaits_operator(node)
+            || !self.is_unopposed(node)
+            || self.handshake.floors.term >= node.term()
+    }
+
+    /// Whether only an operator can tell which cluster holds the right state: the other one was formed on purpose, or
+    /// nothing but the founders' names ranks the two. Claims go on in one of them, exclusive leadership in neither.
+    fn awaits_operator(&self, node: &Situation<'_>) -> bool {
+        // The other cluster holds no keys either, or it would rank first.
+        let has_nothing_to_lose = || self.refounding.is_on && node.is_free_of_keys();
+        let others = &self.others;
+        others.all().any(|(_, _, state)| state.is_deliberate)
+            || others
+                .leaders()
+                .any(|(_, state)| state.rank == Rank::FIRST_BY_NAME && !has_nothing_to_lose())
+    }
+
+    /// Whether no claim may begin now. Only a leader asks.
+    pub(crate) fn are_claims_frozen(&self, node: &Situation<'_>) -> bool {
+        let is_suspicious = self.others.has_suspects(|key| node.is_member(key));
+        is_suspicious
+            || self.awaits_rivals(node)
+            || self.others.may_have_left_claims()
+            || !self.is_unopposed(node)
+            || self.lacks_token_floor(node)
+            || self.has_outdated_claims(node)
+    }
+
+    /// This node has founded its cluster. Others that it has heard may not have heard it, and done the same.
+    pub(crate) fn note_rivals(&mut self, node: &Situation<'_>, rivals: Vec<Name>) {
+        let until = node.now + node.time_limit(RIVALS_JOIN, RIVALS_JOIN_COMMITS);
+        self.handshake.rivals = (rivals, until);
+    }
+
+    fn awaits_rivals(&self, node: &Situation<'_>) -> bool {
+        let (rivals, until) = &self.handshake.rivals;
+        let has_joined = |name| {
+            node.agreed
+                .get(name)
+                .is_some_and(|other| other.role != AgreedRole::Observer)
+        };
+        node.now < *until && !rivals.iter().all(has_joined)
+    }
+
+    /// The answer to a request that has to wait because of another cluster.
+    pub(crate) fn not_while_contested(&self) -> Answer {
+        Answer::NotYet(match self.senior() {
+            _ if self.is_split() => Trouble::Split.to_string(),
+            Some((other, _)) => format!("the cluster of {other} goes on in the place of this one"),
+            None => {
+                "locks and elections wait until those of another cluster of this name have run out"
+                    .to_owned()
+            }
+        })
+    }
+
+    /// Whether a claim is left whose token another cluster may have given out or passed. Then all claims run out, and
+    /// their holders take new ones.
+    pub(crate) fn has_outdated_claims(&self, node: &Situation<'_>) -> bool {
+        let floor = node.store.token_floor();
+        let is_known_to_have_none = floor == 0 || self.handshake.outdated == (floor, false);
+        !is_known_to_have_none && node.store.claims().any(|claim| claim.created <= floor)
+    }
+
+    /// While a member that is online could not apply the floor, tokens stay as they are.
+    fn lacks_token_floor(&self, node: &Situation<'_>) -> bool {
+        let floor = self.handshake.floors.token;
+        floor > 0 && floor > node.store.token_floor() && node.can_raise_tokens
+    }
+
+    /// Whether this leader is yet to raise its tokens above those of a cluster that new voters may never hear.
+    pub(crate) fn owes_token_floor(&self, node: &Situation<'_>) -> bool {
+        self.lacks_token_floor(node) && !self.yields(node)
+    }
+
+    /// Bids or yields, as the ranks are now.
+    pub(crate) fn take_stance(&mut self, node: &Situation<'_>, nonces: &mut Nonces) {
+        let term = node.term();
+        let is_contested = node.leads() && self.others.first().is_some();
+        self.handshake.stance = match (self.handshake.stance, self.yields(node)) {
+            _ if !is_contested => Stance::None,
+            (stance @ Stance::Bids { term: since, .. }, false)
+            | (stance @ Stance::Yields { term: since, .. }, true)
+                if since == term =>
+            {
+                stance
+            }
+            (_, false) => {
+                let bid = nonces.draw();
+                Stance::Bids { term, bid }
+            }
+            (_, true) => {
+                let last = node.raft.map_or(Index(0), Raft::last_index);
+                let since = last + node.queued_proposals;
+                Stance::Yields { term, since }
+            }
+        };
+    }
+
+    /// Raises tokens and term above those of other clusters, once these give out no more.
+    pub(crate) fn rise_above_others(&mut self, node: &Situation<'_>) {
+        if !node.leads() || !self.is_unopposed(node) {
+            return;
+        }
+        if self.handshake.floors.term >= node.term() && !self.awaits_operator(node) {
+            return self.act(Action::Consensus(raft::Input::SkipTerms(
+                self.handshake.floors.term,
+            )));
+        }
+        if self.lacks_token_floor(node) && node.now >= self.handshake.propose_at {
+            self.handshake.propose_at = node.now + PROPOSE_AGAIN;
+            self.act(Action::Propose(Write::raise_tokens(
+                self.handshake.floors.token,
+            )));
+        }
+    }
+
+    /// Tells foreign nodes, callers and operators what has changed in this step.
+    pub(crate) fn announce_stance(&mut self, node: &Situation<'_>, nonces: &mut Nonces) {
+        self.handshake.outdated = (node.store.token_floor(), self.has_outdated_claims(node));
+        if !node.is_running {
+            return;
+        }
+        self.take_stance(node, nonces);
+        let others = self.others.all();
+        let news: Vec<(Name, NodeKey, Announced)> = others
+            .map(|(name, key, state)| (name.clone(), key, self.announcement(node, key, state)))
+            .collect();
+        for (name, key, announced) in news {
+            if self.others.is_news(key, announced) {
+                self.act(Action::Notify(name, key));
+            }
+        }
+        self.ask_suspects(node);
+        let is_frozen = node.leads() && self.are_claims_frozen(node);
+        if std::mem::replace(&mut self.handshake.was_frozen, is_frozen) && !is_frozen {
+            // Callers in this process ask again at once, so a founder's own program stays the first.
+            self.act(Action::RetryRequests);
+        }
+        let is_barred = node.leads() && self.is_barred(node);
+        if std::mem::replace(&mut self.handshake.was_barred, is_barred) != is_barred {
+            self.act(Action::StatusChanged);
+        }
+        let yielding = self.yielding(node);
+        match (self.handshake.reported_yielding.take(), yielding.clone()) {
+            (None, Some(trouble)) => self.act(Action::Trouble(trouble)),
+            (Some(trouble), None) => self.act(Action::TroubleEnded(trouble)),
+            _ => {}
+        }
+        self.handshake.reported_yielding = yielding;
+    }
+
+    /// The trouble of a cluster that yields and does not end by itself.
+    pub(super) fn yielding(&self, node: &Situation<'_>) -> Option<Trouble> {
+        let (other, _) = self
+            .senior()
+            .filter(|(_, state)| node.is_led && state.rank.by_operator().is_none())?;
+        let other = other.clone();
+        (!self.is_ending_or_superseded()).then_some(Trouble::Yields { other })
+    }
+
+    pub(super) fn handshake_deadline(&self, node: &Situation<'_>) -> Option<Time> {
+        self.others.suspects_deadline().filter(|_| node.leads())
+    }
+
+    /// Whether no exclusive claim may be made, whatever consensus says.
+    pub(crate) fn is_barred(&self, node: &Situation<'_>) -> bool {
+        self.is_opposed(node) || node.is_silent || self.refounding.is_listening()
+    }
+}

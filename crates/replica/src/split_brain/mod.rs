@@ -1,0 +1,144 @@
+//! Split brain: two clusters, or two histories of one cluster, under one name on one broker.
+//!
+//! ```text
+//! frames, statuses, hellos ─► detect ─┐                     ┌► handshake: only one side holds claims
+//!                                     ├► others ─► rank ────┤
+//! appends, snapshots ───────► history ┘  (the table)        └► retire: a side without user keys ends
+//! ```
+//!
+//! `refound.rs` gives up a cluster that has lost its majority, and relies on the rest if that one comes back.
+//! `docs/internals/split-brain.md` has the reasons and the limits.
+//!
+//! [`SplitBrain`] reads its node through a [`Situation`], and asks for [`Action`]s. It sends, stores and applies nothing
+//! itself; `replica/split_brain.rs` connects the two.
+
+mod detect;
+mod handshake;
+mod history;
+mod others;
+mod rank;
+mod refound;
+mod retire;
+mod situation;
+mod summary;
+
+use std::collections::VecDeque;
+
+use raft::{NodeKey, Time};
+
+use crate::name::Name;
+use crate::trouble::Trouble;
+use crate::wire::Write;
+use handshake::Handshake;
+use history::History;
+use others::Others;
+use refound::Refounding;
+use retire::Retirement;
+
+pub(crate) use situation::Situation;
+pub(crate) use summary::SummaryCache;
+
+/// What the node is to do.
+pub(crate) enum Action {
+    /// Send this node a hello that wants an answer.
+    Ask(Name, NodeKey),
+    /// Send it one that wants none.
+    Notify(Name, NodeKey),
+    Consensus(raft::Input),
+    /// Propose this as the leader's own write.
+    Propose(Write),
+    /// Claims may begin again: callers in this process need not wait for their next attempt.
+    RetryRequests,
+    Trouble(Trouble),
+    TroubleEnded(Trouble),
+    StatusChanged,
+    /// Stop, and start with an empty disk: for the cluster of this node, or with the own name for a new one.
+    Retire(Name),
+}
+
+/// One node's part in noticing and ending a split brain.
+#[derive(Default)]
+pub(crate) struct SplitBrain {
+    others: Others,
+    history: History,
+    handshake: Handshake,
+    retirement: Retirement,
+    refounding: Refounding,
+    actions: VecDeque<Action>,
+}
+
+impl SplitBrain {
+    pub(crate) fn new(refounds: bool) -> SplitBrain {
+        SplitBrain {
+            refounding: Refounding::new(refounds),
+            ..SplitBrain::default()
+        }
+    }
+
+    pub(crate) fn next_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    fn act(&mut self, action: Action) {
+        self.actions.push_back(action);
+    }
+
+    pub(crate) fn deadline(&self, node: &Situation<'_>) -> Option<Time> {
+        let deadlines = [
+            self.others
+                .deadline()
+                .filter(|_| node.is_running && node.is_connected),
+            self.handshake_deadline(node).filter(|_| node.is_running),
+            self.retirement_deadline(node),
+            self.refounding_deadline(node),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// A session begins after a time without any.
+    pub(crate) fn on_reconnected(&mut self, now: Time) {
+        self.refounding.on_reconnected(now);
+        self.others.on_reconnected(now);
+    }
+
+    /// Consensus has refused a message of this node for its checksum.
+    pub(crate) fn on_diverged(&mut self, key: NodeKey) {
+        self.history.on_diverged(key);
+    }
+
+    /// This node of a pair has gone on alone. If its peer leads again, that may have done the same.
+    pub(crate) fn on_gone_alone(&mut self) {
+        self.history.forget_leaders();
+    }
+
+    /// A caller in this process counts on a lease until then.
+    pub(crate) fn on_lease_granted(&mut self, until: Time) {
+        self.retirement.note_lease(until);
+    }
+
+    /// Whether a frame of another cluster id is to be opened now, to see who has sent it.
+    pub(crate) fn may_open_frame(&mut self, now: Time) -> bool {
+        self.others.may_open_frame(now)
+    }
+
+    pub(crate) fn has_foreign_nodes(&self) -> bool {
+        self.others.first().is_some()
+    }
+
+    pub(crate) fn is_foreign(&self, key: NodeKey) -> bool {
+        self.others.state(key).is_some()
+    }
+
+    pub(crate) fn has_token_floor(&self) -> bool {
+        self.handshake.floors.token > 0
+    }
+
+    /// The troubles that last.
+    pub(crate) fn troubles(&self, node: &Situation<'_>) -> [Option<Trouble>; 2] {
+        let other = self.others.first().cloned();
+        [
+            other.map(|other| self.other_cluster(node, other)),
+            self.yielding(node),
+        ]
+    }
+}

@@ -1,0 +1,218 @@
+//! Which of two clusters goes on. Both leaders rank by the same facts, but at different moments, so they may disagree
+//! for a while: `handshake.rs` is safe all the same.
+
+use std::cmp::Ordering;
+
+use raft::{NodeKey, Term};
+
+use crate::wire::{Formation, Hello, Report};
+
+/// The term of a cluster's first leader.
+const FIRST_TERM: Term = Term(2);
+
+/// The place of our cluster beside another one, and why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Rank {
+    /// `Greater`: ours goes on. `Less`: the other one does. `Equal`: neither.
+    order: Ordering,
+    rule: Rule,
+}
+
+/// The rules, in the order in which they are tried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    /// Of two histories of a pair, an operator has chosen the one with the higher floor of tokens, or has yet to choose.
+    Operator,
+    /// A cluster without a leader makes no other one yield.
+    Leaderless,
+    Recovered,
+    /// An older build yields only by ending, which it cannot do with keys of users.
+    OlderBuild,
+    /// Intact nodes do not follow an old image, and it often knows fewer members than they do.
+    Followers,
+    KnowsFounder,
+    MustStay,
+    Seniority,
+    /// The smaller name of a founder. Two histories have one founder, so there it is the smaller node id of a leader.
+    FounderName,
+}
+
+impl Rank {
+    pub(super) const FIRST_BY_NAME: Rank = Rank {
+        order: Ordering::Greater,
+        rule: Rule::FounderName,
+    };
+
+    pub(super) fn is_first(self) -> bool {
+        self.order.is_gt()
+    }
+
+    /// For two histories of a pair: whether an operator has chosen ours, neither, or the other.
+    pub(super) fn by_operator(self) -> Option<Ordering> {
+        (self.rule == Rule::Operator).then_some(self.order)
+    }
+}
+
+/// The facts by which a cluster is ranked. Each side learns the other's from its hello.
+#[derive(Clone, Default)]
+pub(super) struct Credentials {
+    pub(super) is_led: bool,
+    /// Its hellos have no report.
+    pub(super) is_older_build: bool,
+    pub(super) pair_token_floor: Option<u64>,
+    pub(super) is_recovered_from_other: bool,
+    /// The other cluster's founder is a member of this one that came back with an empty disk.
+    pub(super) knows_founder: bool,
+    /// The cluster was told its voters, or holds keys of users.
+    pub(super) must_stay: bool,
+    pub(super) members: u32,
+    pub(super) active_members: u32,
+    pub(super) term: Term,
+    pub(super) founder: Option<(String, NodeKey)>,
+    pub(super) leader: Option<NodeKey>,
+}
+
+impl Credentials {
+    /// The side of the cluster whose node `speaker` has sent this hello.
+    pub(super) fn of_hello(
+        ours: &Formation,
+        theirs: &Formation,
+        speaker: NodeKey,
+        hello: &Hello,
+        report: &Report,
+    ) -> Credentials {
+        let is_free_of_keys = hello
+            .standing
+            .is_some_and(|standing| standing.is_free_of_keys);
+        Credentials {
+            is_led: report.is_led,
+            is_older_build: hello.report.is_none(),
+            pair_token_floor: report.token_floor,
+            is_recovered_from_other: theirs.is_recovered_from(ours),
+            knows_founder: report.knows_founder,
+            must_stay: !(theirs.is_auto() && is_free_of_keys),
+            members: report.members,
+            active_members: report.active_members,
+            term: report.term,
+            founder: theirs.founder(),
+            leader: Some(speaker),
+        }
+    }
+
+    /// Nothing for a cluster that still has its first leader: it has never come back from its disks.
+    fn seniority(&self) -> u32 {
+        match self.term > FIRST_TERM {
+            true => self.members,
+            false => 0,
+        }
+    }
+}
+
+/// Ranks our cluster by the first rule that tells it from the other. `is_fork`: they are two histories of one cluster.
+pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> Rank {
+    if is_fork && let Some((our_floor, their_floor)) = ours.pair_token_floor.zip(theirs.pair_token_floor)
+// A history that has nothing to lose needs no operator: it can end by itself.
+&& (our_floor != their_floor || (ours.must_stay && theirs.must_stay))
+    {
+        return Rank {
+            order: our_floor.cmp(&their_floor),
+            rule: Rule::Operator,
+        };
+    }
+    let only_if = |applies: bool, order: Ordering| if applies { order } else { Ordering::Equal };
+    let followers = |of: &Credentials| (of.active_members, of.members);
+    // An older build ranks by keys and founders alone, and both sides are to come to one result.
+    let is_current = !theirs.is_older_build;
+    let by_name = match is_fork {
+        true => theirs.leader.cmp(&ours.leader),
+        false => theirs.founder.cmp(&ours.founder),
+    };
+    let rules = [
+        (Rule::Leaderless, only_if(!theirs.is_led, Ordering::Greater)),
+        (
+            Rule::Recovered,
+            ours.is_recovered_from_other
+                .cmp(&theirs.is_recovered_from_other),
+        ),
+        (
+            Rule::OlderBuild,
+            only_if(!is_current && theirs.must_stay, Ordering::Less),
+        ),
+        (
+            Rule::Followers,
+            only_if(is_fork, followers(ours).cmp(&followers(theirs))),
+        ),
+        (
+            Rule::KnowsFounder,
+            only_if(is_current, ours.knows_founder.cmp(&theirs.knows_founder)),
+        ),
+        (Rule::MustStay, ours.must_stay.cmp(&theirs.must_stay)),
+        (
+            Rule::Seniority,
+            only_if(is_current, ours.seniority().cmp(&theirs.seniority())),
+        ),
+    ];
+    let decisive = rules.into_iter().find(|(_, order)| order.is_ne());
+    let (rule, order) = decisive.unwrap_or((Rule::FounderName, by_name));
+    Rank { order, rule }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(founder: u128) -> Credentials {
+        Credentials {
+            is_led: true,
+            members: 3,
+            pair_token_floor: Some(0),
+            founder: Some((format!("n{founder}"), NodeKey(founder))),
+            leader: Some(NodeKey(founder)),
+            ..Credentials::default()
+        }
+    }
+
+    /// The losing side gains one advantage after the other, and wins by it.
+    #[test]
+    fn each_rule_overrides_all_later_ones() {
+        type Gain = fn(&mut Credentials);
+        let gains: [(Rule, Gain); 7] = [
+            (Rule::FounderName, |_| ()),
+            (Rule::Seniority, |of| of.term = Term(3)),
+            (Rule::MustStay, |of| of.must_stay = true),
+            (Rule::KnowsFounder, |of| of.knows_founder = true),
+            (Rule::Followers, |of| of.active_members = 2),
+            (Rule::Recovered, |of| of.is_recovered_from_other = true),
+            (Rule::Operator, |of| of.pair_token_floor = Some(1)),
+        ];
+        let (mut one, mut other) = (cluster(1), cluster(2));
+        for (rule, gain) in gains {
+            gain(&mut one);
+            let expected = [Ordering::Greater, Ordering::Less].map(|order| Rank { order, rule });
+            assert_eq!(
+                [rank(&one, &other, true), rank(&other, &one, true)],
+                expected
+            );
+            std::mem::swap(&mut one, &mut other);
+        }
+    }
+
+    #[test]
+    fn clusters_with_keys_are_ranked_by_their_kind() {
+        let [ours, mut theirs] = [1, 2].map(|founder| Credentials {
+            must_stay: true,
+            ..cluster(founder)
+        });
+        assert_eq!(
+            rank(&ours, &theirs, true).by_operator(),
+            Some(Ordering::Equal)
+        );
+        assert_eq!(rank(&ours, &theirs, false), Rank::FIRST_BY_NAME);
+        theirs.is_older_build = true;
+        let Rank { order, rule } = rank(&ours, &theirs, false);
+        assert_eq!((order, rule), (Ordering::Less, Rule::OlderBuild));
+        theirs.is_led = false;
+        let Rank { order, rule } = rank(&ours, &theirs, false);
+        assert_eq!((order, rule), (Ordering::Greater, Rule::Leaderless));
+    }
+}

@@ -1,0 +1,195 @@
+//! All that split-brain handling may know of its node. It can read these things, and change none of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{NodeKey, Raft, Term, Time};
+
+use super::summary::{LogSummary, SummaryCache};
+use crate::channel::keys::Incarnation;
+use crate::name::Name;
+use crate::presence::Presence;
+use crate::presence::agreed::Agreed;
+use crate::state::store::Store;
+use crate::wire::{Formation, name};
+
+/// The node at this moment.
+pub(crate) struct Situation<'a> {
+    pub(crate) now: Time,
+    pub(crate) name: &'a Name,
+    pub(crate) key: NodeKey,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) witness: bool,
+    /// Its name was found free, and it has not stopped.
+    pub(crate) is_running: bool,
+    pub(crate) is_connected: bool,
+    /// Another process has its node id, so it takes no part in consensus.
+    pub(crate) is_silent: bool,
+    pub(crate) formation: Option<&'a Formation>,
+    pub(crate) raft: Option<&'a Raft>,
+    pub(crate) store: &'a Store,
+    pub(crate) summary: &'a SummaryCache,
+    pub(crate) presence: &'a Presence,
+    pub(crate) agreed: &'a Agreed,
+    pub(crate) is_led: bool,
+    pub(crate) leaderless_since: Option<Time>,
+    /// The term of the last entry that was applied.
+    pub(crate) applied_term: Term,
+    /// How many commands are appended at the end of this step.
+    pub(crate) queued_proposals: u64,
+    /// A member that is online cannot read the entry that retires a cluster.
+    pub(crate) is_mixed: bool,
+    /// There is a floor of tokens, and all members that are online can apply it.
+    pub(crate) can_raise_tokens: bool,
+    /// For a node of a pair: the floor of tokens that an operator's take-over has set, or 0.
+    pub(crate) pair_skipped_tokens: Option<u64>,
+    /// As configured.
+    pub(crate) election_timeout: Duration,
+    /// The link time until consensus has started, and measures it.
+    pub(crate) first_link_time: Duration,
+}
+
+impl Situation<'_> {
+    pub(super) fn leads(&self) -> bool {
+        self.raft.is_some_and(Raft::leads)
+    }
+
+    pub(super) fn term(&self) -> Term {
+        self.raft.map(Raft::term).unwrap_or_default()
+    }
+
+    pub(super) fn is_member(&self, key: NodeKey) -> bool {
+        self.raft
+            .is_some_and(|raft| raft.configuration().is_member(key))
+    }
+
+    pub(super) fn is_voter(&self, key: NodeKey) -> bool {
+        self.raft
+            .is_some_and(|raft| raft.configuration().is_voter(key))
+    }
+
+    pub(super) fn voters(&self) -> BTreeMap<NodeKey, String> {
+        crate::formation::voters(self.raft, self.formation)
+    }
+
+    /// Whether this member is online, or is this node.
+    pub(super) fn reaches(&self, key: NodeKey, member: &str) -> bool {
+        let other = name(member).and_then(|member| self.presence.get(&member));
+        key == self.key || other.is_some_and(|other| other.key == key)
+    }
+
+    pub(super) fn link_time(&self) -> Duration {
+        self.raft.map_or(self.first_link_time, Raft::link_time)
+    }
+
+    pub(super) fn campaign_timeout(&self) -> Duration {
+        self.raft
+            .map_or(self.election_timeout, Raft::campaign_timeout)
+    }
+
+    /// `least`, or the time of so many commits if that is longer.
+    pub(super) fn time_limit(&self, least: Duration, commits: u32) -> Duration {
+        least.max(commits * self.raft.map_or(self.first_link_time, Raft::commit_time))
+    }
+
+    pub(super) fn member_count(&self) -> u32 {
+        let raft = self.raft;
+        raft.map_or(0, |raft| raft.configuration().all_members().count() as u32)
+    }
+
+    /// Whether the voters that have not begun anew under their names are no quorum.
+    fn has_lost_majority(&self) -> bool {
+        let voters = self.voters();
+        let is_intact = |key: NodeKey| {
+            let voter = voters.get(&key).and_then(|voter| name(voter));
+            let other = voter.and_then(|voter| self.presence.get(&voter));
+            other.is_none_or(|other| other.key == key)
+        };
+        let configuration = self.raft.map(Raft::configuration);
+        match configuration.filter(|known| known.is_joint()) {
+            Some(joint) => !joint.has_quorum(is_intact),
+            None => 2 * voters.keys().filter(|key| is_intact(**key)).count() <= voters.len(),
+        }
+    }
+
+    /// Whether this node's cluster has no leader, and does not need the node: it has no vote, or too many
+    /// voters have begun anew under their names for the others ever to decide again.
+    pub(super) fn is_stranded(&self) -> bool {
+        let is_needed = self.voters().contains_key(&self.key) && !self.has_lost_majority();
+        !self.is_led && !is_needed
+    }
+
+    /// The voters of a cluster that has no leader and nothing to lose; otherwise none. An empty node does not join such
+    /// a cluster: if it has the name of a voter, the cluster may never have a leader again.
+    pub(crate) fn awaited_voters(
+        &self,
+        asker: &Name,
+        key: NodeKey,
+        leader_name: Option<&Name>,
+    ) -> BTreeMap<NodeKey, String> {
+        let leader = self.raft.and_then(Raft::leader);
+        let was_leader = leader_name == Some(asker) && leader != Some(key);
+        let is_led = self.leads() || (self.is_led && !was_leader);
+        let is_auto = self.formation.is_some_and(Formation::is_auto);
+        let mut voters = self.voters();
+        // The asker may not hear every voter that has begun anew, and cannot tell a joint configuration. It needs to
+        // wait for no other voter than its former self.
+        if self.has_lost_majority() && voters.values().any(|voter| voter == asker.as_str()) {
+            voters.retain(|_, voter| voter == asker.as_str());
+        }
+        match !is_led && is_auto && self.is_log_free_of_keys() {
+            true => voters,
+            false => BTreeMap::new(),
+        }
+    }
+
+    /// Whether users have written nothing that is still there. Locks and elections end with their leases.
+    pub(crate) fn is_free_of_keys(&self) -> bool {
+        match self.is_led {
+            true => self.store.is_free_of_user_keys(),
+            false => self.is_log_free_of_keys(),
+        }
+    }
+
+    /// Whether state and log, with its entries that are not applied, are free of users' keys.
+    pub(super) fn is_log_free_of_keys(&self) -> bool {
+        self.store.is_free_of_user_keys() && self.log_summary().is_free_of_keys
+    }
+
+    /// No fencing token that this node knows of is higher.
+    pub(super) fn highest_token(&self) -> u64 {
+        match self.is_led {
+            true => self.store.highest_token(),
+            false => self.log_summary().highest_token,
+        }
+    }
+
+    /// The floor of tokens, also while a node that was restarted has not applied its log.
+    fn token_floor(&self) -> u64 {
+        match self.applied_term == self.term() {
+            true => self.store.token_floor(),
+            false => self.log_summary().token_floor,
+        }
+    }
+
+    pub(super) fn pair_token_floor(&self) -> Option<u64> {
+        Some(self.pair_skipped_tokens?.max(self.token_floor()))
+    }
+
+    /// A copy of the state that the log goes on from; `None` if a witness cannot read its snapshot.
+    pub(super) fn saved_state(&self) -> Option<Store> {
+        match self.raft.and_then(Raft::snapshot) {
+            Some(kept) if self.witness => Store::restore(&kept.data).ok(),
+            _ => Some(self.store.clone()),
+        }
+    }
+
+    /// Summarises the state after all entries of the log: without a leader a node that was restarted has
+    /// applied nothing of it, and a witness never does.
+    pub(super) fn log_summary(&self) -> LogSummary {
+        let Some(raft) = self.raft else {
+            return LogSummary::of(self.store);
+        };
+        self.summary.of_log(raft, || self.saved_state())
+    }
+}

@@ -1,0 +1,102 @@
+//! What a cluster has to lose: users' keys, leases and fencing tokens, also in entries that are not applied yet.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::{LogPosition, Payload, Raft};
+
+use crate::state::NODES;
+use crate::state::store::Store;
+use crate::state::tokens::TOKEN_FLOOR;
+use crate::wire::command;
+
+/// The key that names a node of the cluster that this one gave way to.
+pub(super) const RETIRED: &[u8] = b"_/retired";
+
+/// Whether a state holds nothing but the list of nodes.
+fn holds_only_presence(store: &Store) -> bool {
+    holds_only_presence_and(store, |_| false)
+}
+
+pub(super) fn holds_only_presence_and(
+    store: &Store,
+    is_dispensable: impl Fn(&Bytes) -> bool,
+) -> bool {
+    let is_presence =
+        |key: &Bytes| key.starts_with(NODES) || *key == RETIRED || *key == TOKEN_FLOOR;
+    store.leases().len() == 0
+        && store
+            .keys()
+            .all(|key| is_presence(key) || is_dispensable(key))
+}
+
+/// The name of a node of the other cluster, if the end of this one is the last thing written to a state without user keys.
+pub(super) fn retired_for(store: &Store) -> Option<Bytes> {
+    let end = store.get(RETIRED);
+    let other = end.value?.0;
+    (end.modified == store.revision() && holds_only_presence(store)).then_some(other)
+}
+
+/// A summary of the state after all entries of the log, committed or not.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LogSummary {
+    pub(super) is_free_of_keys: bool,
+    pub(super) longest_lease: Duration,
+    /// The longest of the leases that hold a claim.
+    pub(super) longest_claim: Duration,
+    pub(super) highest_token: u64,
+    pub(super) token_floor: u64,
+}
+
+impl LogSummary {
+    pub(super) fn of(store: &Store) -> LogSummary {
+        let longest = store.leases().iter().map(|(_, held)| held.ttl_ms).max();
+        LogSummary {
+            longest_claim: store.longest_claim(),
+            highest_token: store.highest_token(),
+            token_floor: store.token_floor(),
+            is_free_of_keys: store.is_free_of_user_keys(),
+            longest_lease: Duration::from_millis(longest.unwrap_or(0)),
+        }
+    }
+}
+
+/// The summary of the whole log, and where the log ended then. Making one takes a copy of the state.
+#[derive(Default)]
+pub(crate) struct SummaryCache(Mutex<Option<(LogPosition, LogSummary)>>);
+
+impl SummaryCache {
+    pub(super) fn of_log(
+        &self,
+        raft: &Raft,
+        saved_state: impl FnOnce() -> Option<Store>,
+    ) -> LogSummary {
+        let end = raft.last();
+        let found = self.0.lock();
+        let mut found = found.unwrap_or_else(PoisonError::into_inner);
+        if let Some((judged, summary)) = *found
+            && judged == end
+        {
+            return summary;
+        }
+        let summary = match saved_state() {
+            Some(mut store) => {
+                for entry in raft.entries(store.applied() + 1) {
+                    store.apply(&entry);
+                    // A write behind the cluster's end is never applied, and so was never acknowledged.
+                    let is_own =
+                        matches!(&entry.payload, Payload::Command(c) if c.client == command::OWN);
+                    if is_own && retired_for(&store).is_some() {
+                        break;
+                    }
+                }
+                LogSummary::of(&store)
+            }
+            // An unreadable snapshot may be the last copy of the users' keys.
+            None => LogSummary::default(),
+        };
+        *found = Some((end, summary));
+        summary
+    }
+}
