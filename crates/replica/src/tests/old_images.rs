@@ -363,7 +363,12 @@ fn the_question_alone_finds_another_history() {
     plant.cut_power();
     plant.boot_from(image);
     plant.run(3 * SECOND);
-    (0..40).for_each(|_| plant.put("a", "position"));
+    let last = plant.disk("b").durable.entries.pop().expect("entries");
+    assert_eq!(plant.world.node("a").replica.term(), last.term);
+    while plant.world.node("a").replica.status().last_index <= last.index.0 {
+        let put = Operation::Write(Write::put("position", "v"));
+        plant.world.ask("a", put, SECOND).expect("it leads alone");
+    }
     plant.boot("b");
     plant.run(5 * SECOND);
     assert!(plant.trouble("b").contains("put back from an old copy"));
