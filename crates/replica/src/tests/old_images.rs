@@ -4,7 +4,7 @@ use raft::Raft;
 
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
-use super::world::name;
+use super::world::{HOP, name};
 use crate::wire::{Operation, Write};
 use crate::{Input, VERSION};
 
@@ -378,4 +378,32 @@ fn the_question_alone_finds_another_history() {
             .iter()
             .any(|event| matches!(event, crate::Event::Rejected { .. }))
     );
+}
+
+/// A node that is no member yet takes a second leader on trust. If it never asked that one again, it would carry terms
+/// from one history to the other, and the two leaders would depose each other for ever.
+#[test]
+fn a_new_node_that_hears_two_histories_leaves_their_leaders_in_peace() {
+    let (mut plant, image) = grown(&["b", "c"], true, 0);
+    plant.cut_power();
+    plant.boot_from(image);
+    plant.run(3 * SECOND);
+    plant.boot("b");
+    plant.boot("c");
+    plant.run(50 * SECOND);
+    plant.boot_empty("d");
+    let deadline = plant.world.now + 10 * SECOND;
+    while plant.world.node("d").replica.leader().is_none() {
+        assert!(plant.world.now < deadline, "d finds no leader");
+        plant.world.run(HOP);
+    }
+    plant.world.deaf_to = vec![("b", "d"), ("c", "d")];
+    plant.run(3 * SECOND);
+    plant.world.deaf_to.clear();
+    plant.run(30 * SECOND);
+    let term = plant.world.node("b").replica.term();
+    plant.run(20 * SECOND);
+    assert_eq!(plant.world.node("b").replica.term(), term);
+    assert_ne!(plant.sole_runner(), "a");
+    assert!(plant.holds("d", "gate"));
 }
