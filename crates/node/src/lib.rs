@@ -68,6 +68,7 @@ mod files;
 mod handle;
 mod integrations;
 mod json_api;
+mod local_socket;
 mod log;
 mod metrics;
 mod recipes;

@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mqtt::{DisconnectReason, Qos};
-use replica::{ClientEffect, ClientEvent, ClientInput, Done, KeyRing, Link, Name, Publish};
+use replica::{
+    ClientEffect, ClientEvent, ClientInput, ClusterId, Done, KeyRing, Link, Name, Publish,
+};
 use tokio::sync::watch;
 
 use crate::brokers::connection::Mqtt;
 use crate::brokers::links::{Links, Reached};
-use crate::brokers::setup::{checked, random, subscriptions};
+use crate::brokers::setup::{random, subscriptions};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::commit_time::CommitTime;
-use crate::state::gatherings::SharedGatherings;
+use crate::state::renewals::Renewals;
 use crate::timeout::{Timeout, deadline_in};
 
 /// How long the farewell may take after the time is up: a broker that answers needs a part of it.
@@ -27,6 +29,8 @@ const MESSAGES: usize = 64;
 pub(super) struct Contact {
     /// Whether there is a session with any broker.
     pub(super) connected: bool,
+    /// The client goes through a node that has no session.
+    pub(super) is_node_cut_off: bool,
     /// Why the last session with a broker ended.
     pub(super) last_disconnect: Option<DisconnectReason>,
     pub(super) leader: Option<Name>,
@@ -38,13 +42,30 @@ pub(super) struct Contact {
     pub(super) pairs: BTreeMap<String, replica::PairStatus>,
 }
 
+/// The values that a client's task keeps current for its handles. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Observed {
+    pub(super) contact: watch::Sender<Contact>,
+    pub(super) commit_time: CommitTime,
+    pub(super) renewals: Renewals,
+}
+
+/// The brokers and the cluster of a client.
+pub(super) struct Target {
+    pub(super) mqtt: Mqtt,
+    pub(super) prefix: String,
+    pub(super) cluster: Name,
+    pub(super) ring: KeyRing,
+    pub(super) timeout: Timeout,
+}
+
 pub(super) struct Engine {
     client: replica::Client,
     links: Links,
     reached: Reached,
     pub(super) timeout: Timeout,
-    pub(super) commit_time: CommitTime,
-    pub(super) gatherings: SharedGatherings,
+    commit_time: CommitTime,
+    renewals: Renewals,
     /// The round trip between voters, as the cluster's lease last told it.
     agreed_round_trip: Duration,
     /// The limit on packets that the client knows of.
@@ -57,19 +78,26 @@ impl Engine {
     ///
     /// # Errors
     /// When something was given that cannot work, or no session came up in time.
-    pub(super) async fn connect(
-        mqtt: Mqtt,
-        prefix: &str,
-        cluster: &str,
-        ring: KeyRing,
-        timeout: Timeout,
-    ) -> Result<Engine> {
-        let cluster = checked("cluster", cluster)?;
-        mqtt.check_keys(&ring)?;
-        let client = replica::Client::new(prefix, &cluster, ring, random()?, clock::now())?;
+    pub(super) async fn connect(target: Target, observed: Observed) -> Result<Engine> {
+        let (brokers, timeout) = (target.mqtt.brokers.len(), target.timeout);
+        let mut engine = Engine::start(target, observed)?;
+        engine.await_session(brokers).await?;
+        engine.timeout = timeout.fitted_to(engine.links.round_trip().unwrap_or_default());
+        Ok(engine)
+    }
+
+    /// Begins to connect.
+    pub(super) fn start(target: Target, observed: Observed) -> Result<Engine> {
+        let Target {
+            mqtt,
+            prefix,
+            cluster,
+            ring,
+            timeout,
+        } = target;
+        let client = replica::Client::new(&prefix, &cluster, ring, random()?, clock::now())?;
         let plan = client.plan();
         let mqtt = mqtt.with_patience(timeout);
-        let brokers = mqtt.brokers.len();
         let client_id = mqtt.client_id.clone();
         let mqtt = mqtt.heard_on(&plan.own_topic());
         let links = Links::connect(mqtt, move |session| {
@@ -81,20 +109,17 @@ impl Engine {
                 subscriptions(&[plan.subscription(), plan.leader_topic()]),
             )
         })?;
-        let mut engine = Engine {
+        Ok(Engine {
             client,
             links,
             reached: Reached::default(),
             timeout,
-            commit_time: CommitTime::default(),
-            gatherings: SharedGatherings::default(),
+            commit_time: observed.commit_time,
+            renewals: observed.renewals,
             agreed_round_trip: Duration::ZERO,
             told_limit: None,
-            contact: watch::Sender::default(),
-        };
-        engine.await_session(brokers).await?;
-        engine.timeout = timeout.fitted_to(engine.links.round_trip().unwrap_or_default());
-        Ok(engine)
+            contact: observed.contact,
+        })
     }
 
     async fn await_session(&mut self, brokers: usize) -> Result<()> {
@@ -124,8 +149,8 @@ impl Engine {
         Ok(())
     }
 
-    pub(super) fn contact(&self) -> watch::Receiver<Contact> {
-        self.contact.subscribe()
+    pub(super) fn expect_cluster(&mut self, id: ClusterId) {
+        self.client.expect_cluster(id);
     }
 
     /// Waits for something to happen, and sees it through. Safe to cancel.
@@ -186,7 +211,7 @@ impl Engine {
             }
         }
         let broker = self.links.round_trip().unwrap_or_default();
-        self.gatherings.set(self.client.gatherings());
+        self.renewals.schedule().gatherings = self.client.gatherings();
         self.commit_time.set(self.agreed_round_trip.max(2 * broker));
         if !self.contact.borrow().has_heard_a_node && self.client.has_heard_a_node() {
             self.contact

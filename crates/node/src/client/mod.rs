@@ -1,10 +1,12 @@
 //! A process that is no node and uses the cluster: one connection, any number of handles.
 //!
 //! `engine.rs` holds the sessions with the brokers, `task.rs` runs it and answers the handles, `nodes.rs` asks
-//! single nodes. All else goes to the leader, through [`Kv`].
+//! single nodes. All else goes to the leader, through [`Kv`]. `relay.rs` stands in for the first two while the client
+//! goes through a node on its machine.
 
 mod engine;
 mod nodes;
+mod relay;
 pub(crate) mod remote;
 mod survey;
 mod take_over;
@@ -12,9 +14,12 @@ mod task;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use replica::{Change, KeyRing, Members, Survey};
+use bytes::Bytes;
+use replica::{Change, KeyRing, Members, Reading, Survey};
+use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::Boxed;
@@ -23,10 +28,11 @@ use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
 use crate::state::command::Ask;
 use crate::state::commit_time::CommitTime;
-use crate::state::gatherings::SharedGatherings;
 use crate::state::kv::{Asks, FirstAnswer, Kv};
+use crate::state::renewals::Renewals;
 use crate::timeout::Timeout;
-use engine::{Contact, Engine};
+use engine::{Contact, Engine, Observed, Target};
+use relay::Relay;
 use survey::Surveyor;
 use task::{Order, Task};
 
@@ -61,11 +67,13 @@ pub struct Client {
     contact: watch::Receiver<Contact>,
     timeout: Timeout,
     commit_time: CommitTime,
-    gatherings: SharedGatherings,
+    renewals: Renewals,
     failover: Option<replica::Failover>,
     first_answer: Option<FirstAnswer>,
     spare_ranges: Arc<Semaphore>,
     surveyor: Surveyor,
+    /// How many clusters the node has left that it goes through.
+    clusters_left: Arc<AtomicU64>,
 }
 
 impl Client {
@@ -83,10 +91,40 @@ impl Client {
         keys: impl Into<KeyRing>,
         timeout: impl Into<Timeout>,
     ) -> Result<Client> {
-        Client::connecting(mqtt, prefix, cluster, keys.into(), timeout.into()).await
+        Client::connecting(None, mqtt, prefix, cluster, keys.into(), timeout.into()).await
+    }
+
+    /// A client that goes through a node in another process of this machine, which gives the other end of the socket
+    /// to [`RaftNode::serve_client`](crate::RaftNode::serve_client). It needs no session with a broker, its leases are
+    /// renewed together with the node's, and it follows the node into another cluster.
+    ///
+    /// When the node ends, the client connects as [`Client::connect`] does with the other arguments. Sessions and
+    /// watches go on, and a write that was under way fails with [`Error::Unknown`]. A question to single nodes, such
+    /// as [`Client::statuses`], also makes it leave its node.
+    ///
+    /// # Errors
+    /// When something was given that cannot work, or the node did not answer in `timeout`.
+    pub async fn through_node(
+        socket: UnixStream,
+        mqtt: Mqtt,
+        prefix: &str,
+        cluster: &str,
+        keys: impl Into<KeyRing>,
+        timeout: impl Into<Timeout>,
+    ) -> Result<Client> {
+        Client::connecting(
+            Some(socket),
+            mqtt,
+            prefix,
+            cluster,
+            keys.into(),
+            timeout.into(),
+        )
+        .await
     }
 
     fn connecting<'a>(
+        node: Option<UnixStream>,
         mqtt: Mqtt,
         prefix: &'a str,
         cluster: &'a str,
@@ -94,23 +132,43 @@ impl Client {
         timeout: Timeout,
     ) -> Boxed<'a, Result<Client>> {
         Box::pin(async move {
-            let survey = Survey::new(prefix, checked("cluster", cluster)?, ring.clone());
+            let cluster = checked("cluster", cluster)?;
+            mqtt.check_keys(&ring)?;
+            let survey = Survey::new(prefix, cluster.clone(), ring.clone());
             let surveyor = Surveyor::new(mqtt.clone(), survey);
             let failover = mqtt.failover;
-            let engine = Engine::connect(mqtt, prefix, cluster, ring, timeout).await?;
+            let target = Target {
+                mqtt,
+                prefix: prefix.to_owned(),
+                cluster,
+                ring,
+                timeout,
+            };
             let (asks, asked) = mpsc::channel(ASKS);
             let (orders, ordered) = mpsc::unbounded_channel();
-            let contact = engine.contact();
-            let (timeout, commit_time) = (engine.timeout, engine.commit_time.clone());
-            let gatherings = engine.gatherings.clone();
-            tokio::spawn(Task::new(engine).run(asked, ordered));
+            let (observed, clusters_left) = (Observed::default(), Arc::default());
+            let timeout = match node {
+                Some(socket) => {
+                    let left = Arc::clone(&clusters_left);
+                    let relay = Relay::connect(socket, target, observed.clone(), left).await?;
+                    tokio::spawn(relay.run(asked, ordered));
+                    timeout.fitted_to(observed.commit_time.get() / 2)
+                }
+                None => {
+                    let engine = Engine::connect(target, observed.clone()).await?;
+                    let timeout = engine.timeout;
+                    tokio::spawn(Task::new(engine).run(asked, ordered));
+                    timeout
+                }
+            };
             Ok(Client {
                 asks,
                 orders,
-                contact,
+                contact: observed.contact.subscribe(),
                 timeout,
-                commit_time,
-                gatherings,
+                commit_time: observed.commit_time,
+                renewals: observed.renewals,
+                clusters_left,
                 failover,
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
@@ -133,9 +191,10 @@ impl Client {
     pub fn kv(&self) -> Kv {
         let kv = Kv::new(Asks::Client(self.asks.clone()), self.timeout);
         kv.with_first_answer(self.first_answer.clone())
+            .of_clusters(&self.clusters_left)
             .with_spare_ranges(&self.spare_ranges)
             .with_commit_time(&self.commit_time)
-            .with_gatherings(&self.gatherings)
+            .with_renewals(&self.renewals)
             .with_failover(self.failover)
     }
 
@@ -213,6 +272,9 @@ impl Client {
     /// [`Client::last_disconnect`] in words, while [`Client::is_connected`] is false; else `None`.
     pub fn broker_fault(&self) -> Option<String> {
         let contact = self.contact.borrow();
+        if contact.is_node_cut_off {
+            return Some("this machine's node has no session".to_owned());
+        }
         let reason = contact.last_disconnect.as_ref();
         reason
             .filter(|_| !contact.connected)
@@ -238,6 +300,14 @@ impl Client {
         if self.order(Order::Close).is_ok() {
             self.orders.closed().await;
         }
+    }
+
+    /// Reads a key in the copy of the node that this client goes through, if there is one.
+    #[cfg_attr(not(feature = "sync-dir"), allow(dead_code))]
+    pub(crate) async fn read_at_node(&self, key: Bytes) -> Option<Reading> {
+        let (answer, answered) = oneshot::channel();
+        self.order(Order::ReadAtNode(key, answer)).ok()?;
+        answered.await.ok()
     }
 
     fn order(&self, order: Order) -> Result<()> {

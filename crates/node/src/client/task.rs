@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use replica::{ClientEffect, ClientEvent, ClientInput, Done, KeyRing, RequestError, Token};
+use bytes::Bytes;
+use replica::{
+    ClientEffect, ClientEvent, ClientInput, Done, KeyRing, Reading, RequestError, Token,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::Engine;
@@ -26,12 +29,16 @@ pub(super) enum Order {
     Say(Vec<ClientInput>),
     /// Take new keys, and say that they are taken.
     SetKeys(KeyRing, oneshot::Sender<()>),
+    /// Read a key in the copy of the node that the client goes through, if there is one.
+    ReadAtNode(Bytes, oneshot::Sender<Reading>),
     /// End the sessions.
     Close,
 }
 
 pub(super) struct Task {
     engine: Engine,
+    /// How many clusters the node had left that the client went through before.
+    clusters_left: u64,
     last_token: u64,
     answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
     watchers: Watchers,
@@ -42,11 +49,30 @@ impl Task {
     pub(super) fn new(engine: Engine) -> Task {
         Task {
             engine,
+            clusters_left: 0,
             last_token: 0,
             answers: BTreeMap::new(),
             watchers: Watchers::default(),
             listeners: Vec::new(),
         }
+    }
+
+    /// A task that takes over the open questions of a client that went through a node.
+    pub(super) fn after_relay(
+        engine: Engine,
+        clusters_left: u64,
+        asks: impl Iterator<Item = Ask>,
+        order: Option<Order>,
+    ) -> Task {
+        let mut task = Task {
+            clusters_left,
+            ..Task::new(engine)
+        };
+        let inputs: Vec<ClientInput> = asks.flat_map(|ask| task.take(ask)).collect();
+        let mut effects = task.engine.step(inputs);
+        effects.extend(order.and_then(|order| task.obey(order)).unwrap_or_default());
+        task.carry_out(effects);
+        task
     }
 
     /// Runs until the last handle is dropped, one closes the client, or a session is given up. Callers
@@ -101,6 +127,7 @@ impl Task {
                 let _ = taken.send(());
                 Some(effects)
             }
+            Order::ReadAtNode(..) => Some(Vec::new()),
             Order::Close => None,
         }
     }
@@ -110,10 +137,18 @@ impl Task {
         let token = Token(self.last_token);
         match ask {
             Ask::Request {
+                cluster: Some(cluster),
+                answer,
+                ..
+            } if cluster != self.clusters_left => {
+                let _ = answer.send(Err(RequestError::NoSuchLease));
+                Vec::new()
+            }
+            Ask::Request {
                 operation,
                 timeout,
                 answer,
-                cluster: _, // A client has one.
+                ..
             } => {
                 self.answers.insert(token, answer);
                 vec![ClientInput::Request {

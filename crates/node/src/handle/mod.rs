@@ -2,6 +2,7 @@
 
 pub(crate) mod builder;
 pub(crate) mod leadership;
+mod local_clients;
 pub(crate) mod node;
 pub(crate) mod observer;
 pub(crate) mod presence;

@@ -376,7 +376,7 @@ impl RaftNode {
         let kv = Kv::new(Asks::Node(self.commands.clone()), self.request_timeout);
         kv.of_clusters(&self.shared.clusters_left)
             .with_commit_time(&self.shared.commit_time)
-            .with_gatherings(&self.shared.gatherings)
+            .with_renewals(&self.shared.renewals)
             .with_failover(self.shared.failover.get().copied())
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raft::Lease;
-use replica::{ActiveNode, KeyRing, Metric, PresenceEvent};
+use replica::{ActiveNode, ClusterId, KeyRing, Metric, PresenceEvent};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
@@ -16,7 +16,7 @@ use crate::log::history::History;
 use crate::metrics::Counters;
 use crate::state::agreed::AgreedMembers;
 use crate::state::commit_time::CommitTime;
-use crate::state::gatherings::SharedGatherings;
+use crate::state::renewals::Renewals;
 
 /// How many changes of presence a slow reader may be behind before it misses some.
 const PRESENCE_BACKLOG: usize = 1_024;
@@ -37,10 +37,11 @@ pub(crate) struct Shared {
     rejections: Mutex<BTreeMap<String, u64>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) commit_time: CommitTime,
-    pub(crate) gatherings: SharedGatherings,
+    pub(crate) renewals: Renewals,
     pub(crate) failover: std::sync::OnceLock<replica::Failover>,
     /// How many clusters the node has left, each of which had ended, for another one.
     pub(crate) clusters_left: Arc<AtomicU64>,
+    cluster_id: Mutex<Option<ClusterId>>,
     pub(crate) history: Arc<History>,
     pub(crate) status: watch::Sender<Status>,
     /// `None` once the node has stopped.
@@ -117,6 +118,14 @@ impl Shared {
             let now = clock::now();
             lease.from <= now && now < lease.until
         })
+    }
+
+    pub(crate) fn set_cluster_id(&self, id: Option<ClusterId>) {
+        *lock(&self.cluster_id) = id;
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        *lock(&self.cluster_id)
     }
 
     pub(crate) fn set_nodes(&self, nodes: Vec<ActiveNode>) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
+use replica::local::RenewalSlot;
 use replica::{Action, KeyRange, LeaseId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -14,6 +15,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
+use crate::state::renewals::next_slot;
 
 /// How often a session is kept alive within its time to live, by default.
 pub(super) const RENEWALS: u32 = 3;
@@ -199,14 +201,6 @@ async fn remove(kv: &Kv, key: &Bytes, until: &watch::Receiver<Option<Time>>) {
     }
 }
 
-/// The wait, shortened so that it ends at a multiple of `step`: leases of one client with the same time to
-/// live are asked for at the same moments, and what is asked for together shares a message.
-fn in_step(now: Time, wait: Duration, step: Duration) -> Duration {
-    let step = step.as_micros().max(1);
-    let beyond = u128::from((now + wait).0) % step;
-    wait.saturating_sub(Duration::from_micros(beyond as u64))
-}
-
 /// Keeps a lease alive until it is lost.
 async fn keep_alive(
     kv: Kv,
@@ -217,6 +211,7 @@ async fn keep_alive(
 ) {
     let interval = ttl / renewals;
     let mut under_way = JoinSet::new();
+    let mut slow_at = Time::default();
     loop {
         let Some(end) = *until.borrow() else { return };
         let now = clock::now();
@@ -227,20 +222,22 @@ async fn keep_alive(
         while under_way.try_join_next().is_some() {}
         // If each keep-alive waited for the one before, the session would lose the time of two answers.
         if kv.commit_time() > SLOW_COMMIT.max(interval / 4) {
-            under_way.spawn(renew(kv.clone(), lease, end, Arc::clone(&until)));
-            tokio::time::sleep(interval / SLOW_RENEWALS).await;
+            let (at, step) = (slow_at.max(now), interval / SLOW_RENEWALS);
+            let in_slot = kv.in_slot(RenewalSlot { at, step });
+            under_way.spawn(renew(in_slot, lease, end, Arc::clone(&until)));
+            let next = next_slot(at, step);
+            slow_at = next.at;
+            let wait = kv.renewals.schedule().wait_for(next, now);
+            tokio::time::sleep(wait).await;
             continue;
         }
         // All of the time to live but one interval is left when it is next asked for.
         let left = end.since(now);
         let wait = left.saturating_sub(interval.saturating_mul(renewals - 1));
-        let gatherings = kv.gatherings.get();
-        let wait = match gatherings.and_then(|all| all.last_between(now, now + wait, interval)) {
-            Some(gathering) => gathering.since(now),
-            None => in_step(now, wait, interval / 4 * 3),
-        };
+        let slot = kv.renewals.schedule().plan(now, now + wait, interval);
+        let wait = kv.renewals.schedule().wait_for(slot, now);
         tokio::time::sleep(wait.max(AGAIN.min(interval / 4))).await;
-        renew(kv.clone(), lease, end, Arc::clone(&until)).await;
+        renew(kv.in_slot(slot), lease, end, Arc::clone(&until)).await;
     }
 }
 

@@ -196,7 +196,8 @@ impl Driver {
         }
         // A claim that is withdrawn or shortened must be so before anyone is told why.
         self.shared.set_lease(self.replica.lease());
-        self.shared.gatherings.set(self.replica.gatherings());
+        self.shared.set_cluster_id(self.replica.cluster_id());
+        self.shared.renewals.schedule().gatherings = self.replica.gatherings();
         self.shared.commit_time.set(self.replica.commit_time());
         self.cluster_log.campaign_timeout = self.replica.campaign_timeout();
         if std::mem::take(&mut self.state.new_keys) {
@@ -248,6 +249,10 @@ impl Driver {
             command = self.commands.recv(), if !abandoned => {
                 // The last handle was dropped, which is final: handled once.
                 self.state.abandoned = command.is_none();
+                if matches!(command, Some(Command::Ask(Ask::Request { slot: Some(_), .. }))) {
+                    // The other sessions have woken too, and their keep-alives are to share this step.
+                    tokio::task::yield_now().await;
+                }
                 self.take_command(command.unwrap_or(Command::Shutdown));
                 Ok(())
             }

@@ -270,7 +270,7 @@ impl NodeBuilder {
             commands: command_queue,
             kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout)
                 .with_commit_time(&shared.commit_time)
-                .with_gatherings(&shared.gatherings),
+                .with_renewals(&shared.renewals),
             shared: Arc::clone(&shared),
             log: log.clone(),
         };

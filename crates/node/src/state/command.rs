@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use replica::local::RenewalSlot;
 use replica::{
     Cursor, Done, KeyRange, KeyRing, LeaderTask, Metric, Operation, Reading, RequestError, TaskEnd,
     Token, Watched,
@@ -19,6 +20,8 @@ pub(crate) enum Ask {
         timeout: Duration,
         /// Only while the node has left so many clusters for another one; `None`: in any.
         cluster: Option<u64>,
+        /// For a session's keep-alive.
+        slot: Option<RenewalSlot>,
         answer: oneshot::Sender<std::result::Result<Done, RequestError>>,
     },
     Watch {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
+use replica::local::RenewalSlot;
 use replica::{
     Action, ActionResult, Condition, Cursor, Done, Failover, KeyEvent, KeyRange, KeyValue,
     LeaderTask, LeaseGrant, LeaseId, LeaseStatus, Operation, RangeReading, RangeRequest, Reading,
@@ -19,7 +20,7 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::commit_time::CommitTime;
-use crate::state::gatherings::SharedGatherings;
+use crate::state::renewals::Renewals;
 use crate::timeout::Timeout;
 
 /// How many commit times a request gets on a slow link or disk: two to be admitted, one to the leader and back, one for
@@ -58,11 +59,13 @@ pub struct Kv {
     /// `timeout` is only the minimum.
     follows_link: bool,
     commit_time: CommitTime,
-    pub(crate) gatherings: SharedGatherings,
+    pub(crate) renewals: Renewals,
+    /// The slot of the keep-alive that this handle was made for.
+    slot: Option<RenewalSlot>,
     /// The failover time of its node or client.
     pub(crate) failover: Option<Failover>,
     first_answer: Option<FirstAnswer>,
-    /// How many clusters its node has left for another one. A client has one cluster.
+    /// How many clusters its node has left for another one. A client without a node has one cluster.
     clusters_left: Option<Arc<AtomicU64>>,
     /// Requests are made only while the node has left exactly so many clusters.
     cluster: Option<u64>,
@@ -125,7 +128,6 @@ impl Asks {
 
 impl Kv {
     /// Passes on what another handle asks.
-    #[cfg(test)]
     pub(crate) async fn forward(&self, ask: Ask) -> Result<()> {
         self.asks.send(ask).await
     }
@@ -149,7 +151,8 @@ impl Kv {
             timeout: timeout.limit(),
             follows_link: timeout.follows_link(),
             commit_time: CommitTime::default(),
-            gatherings: SharedGatherings::default(),
+            renewals: Renewals::default(),
+            slot: None,
             failover: None,
             first_answer: None,
             clusters_left: None,
@@ -158,9 +161,16 @@ impl Kv {
         }
     }
 
-    pub(crate) fn with_gatherings(self, gatherings: &SharedGatherings) -> Kv {
-        let gatherings = gatherings.clone();
-        Kv { gatherings, ..self }
+    pub(crate) fn with_renewals(self, renewals: &Renewals) -> Kv {
+        let renewals = renewals.clone();
+        Kv { renewals, ..self }
+    }
+
+    pub(crate) fn in_slot(&self, slot: RenewalSlot) -> Kv {
+        Kv {
+            slot: Some(slot),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn with_failover(self, failover: Option<Failover>) -> Kv {
@@ -514,6 +524,7 @@ impl Kv {
             operation,
             timeout: self.time_left(),
             cluster: self.cluster,
+            slot: self.slot,
             answer,
         };
         self.asks.send(ask).await?;

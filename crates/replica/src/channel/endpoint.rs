@@ -257,6 +257,10 @@ impl Endpoint {
         self.formed = Some((cluster, sealer));
     }
 
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.formed.as_ref().map(|(id, _)| *id)
+    }
+
     pub(crate) fn has_joined(&self) -> bool {
         self.formed.is_some()
     }

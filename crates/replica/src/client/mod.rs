@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raft::{ClientId, Index, Term, Time};
 
 use crate::channel::endpoint::{Endpoint, Incoming, Publish};
-use crate::channel::keys::{Incarnation, KeyRing, Nonces};
+use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
 use crate::client::requests::{RequestError, Requests, Token, older_leader};
@@ -241,6 +241,8 @@ pub struct Client {
     endpoint: Endpoint,
     requests: Requests,
     watches: ClientWatches,
+    /// The only cluster that it may join; `None`: the first that answers.
+    expected: Option<ClusterId>,
     connected: bool,
     leader: Option<Name>,
     /// The term in which it last said that it leads.
@@ -275,6 +277,7 @@ impl Client {
             endpoint: Endpoint::new(name, key, incarnation, topics, ring, nonces),
             requests: Requests::new(client),
             watches,
+            expected: None,
             connected: false,
             leader: None,
             led_term: None,
@@ -284,6 +287,11 @@ impl Client {
             now,
             effects: Vec::new(),
         })
+    }
+
+    /// Lets it join only this cluster, in which its caller holds leases already.
+    pub fn expect_cluster(&mut self, id: ClusterId) {
+        self.expected = Some(id);
     }
 
     /// What each session with the broker needs.
@@ -513,7 +521,8 @@ impl Client {
                 missing,
             });
         };
-        if !self.endpoint.has_joined() {
+        let id = || ClusterId::new(self.endpoint.topics.root(), Some(&formation.digest()));
+        if !self.endpoint.has_joined() && self.expected.is_none_or(|expected| expected == id()) {
             self.endpoint.join(formation);
         }
     }

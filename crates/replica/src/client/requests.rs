@@ -62,36 +62,54 @@ pub(crate) fn older_leader(leader: &Name) -> String {
 pub struct Token(pub u64);
 
 /// Why a request came to nothing, or to nothing certain.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
 pub enum RequestError {
     /// A write got no answer in time. It may have been applied or may yet be.
     #[error("outcome unknown: no answer in time; it may have been done or may yet be")]
+    #[n(0)]
     Unknown,
     /// A read got no answer in time, or a write was never sent: there was no leader to send it to,
     /// or none with room for those before it.
     #[error("no answer in time: is there a leader? see `mqraft status`")]
+    #[n(1)]
     TimedOut,
     /// Key or value is too large; nothing was sent.
     #[error(
         "too large: a key has at most {MAX_KEY} bytes, a value {MAX_VALUE} (those of a compare-and-swap \
          together), and a transaction {MAX_ACTIONS} steps in each list and {MAX_TRANSACTION} bytes"
     )]
+    #[n(2)]
     TooLarge,
     /// This client has too many requests under way, or the leader has: nothing was changed.
     #[error("too many requests under way")]
+    #[n(3)]
     Busy,
     /// There is no such lease, or none any more; nothing was changed.
     #[error("there is no such lease, or none any more")]
+    #[n(4)]
     NoSuchLease,
     /// The state is full, or has as many leases as it takes; nothing was changed.
     #[error("{}", full(*.0))]
-    Full(u64),
+    #[n(5)]
+    Full(#[n(0)] u64),
     /// The leader does not do it, for this reason.
     #[error("{0}")]
-    Refused(String),
+    #[n(6)]
+    Refused(#[n(0)] String),
     /// The leader could not do it in time, last for this reason.
     #[error("not in time: {0}")]
-    NotYet(String),
+    #[n(7)]
+    NotYet(#[n(0)] String),
+}
+
+impl RequestError {
+    /// The error of an operation that was sent and got no answer.
+    pub fn unanswered(operation: &Operation) -> RequestError {
+        match operation.is_read() {
+            true => RequestError::TimedOut,
+            false => RequestError::Unknown,
+        }
+    }
 }
 
 /// The requests of one client that have no answer yet.

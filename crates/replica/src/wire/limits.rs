@@ -147,7 +147,7 @@ impl Write {
 
 impl Operation {
     /// Whether a client may ask for it, and keys and values are within bounds.
-    pub(crate) fn fits(&self) -> bool {
+    pub fn fits(&self) -> bool {
         match self {
             Operation::Get(key) => key_fits(key).is_ok(),
             Operation::Write(write) => !write.is_own() && write.check_size().is_ok(),

@@ -6,6 +6,7 @@ mod cbor;
 pub(crate) mod command;
 mod formation;
 mod limits;
+pub mod local;
 mod members;
 mod pair;
 mod request;

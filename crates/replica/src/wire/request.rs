@@ -67,7 +67,7 @@ pub enum Operation {
 
 impl Operation {
     /// Whether it leaves the log as it is, so that a lost answer leaves nothing in doubt.
-    pub(crate) fn is_read(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         !matches!(
             self,
             Operation::Write(_) | Operation::Change(_) | Operation::Transfer(_)

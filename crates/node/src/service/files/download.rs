@@ -124,7 +124,10 @@ async fn read_chunk(cluster: Cluster, key: Bytes, id: ChunkId) -> Result<Option<
             .await
             .ok()
             .and_then(|reading| reading.value),
-        Cluster::Client(_) => None,
+        Cluster::Client(client) => client
+            .read_at_node(key.clone())
+            .await
+            .and_then(|reading| reading.value),
     };
     let value = match own {
         Some(value) => Some(value),

@@ -18,9 +18,11 @@ use crate::wire::GatherHint;
 const WINDOW: Duration = Duration::from_millis(100);
 
 /// The moments, on a client's clock, at which its keep-alives have to leave to be gathered with others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Gatherings {
+    #[n(0)]
     next: Time,
+    #[n(1)]
     period: Duration,
 }
 

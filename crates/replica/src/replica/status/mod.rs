@@ -124,6 +124,11 @@ impl Replica {
         self.lobby.formation().is_some()
     }
 
+    /// The id of that cluster.
+    pub fn cluster_id(&self) -> Option<crate::ClusterId> {
+        self.endpoint.cluster_id()
+    }
+
     /// Consensus, for inspection by tests and the simulator.
     pub fn raft(&self) -> Option<&Raft> {
         self.raft.as_ref()
