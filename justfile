@@ -122,6 +122,10 @@ bench-steady minutes="60":
 bench-metered seconds="900":
     @just _bench dev metered --rounds {{seconds}}
 
+# Sessions, publishes and memory of one and of thirty idle services on a pair (with BENCH_PROGRAM, the profile `dev` will do).
+bench-services seconds="30" profile="release":
+    @just _bench {{profile}} services --rounds {{seconds}}
+
 # Time, memory, pauses and traffic of `--sync-dir` at 3, 20 and 30 MB, and on a narrow link (root).
 bench-files rounds="3":
     @just _bench dev files --rounds {{rounds}}

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
 #[cfg(feature = "demo")]
@@ -151,6 +151,25 @@ pub(crate) enum Command {
     },
     /// Prints the exit codes.
     ExitCodes,
+}
+
+impl Cli {
+    /// Parses the commands of which each service keeps a process, with a parser of that command alone: the parser of
+    /// all commands takes over 1 MiB, which the allocator does not give back. `None` for other commands, for mistakes
+    /// and for `--help`.
+    pub(crate) fn parse_lean(words: &[String]) -> Option<Cli> {
+        let named = clap::Command::new;
+        let command = match words.first()?.as_str() {
+            "run" => run::RunArgs::augment_args(named("run")),
+            #[cfg(target_os = "linux")]
+            reexec::WATCHDOG => watchdog::WatchdogArgs::augment_args(named(reexec::WATCHDOG)),
+            #[cfg(target_os = "linux")]
+            reexec::CHECK => check::HelperArgs::augment_args(named(reexec::CHECK)),
+            _ => return None,
+        };
+        let parser = General::augment_args(named("mqraft")).subcommand(command);
+        Cli::from_arg_matches_mut(&mut parser.try_get_matches().ok()?).ok()
+    }
 }
 
 impl Command {

@@ -25,6 +25,7 @@ mod key_file;
 mod local;
 mod log;
 mod node;
+mod node_socket;
 mod output;
 mod pasted;
 #[cfg(target_os = "linux")]
@@ -50,7 +51,8 @@ use output::Format;
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
     let words = habits::own_words();
-    let parsed = Cli::try_parse().map_err(|said| help::in_full(said, Cli::command()));
+    let parsed = Cli::parse_lean(&words).map_or_else(Cli::try_parse, Ok);
+    let parsed = parsed.map_err(|said| help::in_full(said, Cli::command()));
     let Cli { general, command } = match parsed {
         Ok(cli) => cli,
         Err(said) if said.use_stderr() => {

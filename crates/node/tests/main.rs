@@ -21,5 +21,6 @@ mod released;
 mod services;
 #[cfg(feature = "broker")]
 mod state;
+mod through_node;
 mod two_clusters;
 mod watches;

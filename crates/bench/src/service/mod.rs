@@ -1,7 +1,8 @@
-//! A service on machines in network namespaces: its failovers, its steadiness, its traffic and its files.
+//! Services: their failovers, steadiness, traffic and files, and the cost of many.
 
 pub(crate) mod files;
 pub(crate) mod keepalived;
+pub(crate) mod many;
 pub(crate) mod metered;
 mod site;
 pub(crate) mod steady;

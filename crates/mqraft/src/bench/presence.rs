@@ -234,6 +234,7 @@ pub(crate) async fn observers(
         cluster,
         keys,
         timeout: _,
+        ..
     } = connection;
     let ended = watch_stdin();
     let mut pace = tokio::time::interval(Duration::from_secs(1) / RATE);

@@ -42,7 +42,9 @@ impl NodeArgs {
         if context.format == Format::Json {
             tokio::spawn(report(running.node.clone()));
         }
-        services.iter_mut().for_each(Services::start);
+        if let Some(services) = &mut services {
+            services.start((!witness).then(|| running.node.clone()));
+        }
         let reload = async || {
             if let Some(services) = &mut services {
                 services.reload().await;

@@ -135,17 +135,19 @@ impl RunArgs {
         if orphaned.is_none() {
             self.resources.find_interfaces()?;
         }
+        let node = self
+            .child_of
+            .and_then(crate::node_socket::NodeSocket::from_env);
+        let connection = |layer| Connection::resolve(layer).map(|own| Connection { node, ..own });
         let settings = self.settings(&layer)?;
         if let Some(claim) = orphaned {
-            claim
-                .release(&settings, &Connection::resolve(&layer)?)
-                .await?;
+            claim.release(&settings, &connection(&layer)?).await?;
             return Ok(ExitCode::SUCCESS);
         }
         service::kind::find(&settings.kind).await?;
         match is_node {
             true => service::as_node(settings, NodeSettings::resolve(layer)?).await,
-            false => service::as_client(settings, Connection::resolve(&layer)?).await,
+            false => service::as_client(settings, connection(&layer)?).await,
         }
     }
 

@@ -1,4 +1,5 @@
-//! The contact of `run` and `lock` with their cluster, through a client or through the node in this process.
+//! The contact of `run` and `lock` with their cluster, through a client or through the node in this process. The client
+//! of a section `[service.NAME]` goes through the node that started it.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -101,6 +102,8 @@ impl Contact {
                 Ok(contact) => return Ok(contact),
                 Err(error) => error,
             };
+            // A search for the cause would open a session, and the node logs its own obstacles.
+            asked.take_if(|_| connection.is_some_and(|connection| connection.node.is_some()));
             let failure = Failure::from(&error);
             if !error.is_transient() || patience.is_some_and(|patience| patience.left() <= AGAIN) {
                 return Err(explained(failure, asked).await);
@@ -136,9 +139,10 @@ impl Contact {
     }
 
     /// Replaces the client by a new one, and returns whether it did. A client stays with the cluster that it found
-    /// first, so only a new client finds a cluster that has taken that one's place. A node needs no such help.
+    /// first, so only a new client finds a cluster that has taken that one's place. A node and its clients need
+    /// no such help.
     pub(super) async fn reconnect(&self) -> bool {
-        let Some(connection) = &self.connection else {
+        let Some(connection @ Connection { node: None, .. }) = &self.connection else {
             return false;
         };
         let limit = connection.timeout.limit();

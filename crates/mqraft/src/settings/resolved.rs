@@ -14,6 +14,7 @@ use super::http::HttpSettings;
 use super::layer::Layer;
 use super::{places, spelling};
 use crate::exit::Failure;
+use crate::node_socket::NodeSocket;
 
 /// The broker, name and cluster key of a cluster.
 #[derive(Clone)]
@@ -24,6 +25,8 @@ pub(crate) struct Connection {
     pub(crate) keys: KeyRing,
     /// Limits the whole command, counted from when this was made.
     pub(crate) timeout: Timeout,
+    /// The node that clients go through for as long as it lives.
+    pub(crate) node: Option<NodeSocket>,
 }
 
 impl Connection {
@@ -32,6 +35,12 @@ impl Connection {
         timeout: impl Into<Timeout>,
     ) -> Result<Client, raft_over_mqtt::Error> {
         let (mqtt, keys) = (self.mqtt.clone(), self.keys.clone());
+        if let Some(node) = &self.node
+            && let Ok(socket) = node.connect().await
+        {
+            return Client::through_node(socket, mqtt, &self.prefix, &self.cluster, keys, timeout)
+                .await;
+        }
         Client::connect(mqtt, &self.prefix, &self.cluster, keys, timeout).await
     }
 
@@ -48,6 +57,7 @@ impl Connection {
             prefix: layer.prefix().to_owned(),
             cluster: layer.cluster().to_owned(),
             mqtt: mqtt(layer.clone())?,
+            node: None,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The sections `[service.NAME]` of the configuration file, as they were written.
 //!
-//! Only a node looks into them (`crate::service::config`), so a mistake in one hinders no other command.
+//! Only a node checks them (`crate::service::config`), so a mistake in one hinders no other command.
 
 use toml::Spanned;
 use toml::de::DeValue;
@@ -14,6 +14,28 @@ pub(crate) struct Section {
     pub(crate) name: String,
     pub(crate) line: usize,
     pub(crate) entries: Vec<Entry>,
+}
+
+impl Section {
+    /// The keys that give a service a login, and thus a session, of its own.
+    pub(crate) const LOGIN_KEYS: [&str; 5] =
+        ["username", "password-file", "cert", "key", "client-id"];
+
+    pub(crate) fn has_own_login(&self) -> bool {
+        self.entries
+            .iter()
+            .any(|entry| Section::LOGIN_KEYS.contains(&entry.key.as_str()))
+    }
+
+    /// The value of a key, or its values if it is a list.
+    pub(crate) fn texts(&self, key: &str) -> &[String] {
+        let entry = self.entries.iter().find(|entry| entry.key == key);
+        match entry.map(|entry| &entry.value) {
+            Some(Written::Text(text) | Written::Number(text)) => std::slice::from_ref(text),
+            Some(Written::List(texts)) => texts,
+            Some(Written::Switch(_) | Written::Other) | None => &[],
+        }
+    }
 }
 
 /// A key of a section, with its value.

@@ -115,6 +115,7 @@ impl Relay {
     }
 
     fn on_ask(&mut self, ask: Ask) {
+        self.cancel_dropped_watches();
         match ask {
             Ask::Request {
                 operation, answer, ..
@@ -141,7 +142,6 @@ impl Relay {
             Ask::Watch {
                 ref range, from, ..
             } => {
-                self.cancel_dropped_watches();
                 self.call(Call::Watch(range.clone(), from), Caller::Kv(ask), None);
             }
         }

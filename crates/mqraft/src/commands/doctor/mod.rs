@@ -7,6 +7,7 @@
 mod args;
 mod mosquitto;
 mod node;
+mod sections;
 mod service;
 mod tiebreaker;
 mod verdict;

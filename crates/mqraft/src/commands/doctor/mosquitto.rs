@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::args::DoctorArgs;
 use super::node::rights;
+use super::sections::{self, User};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 use crate::settings::Layer;
@@ -21,6 +22,12 @@ const BESIDE_WEBSOCKET: &str = "listener 1883 127.0.0.1";
 
 /// The directory that the configuration refers to if no directory is named.
 const USUAL_DIR: &str = "/etc/mosquitto";
+
+/// The comment in the list of a configuration with services.
+const SERVICES_NOTE: &str = "\
+# Services go through their node. A witness with services needs --client as well. So does a node whose programs
+# call mqraft, or whose services are to hand over at once, with their last files, if its process is killed.
+";
 
 pub(super) fn print(mut layer: Layer, print: DoctorArgs, format: Format) -> Result<(), Failure> {
     let listener = Listener::of(&layer)?;
@@ -140,8 +147,26 @@ fn acl(layer: &mut Layer, print: DoctorArgs) -> Result<String, Failure> {
     nodes.extend(layer.id.take().filter(|_| !joins));
     nodes.extend(print.observer);
     let mut users = Users::default();
-    for node in nodes {
-        users.add(&node, "a node", rights.node(&node)?)?;
+    for node in &nodes {
+        users.add(node, "a node", rights.node(node)?)?;
+    }
+    let (mut of_nodes, mut notes) = (Vec::new(), String::new());
+    for section in &layer.services {
+        let needed = sections::rights(section, &rights)?;
+        match sections::user(section) {
+            User::Node => of_nodes.extend(needed),
+            User::Named(name) => users.add(name, "a service", needed)?,
+            User::OfCertificate => {
+                let name = section.name.escape_debug();
+                let _ = writeln!(
+                    notes,
+                    "# [service.{name}] has a certificate of its own: give its common name to --client."
+                );
+            }
+        }
+    }
+    for node in &nodes {
+        users.add(node, "a node", of_nodes.clone())?;
     }
     for client in &print.client {
         users.add(client, "a client of the cluster", rights.client())?;
@@ -157,9 +182,13 @@ fn acl(layer: &mut Layer, print: DoctorArgs) -> Result<String, Failure> {
         "# Who may do what below {root}. Everything else there is forbidden.\n\
          # The user of a node is the node's name; no node can publish as another.\n"
     );
+    if !layer.services.is_empty() {
+        text += SERVICES_NOTE;
+        text += &notes;
+    }
     if joins || !users.has_nodes {
         text += "#\n# Any node may join: every user of this broker is a node of its name.\n";
-        for right in rights.any_node("%u") {
+        for right in rights.any_node("%u").into_iter().chain(of_nodes) {
             let _ = writeln!(text, "pattern {}", line(&right));
         }
     }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
 use crate::log::SERVICE_VARIABLE;
+use crate::node_socket::{NodeSocket, SOCKET_VARIABLE};
 use crate::settings::{Layer, client_variables, setting_variables};
 use crate::systemd;
 
@@ -37,12 +38,17 @@ pub(super) struct Setup {
 }
 
 /// Keeps a child running until `stop` is sent or dropped, and returns when it has ended.
-pub(super) async fn keep(service: Definition, setup: Arc<Setup>, mut stop: oneshot::Receiver<()>) {
+pub(super) async fn keep(
+    service: Definition,
+    setup: Arc<Setup>,
+    socket: Option<NodeSocket>,
+    mut stop: oneshot::Receiver<()>,
+) {
     let name = service.name.as_str();
     let mut back_off = FIRST_BACK_OFF;
     while stop.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
         let since = Instant::now();
-        let ended = match start(&service, &setup) {
+        let ended = match start(&service, &setup, socket.as_ref()) {
             Ok(mut child) => tokio::select! {
                 biased;
                 _ = &mut stop => return end(child, &service).await,
@@ -68,7 +74,7 @@ pub(super) async fn keep(service: Definition, setup: Arc<Setup>, mut stop: onesh
     }
 }
 
-fn start(service: &Definition, setup: &Setup) -> io::Result<Child> {
+fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io::Result<Child> {
     // This program, even if its file has been replaced meanwhile.
     let mut run = Command::new("/proc/self/exe");
     let of_systemd = systemd::VARIABLES.map(OsString::from);
@@ -83,6 +89,8 @@ fn start(service: &Definition, setup: &Setup) -> io::Result<Child> {
         .args(&service.arguments)
         .envs(client_variables(&setup.node))
         .env(SERVICE_VARIABLE, &service.name)
+        .env_remove(SOCKET_VARIABLE)
+        .envs(socket.map(|socket| (SOCKET_VARIABLE, socket.to_variable())))
         .current_dir(&setup.dir)
         // Ctrl-C is for the node, which stops its services first.
         .process_group(0)

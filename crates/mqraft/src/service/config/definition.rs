@@ -26,16 +26,8 @@ const FIND_LIMIT: Duration = Duration::from_secs(10);
 /// Flags of `run` that make no sense in a section.
 const NOT_KEYS: [&str; 3] = ["name", "node", "once"];
 
-/// Settings of the node in which a service may differ: its speed, and its login, for brokers that allow each user
-/// one session.
-const OWN_SETTINGS: [&str; 6] = [
-    "failover",
-    "username",
-    "password-file",
-    "cert",
-    "key",
-    "client-id",
-];
+/// The setting of the node in which a service may differ, beside its login.
+const OWN_SETTING: &str = "failover";
 
 /// A service that `mqraft run` would take.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,6 +37,7 @@ pub(crate) struct Definition {
     pub(super) arguments: Vec<OsString>,
     /// How long its program and its demotion may take to end.
     pub(super) stopping_time: Duration,
+    pub(super) has_own_login: bool,
 }
 
 impl Definition {
@@ -79,6 +72,7 @@ impl Definition {
         Ok(Definition {
             name: name.clone(),
             arguments,
+            has_own_login: section.has_own_login(),
             stopping_time: stopping_time.map_err(|failure| at(section.line, failure.message))?,
         })
     }
@@ -158,7 +152,8 @@ fn keys(run: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     let flags = flags.filter_map(|flag| Some((flag.get_long()?, flag)));
     flags.filter(move |(name, _)| {
         let is_of_node = of_node.iter().any(|other| other == name);
-        OWN_SETTINGS.contains(name) || !(is_of_node || NOT_KEYS.contains(name))
+        let is_own = *name == OWN_SETTING || Section::LOGIN_KEYS.contains(name);
+        is_own || !(is_of_node || NOT_KEYS.contains(name))
     })
 }
 

@@ -1,20 +1,23 @@
 //! The services of a node's configuration file, `[service.NAME]`.
 //!
 //! A supervisor adopts and kills all processes below it, so each service needs a process of its own: the node starts
-//! one `mqraft run` for each section, as a client of the cluster. `definition.rs` makes its arguments and `child.rs`
-//! keeps it running. This file keeps the children in step with the file.
+//! one `mqraft run` for each section, as a client that goes through the node (`crate::node_socket`).
+//! `definition.rs` makes its arguments and `child.rs` keeps it running. This file keeps the children in step with the file.
 
 mod child;
 mod definition;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use raft_over_mqtt::RaftNode;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::exit::Failure;
+use crate::node_socket::NodeSocket;
 use crate::settings::{Layer, read_file};
 use child::Setup;
 pub(crate) use definition::Definition;
@@ -27,6 +30,10 @@ pub(crate) struct Services {
     /// As the file had them when it was last valid.
     wanted: Vec<Definition>,
     children: BTreeMap<String, Kept>,
+    /// The node that the services go through.
+    node: Option<RaftNode>,
+    /// Opened for the first service that needs it.
+    socket: OnceCell<Option<NodeSocket>>,
 }
 
 /// The task that keeps a child.
@@ -58,6 +65,8 @@ impl Services {
                 .unwrap_or_default(),
             wanted: Vec::new(),
             children: BTreeMap::new(),
+            node: None,
+            socket: OnceCell::new(),
         };
         services.started_with.services.clear();
         // A program may be missing: it can be on a disk that comes later, and the cluster needs its node.
@@ -65,8 +74,14 @@ impl Services {
         Ok(Some(services))
     }
 
+    /// Starts the services. `node` is `None` on a witness, which has no state for them to watch.
+    pub(crate) fn start(&mut self, node: Option<RaftNode>) {
+        self.node = node;
+        self.adjust();
+    }
+
     /// Starts the services that are wanted, and stops the others. Those that run as they are wanted are not touched.
-    pub(crate) fn start(&mut self) {
+    fn adjust(&mut self) {
         self.children.retain(|_, kept| !kept.task.is_finished());
         for (name, kept) in &mut self.children {
             let is_unwanted = |(service, _): &mut (Definition, _)| !self.wanted.contains(service);
@@ -109,7 +124,7 @@ impl Services {
             );
         }
         self.wanted = wanted;
-        self.start();
+        self.adjust();
     }
 
     /// Stops all services at once, and waits until each has released its claim.
@@ -152,9 +167,12 @@ impl Services {
 
     /// Starts a child as soon as the earlier one of this name has ended.
     fn keep(&self, service: &Definition, earlier: Option<Kept>) -> Kept {
-        self.check_login(service);
+        let socket = self.socket_for(service);
+        if socket.is_none() {
+            self.check_login(service);
+        }
         let (stop, stopped) = oneshot::channel();
-        let keep = child::keep(service.clone(), Arc::clone(&self.setup), stopped);
+        let keep = child::keep(service.clone(), Arc::clone(&self.setup), socket, stopped);
         let task = tokio::spawn(async move {
             if let Some(earlier) = earlier {
                 let _ = earlier.task.await;
@@ -163,6 +181,19 @@ impl Services {
         });
         let running = Some((service.clone(), stop));
         Kept { running, task }
+    }
+
+    /// `None` for a service that has a session of its own.
+    fn socket_for(&self, service: &Definition) -> Option<NodeSocket> {
+        let node = self.node.as_ref().filter(|_| !service.has_own_login)?;
+        let warn = |error: &std::io::Error| {
+            tracing::warn!(
+                "cannot open a Unix socket ({error}), so each service has its own session at the broker: allow this process abstract Unix sockets"
+            );
+        };
+        self.socket
+            .get_or_init(|| NodeSocket::listen(node).inspect_err(warn).ok())
+            .clone()
     }
 
     fn check_login(&self, service: &Definition) {

@@ -7,4 +7,5 @@ mod fence_examples;
 mod node_services;
 mod placement;
 mod run_node;
+mod through_node;
 mod topics;

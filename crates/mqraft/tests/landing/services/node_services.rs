@@ -15,12 +15,12 @@ const PROGRAM: &str =
                        while true; do sleep 0.05; done";
 
 /// A claim that is not released outlasts the test.
-fn section(name: &str, argument: &str) -> String {
+pub(super) fn section(name: &str, argument: &str) -> String {
     format!("[service.{name}]\ncommand = ['sh', 'program', '{argument}']\nttl = '10m'\n")
 }
 
 /// Writes the file of a node, with six lines before `rest`. Returns the words that name it.
-fn configure(bench: &Bench, id: &str, rest: &str) -> String {
+pub(super) fn configure(bench: &Bench, id: &str, rest: &str) -> String {
     let text = format!(
         "broker = {:?}\ninsecure = true\nid = {id:?}\nvoters = ['gw-1']\ndata-dir = {id:?}\nclient-id = {id:?}\n{rest}",
         bench.url()
@@ -30,22 +30,22 @@ fn configure(bench: &Bench, id: &str, rest: &str) -> String {
     format!("--config {}", file.display())
 }
 
-fn node(bench: &Bench, id: &str, rest: &str) -> Process {
+pub(super) fn node(bench: &Bench, id: &str, rest: &str) -> Process {
     bench.process(&format!("node {}", configure(bench, id, rest)))
 }
 
-fn notes(bench: &Bench, service: &str) -> Vec<String> {
+pub(super) fn notes(bench: &Bench, service: &str) -> Vec<String> {
     let text = fs::read_to_string(bench.path(&format!("{service}.notes")));
     text.unwrap_or_default().lines().map(Into::into).collect()
 }
 
 #[track_caller]
-fn expect_notes(bench: &Bench, node: &Process, service: &str, expected: &[&str]) {
+pub(super) fn expect_notes(bench: &Bench, node: &Process, service: &str, expected: &[&str]) {
     node.expect_soon(|| notes(bench, service).len() >= expected.len());
     assert_eq!(notes(bench, service), expected, "{}", node.log());
 }
 
-fn only_child(node: &Process) -> Pid {
+pub(super) fn only_child(node: &Process) -> Pid {
     let children = children_of(node.child.id());
     assert_eq!(children.len(), 1, "{}", node.log());
     children[0]

@@ -1,0 +1,48 @@
+//! The rights on the broker that the sections `[service.NAME]` need beyond those of their node.
+
+use raft_over_mqtt::TopicWatch;
+use raft_over_mqtt::doctor::{Access, Right, Rights};
+
+use crate::exit::Failure;
+use crate::settings::Section;
+
+/// The broker user of a section.
+pub(super) enum User<'a> {
+    Node,
+    Named(&'a str),
+    /// The common name of the section's certificate, which may be on another machine.
+    OfCertificate,
+}
+
+pub(super) fn user(section: &Section) -> User<'_> {
+    match (section.texts("username"), section.texts("cert")) {
+        ([name, ..], _) => User::Named(name),
+        ([], [_, ..]) => User::OfCertificate,
+        ([], []) => User::Node,
+    }
+}
+
+/// A client's rights if it has a session of its own, and the topics of its `mqtt:` checks.
+pub(super) fn rights(section: &Section, cluster: &Rights) -> Result<Vec<Right>, Failure> {
+    let mut rights = match section.has_own_login() {
+        true => cluster.client(),
+        false => Vec::new(),
+    };
+    let checks = section
+        .texts("check")
+        .iter()
+        .chain(section.texts("requires"));
+    for filter in checks.filter_map(|check| check.trim().strip_prefix("mqtt:")) {
+        if !TopicWatch::is_filter(filter) || filter.contains(char::is_control) {
+            return Err(Failure::usage(format!(
+                "[service.{}]: {filter:?} is no topic filter: write mqtt:TOPIC, as in mqtt:plant/+/state",
+                section.name.escape_debug()
+            )));
+        }
+        rights.push(Right {
+            access: Access::Read,
+            filter: filter.to_owned(),
+        });
+    }
+    Ok(rights)
+}
