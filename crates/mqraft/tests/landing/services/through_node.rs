@@ -186,3 +186,72 @@ fn the_node_answers_only_a_process_that_knows_the_secret() {
     }
     node.expect_exit_on(Signal::TERM, 0);
 }
+
+#[test]
+fn a_service_follows_its_node_into_another_cluster() {
+    require_mosquitto!();
+    let (here, there) = (Bench::start(), Bench::start());
+    let site = |bench: &Bench, id| {
+        bench.write(
+            "door.toml",
+            "[service.door]\ncommand = ['sleep', '600']\ngrace = '200ms'\nttl = '5s'",
+        );
+        bench.launch_node(id, "--auto --config door.toml")
+    };
+    let (mut a, mut x) = (site(&here, "a"), site(&there, "x"));
+    a.expect_log("program started");
+    x.expect_log("program started");
+    let bridge = Mosquitto::builder().bridge(here.mosquitto());
+    let _bridge = bridge.bridge(there.mosquitto()).start();
+    let joining = "joining the cluster of a";
+    x.expect_log(joining);
+    x.log()
+        .split_once(joining)
+        .unwrap()
+        .0
+        .assert_contains("program ended");
+    here.ask("service drain a");
+    x.expect_soon(|| {
+        x.log()
+            .split_once(joining)
+            .unwrap()
+            .1
+            .contains("program started")
+    });
+    assert!(!there.mosquitto().log().contains(" as client-"));
+    x.expect_exit_on(Signal::TERM, 0);
+    a.expect_exit_on(Signal::TERM, 0);
+}
+
+#[test]
+fn a_service_outlasts_a_rotation_and_has_the_new_key_when_its_node_is_killed() {
+    let bench = bench_or_skip!();
+    let key = bench.keygen("key");
+    let flags = format!("--cluster-key-file {key} --broker {}", bench.url());
+    let program = "trap 'echo has SIGHUP' HUP; echo has begun; while true; do sleep 0.05; done";
+    bench.write(
+        "door.toml",
+        format!("[service.door]\nttl = '10m'\ncommand = {program:?}"),
+    );
+    let start = |id, more| {
+        bench.process(&format!(
+            "node --id {id} --data-dir {id} --voters gw-1 {flags} {more}"
+        ))
+    };
+    let (voter, mut node) = (start("gw-1", ""), start("gw-2", "--config door.toml"));
+    node.expect_log("has begun");
+    for (before, step) in ["--add", "--promote", "--finish"].into_iter().enumerate() {
+        bench.run_ok(&format!("key rotate --cluster-key-file {key} {step}"));
+        for node in [&voter, &node] {
+            node.signal(Signal::HUP);
+            node.expect_soon(|| node.log().matches("cluster keys changed").count() > before);
+        }
+    }
+    // It would read the file by itself within five seconds.
+    kill_process(only_child(&node), Signal::HUP).expect("a process");
+    node.expect_log("has SIGHUP");
+    node.assert_not_logged("program ended");
+    node.kill();
+    let leases = || bench.run_ok(&format!("lease list -o json {flags}")).json();
+    node.expect_soon(|| leases()["leases"].as_array().is_some_and(Vec::is_empty));
+}
