@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
@@ -24,6 +24,8 @@ const FIRST_BACK_OFF: Duration = Duration::from_millis(250);
 /// The longest such wait. A child that ran for longer has started well.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(30);
 
+const BETWEEN_STARTS: Duration = Duration::from_millis(2);
+
 /// How long a child may take to release its claim, after its program and its demotion have ended.
 const RELEASE: Duration = Duration::from_secs(15);
 
@@ -35,6 +37,8 @@ pub(super) struct Setup {
     pub(super) node: Layer,
     /// The filter of `--log`.
     pub(super) log: Option<String>,
+    /// Held by the child that is started next.
+    pub(super) starting: Mutex<()>,
 }
 
 /// Keeps a child running until `stop` is sent or dropped, and returns when it has ended.
@@ -46,7 +50,12 @@ pub(super) async fn keep(
 ) {
     let name = service.name.as_str();
     let mut back_off = FIRST_BACK_OFF;
-    while stop.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
+    loop {
+        tokio::select! {
+            biased;
+            _ = &mut stop => return,
+            () = await_turn(&setup) => {}
+        }
         let since = Instant::now();
         let ended = match start(&service, &setup, socket.as_ref()) {
             Ok(mut child) => tokio::select! {
@@ -72,6 +81,12 @@ pub(super) async fn keep(
             () = sleep(back_off) => back_off = LONGEST_BACK_OFF.min(2 * back_off),
         }
     }
+}
+
+/// Starting a process holds up the node's thread, so the node gets time for its own work between two starts.
+async fn await_turn(setup: &Setup) {
+    let _turn = setup.starting.lock().await;
+    sleep(BETWEEN_STARTS).await;
 }
 
 fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io::Result<Child> {

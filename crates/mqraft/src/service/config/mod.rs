@@ -9,14 +9,15 @@ mod definition;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft_over_mqtt::RaftNode;
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::node_socket::NodeSocket;
 use crate::settings::{Layer, read_file};
 use child::Setup;
@@ -54,6 +55,7 @@ impl Services {
             dir: file.parent().unwrap_or(Path::new("/")).to_owned(),
             node: node.clone(),
             log,
+            starting: Mutex::new(()),
         };
         let mut services = Services {
             setup: Arc::new(setup),
@@ -70,7 +72,7 @@ impl Services {
         };
         services.started_with.services.clear();
         // A program may be missing: it can be on a disk that comes later, and the cluster needs its node.
-        services.wanted = services.define(node)?;
+        services.wanted = services.setup.define(node)?;
         Ok(Some(services))
     }
 
@@ -108,7 +110,7 @@ impl Services {
         let Some(path) = self.setup.node.file.clone().filter(|path| !is_pipe(path)) else {
             return;
         };
-        let (wanted, rest) = match self.read_again(&path).await {
+        let (wanted, rest) = match self.read_aside(path.clone()).await {
             Ok(read) => read,
             Err(Failure { message, .. }) => {
                 return tracing::error!(
@@ -139,30 +141,12 @@ impl Services {
         }
     }
 
-    /// The services of the file, and its other settings. The program of a new or changed service must be there,
-    /// so that a misspelt one stops nothing.
-    async fn read_again(&self, path: &Path) -> Result<(Vec<Definition>, Layer), Failure> {
-        let mut file = read_file(path)?;
-        let wanted = self.define(&file)?;
-        for (service, section) in wanted.iter().zip(std::mem::take(&mut file.services)) {
-            if !self.wanted.contains(service) {
-                let found = service.find_program(&section).await;
-                found.map_err(|why| self.in_file(&why))?;
-            }
-        }
-        Ok((wanted, file))
-    }
-
-    fn define(&self, file: &Layer) -> Result<Vec<Definition>, Failure> {
-        let Setup { dir, node, .. } = &*self.setup;
-        let define = |section| Definition::of(section, dir, node).map_err(|why| self.in_file(&why));
-        file.services.iter().map(define).collect()
-    }
-
-    fn in_file(&self, why: &str) -> Failure {
-        let Setup { dir, node, .. } = &*self.setup;
-        let path = node.file.as_deref().unwrap_or(dir).display();
-        Failure::usage(format!("{path}, {why}"))
+    /// Reads the file on another thread: the claims of the running services are renewed on this one.
+    async fn read_aside(&self, path: PathBuf) -> Result<(Vec<Definition>, Layer), Failure> {
+        let (setup, running) = (Arc::clone(&self.setup), self.wanted.clone());
+        let read = move || Handle::current().block_on(setup.read_again(&path, &running));
+        let read = tokio::task::spawn_blocking(read).await;
+        read.map_err(|error| Failure::new(Exit::Stopped, error.to_string()))?
     }
 
     /// Starts a child as soon as the earlier one of this name has ended.
@@ -206,6 +190,38 @@ impl Services {
                 "it has a session of its own at the broker, with the node's login: if a login may have only one, give the service its own (`username` and `password-file`, or `cert` and `key`)"
             );
         }
+    }
+}
+
+impl Setup {
+    /// The services of the file, and its other settings. The program of a new or changed service must be there,
+    /// so that a misspelt one stops nothing.
+    async fn read_again(
+        &self,
+        path: &Path,
+        running: &[Definition],
+    ) -> Result<(Vec<Definition>, Layer), Failure> {
+        let mut file = read_file(path)?;
+        let wanted = self.define(&file)?;
+        for (service, section) in wanted.iter().zip(std::mem::take(&mut file.services)) {
+            if !running.contains(service) {
+                let found = service.find_program(&section).await;
+                found.map_err(|why| self.in_file(&why))?;
+            }
+        }
+        Ok((wanted, file))
+    }
+
+    fn define(&self, file: &Layer) -> Result<Vec<Definition>, Failure> {
+        let Setup { dir, node, .. } = self;
+        let define = |section| Definition::of(section, dir, node).map_err(|why| self.in_file(&why));
+        file.services.iter().map(define).collect()
+    }
+
+    fn in_file(&self, why: &str) -> Failure {
+        let Setup { dir, node, .. } = self;
+        let path = node.file.as_deref().unwrap_or(dir).display();
+        Failure::usage(format!("{path}, {why}"))
     }
 }
 
