@@ -180,6 +180,7 @@ session.rs    is_alive            isHeld
 session.rs    ended               signal
 session.rs    end                 release
 client/mod.rs connect             connect
+client/mod.rs through_node        - for the services of `mqraft node`; a program has its node in its own process
 client/mod.rs kv                  put
 client/mod.rs timeout             - for commands, which share one timeout among their requests
 client/mod.rs with_one_deadline   - as `timeout`

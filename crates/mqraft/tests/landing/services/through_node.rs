@@ -70,6 +70,7 @@ fn the_doctors_access_list_fits_the_sections_and_only_an_own_login_has_a_session
 
 #[test]
 fn services_with_different_times_share_the_messages_of_their_renewals() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let _voter = bench.lone_voter();
     let section = |n| {
@@ -98,6 +99,7 @@ fn services_with_different_times_share_the_messages_of_their_renewals() {
 
 #[test]
 fn a_paused_child_loses_only_its_service_and_a_paused_node_all_and_none_runs_twice() {
+    let _turn = testkit::Turn::timed();
     let bench = bench_or_skip!();
     let _voter = bench.lone_voter();
     let section = |name| {
