@@ -128,7 +128,7 @@ fn append(reader: &mut Reader<'_>) -> Append {
 fn payload(reader: &mut Reader<'_>) -> Payload {
     match reader.below(4) {
         0 => Payload::Noop,
-        1 => Payload::Configuration(Box::new(configuration(reader))),
+        1 => Payload::Configuration(Box::new(configuration(reader)), None),
         _ => Payload::Command(Command::new(
             ClientId(reader.number()),
             RequestNumber(reader.number()),

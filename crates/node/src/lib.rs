@@ -128,7 +128,10 @@ pub use mqtt::{
     Answer, DisconnectReason, OptionsError, ProxyError, TlsError, TlsFault, UrlError, Version,
     VersionError, input,
 };
-pub use raft::{Configuration, Index, LeadershipToken, NodeKey, Role, Settings, Term, Time};
+pub use raft::{
+    AgreedSettings, Configuration, Index, LeadershipToken, LeaseSource, NodeKey, Role, Settings,
+    Term, Time,
+};
 pub use recipes::contender::{Claim, Contender, Progress};
 pub use recipes::lock::{Fence, Held, LOCK_HOLDERS, LockToken, MAX_LOCK_NAME};
 pub use recipes::session::Session;
@@ -143,7 +146,7 @@ pub use replica::{
     RequestError, SavedError, SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target,
     TopicLengthError, Transacted, Transaction, Value, Write, Written,
 };
-pub use replica::{Excess, LEASE_TTL_MS, MAX_VALUE, Survey};
+pub use replica::{Excess, LEASE_TTL_MS, LeaseChoice, MAX_VALUE, Survey};
 pub use replica::{PairStatus, Tiebreaker};
 pub use runtime::fence::fence_process_group;
 pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};

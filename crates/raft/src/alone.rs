@@ -75,7 +75,7 @@ impl Raft {
         next.learners.append(&mut next.voters);
         next.learners.append(&mut next.outgoing);
         next.voters.extend(next.learners.remove_entry(&self.me));
-        Payload::Configuration(Box::new(next))
+        Payload::Configuration(Box::new(next), self.settings().recorded_source)
     }
 }
 

@@ -124,34 +124,7 @@ impl Default for Settings {
     }
 }
 
-/// A lease that a leader has fitted to the link is a multiple of this, in milliseconds. Up to the longest such lease
-/// no multiple is a whole number of seconds, so a lease that an operator has chosen can be told from it.
-const LEASE_STEP_MS: u32 = 1_024;
-
-/// The leases that a leader chooses for a slow link, in milliseconds.
-const FITTED_LEASES_MS: std::ops::RangeInclusive<u32> = 2 * LEASE_STEP_MS..=64 * LEASE_STEP_MS;
-
-/// How many round trips between voters such a lease lasts.
-pub(crate) const LEASE_ROUND_TRIPS: u32 = 4;
-
-/// A lease that follows from a failover time leaves this remainder, in milliseconds, as none does that is fitted to the
-/// link or that an operator would choose.
-const FAILOVER_STEP_MS: u32 = 50;
-const FAILOVER_REMAINDER_MS: u32 = 37;
-
 impl Settings {
-    /// The longest lease up to `most` that is known to follow from a failover time.
-    pub fn failover_lease(most: Duration) -> Duration {
-        let most = u32::try_from(most.as_millis()).unwrap_or(u32::MAX);
-        let steps = most.saturating_sub(FAILOVER_REMAINDER_MS) / FAILOVER_STEP_MS;
-        Duration::from_millis(u64::from(steps * FAILOVER_STEP_MS + FAILOVER_REMAINDER_MS))
-    }
-
-    /// Whether the lease is one that [`Settings::failover_lease`] gives.
-    pub fn has_failover_lease(self) -> bool {
-        self.lease_ms % FAILOVER_STEP_MS == FAILOVER_REMAINDER_MS
-    }
-
     /// The same settings with another lease.
     #[must_use]
     pub fn with_lease(self, lease: Duration) -> Settings {
@@ -167,36 +140,6 @@ impl Settings {
     /// The lease L on the leader's own clock.
     pub fn lease(self) -> Duration {
         Duration::from_millis(u64::from(self.lease_ms))
-    }
-
-    /// Whether the lease follows the link: it is the default, or one that [`Settings::fitted_to`] gives.
-    pub fn has_automatic_lease(self) -> bool {
-        self.lease_ms == Settings::default().lease_ms || self.has_fitted_lease()
-    }
-
-    /// The same settings with the automatic lease for this round trip between voters.
-    #[must_use]
-    pub fn fitted_to(self, round_trip: Duration) -> Settings {
-        let default = Settings::default().lease_ms;
-        let needed = round_trip.saturating_mul(LEASE_ROUND_TRIPS).as_millis();
-        let needed = needed.min(u128::from(*FITTED_LEASES_MS.end())) as u32;
-        let lease_ms = match needed <= default {
-            true => default,
-            false => (needed.next_multiple_of(LEASE_STEP_MS)).max(*FITTED_LEASES_MS.start()),
-        };
-        Settings { lease_ms, ..self }
-    }
-
-    /// The round trip between voters that the lease was fitted to; zero for any other lease.
-    pub fn round_trip(self) -> Duration {
-        match self.has_fitted_lease() {
-            true => self.lease() / LEASE_ROUND_TRIPS,
-            false => Duration::ZERO,
-        }
-    }
-
-    fn has_fitted_lease(self) -> bool {
-        FITTED_LEASES_MS.contains(&self.lease_ms) && self.lease_ms.is_multiple_of(LEASE_STEP_MS)
     }
 
     /// How long a new leader waits before it is exclusive: L·(1+ρ)/(1−ρ) on its own clock, by
@@ -258,7 +201,7 @@ impl Configuration {
         if next.voters != self.voters {
             next.outgoing = self.voters.clone();
         }
-        next.forget_strangers();
+        next.drop_former_witnesses();
         Ok(next)
     }
 
@@ -298,12 +241,12 @@ impl Configuration {
     pub fn leave_joint(&self) -> Configuration {
         let mut next = self.clone();
         next.outgoing.clear();
-        next.forget_strangers();
+        next.drop_former_witnesses();
         next
     }
 
     /// Drops the witnesses that are no longer members.
-    fn forget_strangers(&mut self) {
+    fn drop_former_witnesses(&mut self) {
         let members: BTreeSet<NodeKey> = self.all_members().collect();
         self.witnesses.retain(|key| members.contains(key));
     }

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::configuration::{ChangeError, MemberChange, Settings};
+use crate::configuration::{ChangeError, MemberChange};
 use crate::entry::{Command, Entry, HardState, Snapshot};
 use crate::id::{
     ChangeId, ClientId, Index, NodeKey, PersistSeq, ReadId, RequestNumber, SessionId, Term,
 };
+use crate::lease_source::AgreedSettings;
 use crate::message::Message;
 use crate::sessions::Sessions;
 
@@ -40,7 +41,7 @@ pub enum Input {
         /// The steps of the change.
         members: Vec<MemberChange>,
         /// The settings from then on; `None` leaves them.
-        settings: Option<Settings>,
+        settings: Option<AgreedSettings>,
     },
     /// The lead is to go to this voter. From here on this leader makes no exclusive claim.
     Transfer {

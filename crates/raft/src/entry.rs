@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::configuration::Configuration;
 use crate::id::{ClientId, Index, LeaseEpoch, LogPosition, NodeKey, RequestNumber, Term};
+use crate::lease_source::LeaseSource;
 
 /// One entry of the log.
 ///
@@ -33,7 +34,7 @@ impl Entry {
         Entry::new(
             Index(1),
             Term(1),
-            Payload::Configuration(Box::new(configuration)),
+            Payload::Configuration(Box::new(configuration), None),
         )
     }
 
@@ -47,7 +48,7 @@ impl Entry {
         let number = match self.payload {
             Payload::Noop => 0,
             Payload::LeaseEpoch(number) => number,
-            Payload::Configuration(_) | Payload::Command(_) => return None,
+            Payload::Configuration(..) | Payload::Command(_) => return None,
         };
         let term = self.term;
         Some(LeaseEpoch { term, number })
@@ -58,7 +59,9 @@ impl Entry {
         match &self.payload {
             Payload::Noop | Payload::LeaseEpoch(_) => OVERHEAD,
             Payload::Command(command) => command.size(),
-            Payload::Configuration(configuration) => OVERHEAD + configuration.member_count() * 64,
+            Payload::Configuration(configuration, _) => {
+                OVERHEAD + configuration.member_count() * 64
+            }
         }
     }
 }
@@ -73,10 +76,10 @@ pub enum Payload {
     /// Opens a term, so that its leader can commit (Raft §5.4.2), and its lease epoch 0.
     #[n(0)]
     Noop,
-    /// The cluster's members and settings from here on. Boxed: a node holds up to a hundred thousand entries, and few
-    /// are this large.
+    /// The cluster's members and settings from here on, and the source of their lease. Boxed: a node holds up to a
+    /// hundred thousand entries, and few are this large.
     #[n(1)]
-    Configuration(#[n(0)] Box<Configuration>),
+    Configuration(#[n(0)] Box<Configuration>, #[n(1)] Option<LeaseSource>),
     /// A client's command for the state machine.
     #[n(2)]
     Command(#[n(0)] Command),
@@ -162,6 +165,9 @@ pub struct SnapshotMeta {
     /// The newest lease epoch opened by then.
     #[cbor(n(2), with = "crate::codec::unless_default", has_nil)]
     pub epoch: LeaseEpoch,
+    /// The source of the configuration's lease, if its entry recorded one.
+    #[n(3)]
+    pub lease_source: Option<LeaseSource>,
 }
 
 impl SnapshotMeta {
@@ -171,6 +177,7 @@ impl SnapshotMeta {
             last,
             configuration,
             epoch: LeaseEpoch::default(),
+            lease_source: None,
         }
     }
 }
@@ -204,7 +211,7 @@ mod tests {
         assert_eq!(entry(Payload::LeaseEpoch(1)).size(), 32);
         assert_eq!(entry(Payload::Command(command)).size(), 39);
         assert_eq!(
-            entry(Payload::Configuration(Box::new(configuration))).size(),
+            entry(Payload::Configuration(Box::new(configuration), None)).size(),
             224
         );
     }

@@ -19,7 +19,7 @@ pub(crate) fn formed(voters: u128) -> Durable {
         vec![Entry::new(
             index,
             term,
-            Payload::Configuration(Box::new(configuration(voters))),
+            Payload::Configuration(Box::new(configuration(voters)), None),
         )],
     )
 }

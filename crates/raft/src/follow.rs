@@ -487,7 +487,7 @@ pub(crate) enum Received {
 }
 
 pub(crate) fn has_no_voters(entry: &Entry) -> bool {
-    matches!(&entry.payload, Payload::Configuration(configuration) if configuration.voters.is_empty())
+    matches!(&entry.payload, Payload::Configuration(configuration, _) if configuration.voters.is_empty())
 }
 
 pub(crate) fn terms_ascend(prev: Term, entries: &[Entry], limit: Term) -> bool {
@@ -609,7 +609,7 @@ mod tests {
         let nobody = Configuration::default();
         let mut unruled = append(at(1, 1), &[2]);
         if let Body::Append(append) = &mut unruled {
-            append.entries[0].payload = Payload::Configuration(Box::new(nobody.clone()));
+            append.entries[0].payload = Payload::Configuration(Box::new(nobody.clone()), None);
         }
         let far = 1 + (1 << 32) + 1;
         let too_far = |term| Some(Rejection::TermTooFar { term: Term(term) });

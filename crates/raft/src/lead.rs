@@ -780,7 +780,7 @@ impl Raft {
 fn command_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         Payload::Command(command) => command.size(),
-        Payload::Noop | Payload::Configuration(_) | Payload::LeaseEpoch(_) => 0,
+        Payload::Noop | Payload::Configuration(..) | Payload::LeaseEpoch(_) => 0,
     }
 }
 
@@ -964,7 +964,7 @@ mod tests {
     fn learners_are_asked_rarely() {
         let mut durable = formed(2);
         let learners = [NodeKey(8), NodeKey(9)];
-        if let Payload::Configuration(formed) = &mut durable.entries[0].payload {
+        if let Payload::Configuration(formed, _) = &mut durable.entries[0].payload {
             formed.learners = learners.map(|key| (key, key.to_string())).into();
         }
         let mut raft = elected(durable);
@@ -1168,7 +1168,7 @@ mod tests {
     fn a_witness_makes_no_claim() {
         let claims = |witness: bool| {
             let mut durable = formed(3);
-            if let Payload::Configuration(formed) = &mut durable.entries[0].payload
+            if let Payload::Configuration(formed, _) = &mut durable.entries[0].payload
                 && witness
             {
                 formed.witnesses.insert(ME);
@@ -1203,7 +1203,7 @@ mod tests {
         }
         let mut next = raft.configuration().clone();
         next.voters.retain(|voter, _| *voter == PEER);
-        raft.append_as_leader(vec![Payload::Configuration(Box::new(next))]);
+        raft.append_as_leader(vec![Payload::Configuration(Box::new(next), None)]);
         assert_eq!(raft.lease(), None);
     }
 

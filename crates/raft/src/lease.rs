@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::configuration::Settings;
 use crate::lead::Leadership;
+use crate::lease_source::AgreedSettings;
 use crate::raft::{Lease, Raft, State};
 
 impl Raft {
@@ -11,9 +12,15 @@ impl Raft {
     // shortest lease of them, and waits out the longest.
 
     /// Settings that were known to be replaced before a restart are not among them.
-    pub(crate) fn possible_settings(&self) -> impl Iterator<Item = Settings> {
+    pub(crate) fn possible_agreed_settings(&self) -> impl Iterator<Item = AgreedSettings> {
         let configurations = self.log.configurations_from(self.known_committed());
-        configurations.map(|configuration| configuration.settings)
+        configurations
+            .map(|(configuration, source)| AgreedSettings::new(configuration.settings, source))
+    }
+
+    pub(crate) fn possible_settings(&self) -> impl Iterator<Item = Settings> {
+        self.possible_agreed_settings()
+            .map(|agreed| agreed.settings)
     }
 
     pub(crate) fn lease_claim(&self) -> Duration {

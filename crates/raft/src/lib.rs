@@ -39,6 +39,7 @@ mod follow;
 mod id;
 mod lead;
 mod lease;
+mod lease_source;
 mod log;
 pub mod message;
 mod pace;
@@ -61,6 +62,7 @@ pub use id::{
     ChangeId, ClientId, Index, LeadershipToken, LeaseEpoch, LogPosition, NodeKey, PersistSeq,
     ReadId, RequestNumber, Round, SessionId, StreamId, Term, Time,
 };
+pub use lease_source::{AgreedSettings, LeaseSource};
 pub use message::Message;
 pub use pace::Measured;
 pub use raft::{Follower, Lease, Options, Raft, Role};

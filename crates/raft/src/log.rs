@@ -11,6 +11,7 @@ use crate::configuration::Configuration;
 use crate::effect::Durable;
 use crate::entry::{Entry, Payload, SnapshotMeta};
 use crate::id::{Index, LeaseEpoch, LogPosition, PersistSeq};
+use crate::lease_source::{AgreedSettings, LeaseSource};
 
 /// The entries since the last snapshot, and what of them is durable.
 #[derive(Clone, Debug)]
@@ -23,7 +24,7 @@ pub(crate) struct Log {
     /// The digest at `base` and at each entry (`checksum/`); empty if the one at `base` is unknown.
     digests: VecDeque<u32>,
     /// The configurations by the index that set them, ascending; the first is in force at `base`.
-    configurations: VecDeque<(Index, Configuration)>,
+    configurations: VecDeque<(Index, Configuration, Option<LeaseSource>)>,
     /// The lease epochs by the index that opened them, in the same manner.
     epochs: VecDeque<(Index, LeaseEpoch)>,
     /// Everything up to here is on disk. Never beyond the last entry.
@@ -69,7 +70,11 @@ impl Log {
             base: meta.last,
             entries: VecDeque::new(),
             digests: VecDeque::new(),
-            configurations: VecDeque::from([(meta.last.index, meta.configuration)]),
+            configurations: VecDeque::from([(
+                meta.last.index,
+                meta.configuration,
+                meta.lease_source,
+            )]),
             epochs: VecDeque::from([(meta.last.index, meta.epoch)]),
             persisted: meta.last.index,
             writing: VecDeque::new(),
@@ -106,7 +111,7 @@ impl Log {
         let mut configuration = self.configuration_at(kept);
         for entry in added {
             digest = entry.extend_digest(digest);
-            if let Payload::Configuration(newer) = &entry.payload {
+            if let Payload::Configuration(newer, _) = &entry.payload {
                 configuration = newer;
             }
         }
@@ -152,27 +157,40 @@ impl Log {
 
     /// Where the configuration in force was set.
     pub(crate) fn configured_at(&self) -> Index {
-        self.configurations.back().map_or(Index(0), |(at, _)| *at)
+        self.configurations.back().map_or(Index(0), |(at, ..)| *at)
     }
 
     /// The configuration in force at `index`, which must not lie before the base.
     pub(crate) fn configuration_at(&self, index: Index) -> &Configuration {
+        &self.configurations[self.configuration_place(index)].1
+    }
+
+    /// The settings in force at `index`, which must not lie before the base.
+    pub(crate) fn settings_at(&self, index: Index) -> AgreedSettings {
+        let (_, configuration, source) = &self.configurations[self.configuration_place(index)];
+        AgreedSettings::new(configuration.settings, *source)
+    }
+
+    fn configuration_place(&self, index: Index) -> usize {
         // A log that is far ahead of what is known to be committed may hold hundreds.
         let later = self
             .configurations
-            .partition_point(|(from, _)| *from <= index);
-        &self.configurations[later.saturating_sub(1)].1
+            .partition_point(|(from, ..)| *from <= index);
+        later.saturating_sub(1)
     }
 
-    /// The configuration in force at `index` and all that were set after it: of those that may yet
-    /// turn out to be the cluster's, one.
-    pub(crate) fn configurations_from(&self, index: Index) -> impl Iterator<Item = &Configuration> {
-        let later = self.configurations.iter().rev();
-        let later = later.take_while(move |(at, _)| *at > index);
-        let at = std::iter::once(self.configuration_at(index));
-        let of = later.map(|(_, configuration)| configuration).chain(at);
+    /// The configuration in force at `index` and all that were set after it, newest first, each with the source of its
+    /// lease. One of them will turn out to be the cluster's.
+    pub(crate) fn configurations_from(
+        &self,
+        index: Index,
+    ) -> impl Iterator<Item = (&Configuration, Option<LeaseSource>)> {
+        let possible = self.configurations.range(self.configuration_place(index)..);
+        let possible = possible
+            .rev()
+            .map(|(_, configuration, source)| (configuration, *source));
         // Before the first record there is none.
-        of.filter(|configuration| !configuration.voters.is_empty())
+        possible.filter(|(configuration, _)| !configuration.voters.is_empty())
     }
 
     /// The newest lease epoch that the log opens.
@@ -224,9 +242,12 @@ impl Log {
             let last = self.last();
             assert_eq!(entry.index, last.index + 1, "log entries are consecutive");
             assert!(entry.term >= last.term, "terms in a log never descend");
-            if let Payload::Configuration(configuration) = &entry.payload {
-                self.configurations
-                    .push_back((entry.index, Configuration::clone(configuration)));
+            if let Payload::Configuration(configuration, source) = &entry.payload {
+                self.configurations.push_back((
+                    entry.index,
+                    Configuration::clone(configuration),
+                    *source,
+                ));
             }
             if let Some(epoch) = entry.opens() {
                 self.epochs.push_back((entry.index, epoch));
@@ -271,7 +292,7 @@ impl Log {
             && self
                 .configurations
                 .back()
-                .is_some_and(|(index, _)| *index >= from)
+                .is_some_and(|(index, ..)| *index >= from)
         {
             self.configurations.pop_back();
         }
@@ -328,8 +349,11 @@ impl Log {
             self.entries.clear();
             self.digests.clear();
             self.configurations.clear();
-            self.configurations
-                .push_back((meta.last.index, meta.configuration.clone()));
+            self.configurations.push_back((
+                meta.last.index,
+                meta.configuration.clone(),
+                meta.lease_source,
+            ));
             self.epochs = VecDeque::from([(meta.last.index, meta.epoch)]);
             self.persisted = Index(0);
             for (_, through) in &mut self.writing {
@@ -595,7 +619,9 @@ mod tests {
         fn configuration_at(&self, index: usize) -> Configuration {
             let up_to = self.entries.iter().take(index).rev();
             let set = up_to.filter_map(|entry| match &entry.payload {
-                Payload::Configuration(configuration) => Some(Configuration::clone(configuration)),
+                Payload::Configuration(configuration, _) => {
+                    Some(Configuration::clone(configuration))
+                }
                 _ => None,
             });
             set.take(1).last().unwrap_or_default()
@@ -654,10 +680,10 @@ mod tests {
                 0 => {
                     let voter = (NodeKey(made.into()), String::new());
                     let members = [voter].into_iter().collect();
-                    Payload::Configuration(Box::new(Configuration::of(
-                        members,
-                        Settings::default(),
-                    )))
+                    Payload::Configuration(
+                        Box::new(Configuration::of(members, Settings::default())),
+                        None,
+                    )
                 }
                 _ => Payload::Command(Command::new(
                     ClientId(1),
@@ -738,7 +764,7 @@ mod tests {
             assert_eq!(log.last(), twin.position(last));
             assert_eq!(log.persisted(), Index(twin.persisted() as u64));
             assert_eq!(*log.configuration(), twin.configuration_at(last));
-            let set = |entry: &&Entry| matches!(entry.payload, Payload::Configuration(_));
+            let set = |entry: &&Entry| matches!(entry.payload, Payload::Configuration(..));
             let held = twin.entries[base..].iter().filter(set).count();
             assert_eq!(
                 log.configurations.len(),

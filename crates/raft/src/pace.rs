@@ -14,9 +14,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::configuration::{LEASE_ROUND_TRIPS, Settings};
+use crate::configuration::Settings;
 use crate::effect::Effect;
 use crate::id::{NodeKey, PersistSeq, Term, Time};
+use crate::lease_source::{AgreedSettings, LEASE_ROUND_TRIPS, LeaseSource};
 use crate::raft::{Raft, State};
 use crate::round_trip::LastThree;
 
@@ -104,17 +105,21 @@ impl Raft {
         let own = self.options.election_timeout;
         if !self.options.follows_lease {
             let settings = self.configuration().settings;
-            let is_covered_by_link = self.options.follows_link && settings.has_automatic_lease();
+            let is_automatic = self.settings().lease_source() == LeaseSource::Automatic;
+            let is_covered_by_link = self.options.follows_link && is_automatic;
             return match self.options.covers_lease && !is_covered_by_link {
                 true => own.max(settings.lease()),
                 false => own,
             };
         }
-        let under = |settings: Settings| match settings.has_automatic_lease() {
-            true => Settings::default().lease(),
-            false => own.min(settings.lease()),
+        let under = |agreed: AgreedSettings| match agreed.lease_source() {
+            LeaseSource::Automatic => Settings::default().lease(),
+            LeaseSource::Failover | LeaseSource::Operator => own.min(agreed.settings.lease()),
         };
-        self.possible_settings().map(under).max().unwrap_or(own)
+        self.possible_agreed_settings()
+            .map(under)
+            .max()
+            .unwrap_or(own)
     }
 
     /// How long one member may take to answer before it counts as silent.
@@ -170,7 +175,7 @@ impl Raft {
     /// The link time as any member knows it. A message and its answer each pass the broker, and the lease tells what
     /// a leader has measured of links that are slower than this node's.
     fn own_link_time(&self) -> Duration {
-        let agreed = self.configuration().settings.round_trip();
+        let agreed = self.settings().round_trip();
         let own = 2 * self.pace.broker.longest();
         // Ranks order the candidates only if all voters wait equally long, so jitter does not count.
         match own > agreed * 4 / 3 {

@@ -14,6 +14,7 @@ use crate::fetch::{Fetching, Serving};
 use crate::follow::Following;
 use crate::id::{Index, LeaseEpoch, LogPosition, NodeKey, PersistSeq, Term, Time};
 use crate::lead::Leadership;
+use crate::lease_source::AgreedSettings;
 use crate::log::Log;
 use crate::message::{Body, Message};
 use crate::pace::Pace;
@@ -489,6 +490,11 @@ impl Raft {
         self.log.configuration()
     }
 
+    /// The settings in force, and the source of their lease.
+    pub fn settings(&self) -> AgreedSettings {
+        self.log.settings_at(self.log.configured_at())
+    }
+
     /// Where the configuration in force stands in the log.
     pub fn configuration_index(&self) -> Index {
         self.log.configured_at()
@@ -852,6 +858,7 @@ impl Raft {
             last,
             configuration: self.log.configuration_at(through).clone(),
             epoch: self.log.epoch_at(through),
+            lease_source: self.log.settings_at(through).recorded_source,
         };
         self.keep_snapshot(Snapshot { meta, data });
     }
@@ -946,7 +953,7 @@ mod tests {
                 Index(index),
                 Term(1),
                 match index {
-                    1 => Payload::Configuration(Box::new(configuration.clone())),
+                    1 => Payload::Configuration(Box::new(configuration.clone()), None),
                     _ => Payload::Noop,
                 },
             )

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::configuration::{MemberChange, Settings};
+use crate::configuration::MemberChange;
 use crate::effect::{ChangeRefusal, Effect};
 use crate::entry::Payload;
 use crate::id::{ChangeId, NodeKey};
+use crate::lease_source::AgreedSettings;
 use crate::raft::{Raft, State};
 
 impl Raft {
@@ -17,7 +18,7 @@ impl Raft {
         &mut self,
         id: ChangeId,
         members: &[MemberChange],
-        settings: Option<Settings>,
+        settings: Option<AgreedSettings>,
     ) {
         match self.reconfigure(id, members, settings) {
             Ok(()) => self.advance_configuration(),
@@ -29,7 +30,7 @@ impl Raft {
         &mut self,
         id: ChangeId,
         members: &[MemberChange],
-        settings: Option<Settings>,
+        settings: Option<AgreedSettings>,
     ) -> Result<(), ChangeRefusal> {
         let leader = self.leader();
         let State::Leader(leadership) = &self.state else {
@@ -50,7 +51,11 @@ impl Raft {
         let mut next = configuration
             .change(members)
             .map_err(ChangeRefusal::Invalid)?;
-        if let Some(settings) = settings.filter(|settings| *settings != next.settings) {
+        // A source is logged even if this log has it already: a member that ran an older build then has dropped it.
+        let records_source = settings.is_some_and(|agreed| agreed.recorded_source.is_some());
+        let agreed = settings.unwrap_or(self.settings());
+        let settings = agreed.settings;
+        if settings != next.settings {
             if !settings.are_valid() {
                 let invalid = crate::configuration::ChangeError::Settings;
                 return Err(ChangeRefusal::Invalid(invalid));
@@ -74,7 +79,7 @@ impl Raft {
         };
         let late = added.iter().copied().find(|key| !is_ready(key));
         let is_live = self.is_live(leadership, &next);
-        let changes = next != *configuration;
+        let changes = next != *configuration || records_source;
         let is_asked = added.is_subset(&leadership.to_vote);
         if let State::Leader(leadership) = &mut self.state {
             leadership.to_vote = added;
@@ -93,7 +98,8 @@ impl Raft {
             leadership.change = Some(id);
         }
         if changes {
-            self.append_as_leader(vec![Payload::Configuration(Box::new(next))]);
+            let source = agreed.recorded_source;
+            self.append_as_leader(vec![Payload::Configuration(Box::new(next), source)]);
             self.advance_commit();
         }
         Ok(())
@@ -111,7 +117,8 @@ impl Raft {
         let configuration = self.configuration();
         if configuration.is_joint() {
             let next = configuration.leave_joint();
-            self.append_as_leader(vec![Payload::Configuration(Box::new(next))]);
+            let source = self.settings().recorded_source;
+            self.append_as_leader(vec![Payload::Configuration(Box::new(next), source)]);
             self.advance_commit();
             // What the old voters have not confirmed waits for them no longer.
             self.answer_reads();
@@ -124,13 +131,13 @@ impl Raft {
             self.emit(Effect::ChangeDone { id });
         }
         if !stays {
-            self.leave_as_stranger();
+            self.step_down_without_vote();
         }
     }
 
     /// This leader saw a change through that left it without a vote. The others learn that it is
     /// committed, and one of them need not wait for an election.
-    fn leave_as_stranger(&mut self) {
+    fn step_down_without_vote(&mut self) {
         self.broadcast_round();
         if let State::Leader(leadership) = &self.state
             && let Some(to) = self.successor(leadership)

@@ -90,9 +90,10 @@ pub use topic::{
 pub use trouble::{Trouble, Undecided};
 pub use wire::local;
 pub use wire::{
-    Answer, Change, Excess, Export, Formation, GatherHint, Holds, MAX_KEY, MAX_TRANSACTION,
-    MAX_VALUE, Member, MemberOperation, Members, NodeStatus, Operation, Origin, Reading, Reply,
-    Request, Save, SavedMeta, Transfer, Value, Write, Written, key_fits, value_fits,
+    Answer, Change, Excess, Export, Formation, GatherHint, Holds, LeaseChoice, MAX_KEY,
+    MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeStatus, Operation, Origin,
+    Reading, Reply, Request, Save, SavedMeta, Transfer, Value, Write, Written, key_fits,
+    value_fits,
 };
 
 /// Another name for a successful [`Answer`].

@@ -439,7 +439,7 @@ impl Disk {
             self.configurations
                 .retain(|(at, _)| *at < first.index || *at == base);
             for entry in &persist.entries {
-                if let Payload::Configuration(configuration) = &entry.payload
+                if let Payload::Configuration(configuration, _) = &entry.payload
                     && entry.index > base
                 {
                     self.configurations

@@ -127,7 +127,7 @@ impl World {
             members: operations.collect::<Option<_>>()?,
             settings,
         };
-        self.ask_operator(fault, Operation::Change(change), members, then)?;
+        self.ask_operator(fault, Operation::Change(change, None), members, then)?;
         Some(false)
     }
 
@@ -340,7 +340,7 @@ impl World {
             Holds::Nothing => None,
             Holds::Accepted(formation) | Holds::Formed(formation) => {
                 match formation.first_entry().payload {
-                    Payload::Configuration(configuration) => Some(*configuration),
+                    Payload::Configuration(configuration, _) => Some(*configuration),
                     _ => None,
                 }
             }

@@ -72,12 +72,21 @@ const LEAVE_PATIENCE: Micros = 20 * SECOND;
 fn has_lease_of_slow_link(durable: &Durable) -> bool {
     let mut entries = durable.entries.iter().rev();
     let logged = entries.find_map(|entry| match &entry.payload {
-        Payload::Configuration(configuration) => Some(configuration.settings),
+        Payload::Configuration(configuration, source) => Some((configuration.settings, *source)),
         _ => None,
     });
     let snapshot = durable.snapshot.as_ref();
-    let newest = logged.or(snapshot.map(|snapshot| snapshot.meta.configuration.settings));
-    newest.is_some_and(|settings| !settings.round_trip().is_zero())
+    let newest = logged.or(snapshot.map(|snapshot| {
+        (
+            snapshot.meta.configuration.settings,
+            snapshot.meta.lease_source,
+        )
+    }));
+    newest.is_some_and(|(settings, source)| {
+        !raft::AgreedSettings::new(settings, source)
+            .round_trip()
+            .is_zero()
+    })
 }
 
 impl World {

@@ -1,9 +1,10 @@
 //! `mqraft settings`.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use raft_over_mqtt::Change;
+use raft_over_mqtt::{LeaseChoice, LeaseSource};
 use serde_json::json;
 
 use crate::context::Context;
@@ -15,9 +16,9 @@ use crate::settings::{ConnectionArgs, Span};
 #[derive(Args)]
 pub(crate) struct ClusterSettings {
     /// How long a leader may act as the only leader after a majority last confirmed it, 10ms to
-    /// 10m.
+    /// 10m; `auto` lets it follow the link and --failover again.
     #[arg(long, value_name = "TIME")]
-    lease: Option<Span>,
+    lease: Option<LeaseArg>,
     /// Assumed maximum clock drift of a member in parts per million, below 100000.
     #[arg(long, value_name = "PPM")]
     drift: Option<u32>,
@@ -27,6 +28,25 @@ pub(crate) struct ClusterSettings {
     lease_reads: Option<OnOff>,
     #[command(flatten)]
     connection: ConnectionArgs,
+}
+
+/// The value of `--lease`.
+#[derive(Clone, Copy)]
+enum LeaseArg {
+    Auto,
+    Fixed(Duration),
+}
+
+impl FromStr for LeaseArg {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<LeaseArg, String> {
+        match text.parse() {
+            Ok(Span(lease)) => Ok(LeaseArg::Fixed(lease)),
+            Err(_) if text.eq_ignore_ascii_case("auto") => Ok(LeaseArg::Auto),
+            Err(error) => Err(format!("{error}; or write auto")),
+        }
+    }
 }
 
 /// A switch.
@@ -39,29 +59,35 @@ enum OnOff {
 impl ClusterSettings {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = context.client(self.connection).await?.with_one_deadline();
-        let current = client.members().await?.settings;
-        let mut settings = current;
-        if let Some(Span(lease)) = self.lease {
-            settings.lease_ms = lease.as_millis().try_into().unwrap_or(u32::MAX);
-        }
+        let mut agreed = client.kv().settings().await?;
+        let current = agreed.settings;
+        let (mut settings, choice) = match self.lease {
+            None => (current, LeaseChoice::Keep),
+            Some(LeaseArg::Auto) => (current, LeaseChoice::Automatic),
+            Some(LeaseArg::Fixed(lease)) => (current.with_lease(lease), LeaseChoice::Fixed),
+        };
         settings.drift_ppm = self.drift.unwrap_or(current.drift_ppm);
         settings.lease_reads = self
             .lease_reads
             .map_or(current.lease_reads, |on| on == OnOff::On);
-        if settings != current {
-            let change = Change {
-                members: Vec::new(),
-                settings: Some(settings),
-            };
-            settings = client.change(change).await?.settings;
+        let fixes = choice == LeaseChoice::Fixed;
+        if settings != current || self.lease.is_some() {
+            agreed = client.kv().change_settings(settings, choice).await?;
         }
-        let lease = Duration::from_millis(settings.lease_ms.into());
+        let (settings, source) = (agreed.settings, agreed.lease_source());
+        let lease = settings.lease();
+        if fixes && source != LeaseSource::Operator {
+            tracing::warn!(
+                "the leader runs an older build, which may change a lease of {lease:?}: repeat this command when all nodes are upgraded"
+            );
+        }
+        let source = source.as_str();
         let reads = if settings.lease_reads { "on" } else { "off" };
         output::answer(
             context.format,
             || {
                 format!(
-                    "lease        {lease:?}\ndrift        {} ppm\nlease-reads  {reads}",
+                    "lease        {lease:?}\ndrift        {} ppm\nlease-reads  {reads}\nlease-source {source}",
                     settings.drift_ppm
                 )
             },
@@ -70,6 +96,7 @@ impl ClusterSettings {
                     "lease_ms": settings.lease_ms,
                     "drift_ppm": settings.drift_ppm,
                     "lease_reads": settings.lease_reads,
+                    "lease_source": source,
                 })
             },
         )

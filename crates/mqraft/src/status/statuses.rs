@@ -56,8 +56,8 @@ async fn with_far_voters(
     } else {
         client.timeout().left()
     };
-    let members = client.kv().with_timeout_or_longer(wait).members().await;
-    let round_trip = members.map_or(Duration::ZERO, |members| members.settings.round_trip());
+    let agreed = client.kv().with_timeout_or_longer(wait).settings().await;
+    let round_trip = agreed.map_or(Duration::ZERO, |agreed| agreed.round_trip());
     if round_trip.is_zero() {
         return Ok(near);
     }

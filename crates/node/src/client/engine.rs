@@ -203,11 +203,12 @@ impl Engine {
     fn measure(&mut self, effects: &[ClientEffect]) {
         for effect in effects {
             if let ClientEffect::Done {
-                result: Ok(Done::Members(members)),
+                result: Ok(Done::Members(members, source)),
                 ..
             } = effect
             {
-                self.agreed_round_trip = members.settings.round_trip();
+                let agreed = raft::AgreedSettings::new(members.settings, *source);
+                self.agreed_round_trip = agreed.round_trip();
             }
         }
         let broker = self.links.round_trip().unwrap_or_default();

@@ -215,6 +215,7 @@ impl NodeBuilder {
                 lease_ms,
                 ..raft::Settings::default()
             },
+            fixes_lease: !self.follows_link,
             raft: checked.timing.raft,
             failover: checked.timing.followed,
             tiebreaker: checked.tiebreaker,

@@ -1,6 +1,7 @@
 //! Members, settings and the lead of a cluster: what a node and a client ask of its leader alike.
 
-use replica::{Change, Done, Members, Operation, Transfer};
+use raft::{AgreedSettings, Settings};
+use replica::{Change, Done, LeaseChoice, Members, Operation, Transfer};
 
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -12,14 +13,51 @@ impl Kv {
     /// [`Error::TimedOut`] if no leader answered in time.
     pub async fn members(&self) -> Result<Members> {
         match self.request(Operation::Members).await? {
-            Done::Members(members) => Ok(members),
+            Done::Members(members, _) => Ok(members),
             _ => Err(Error::Unexpected),
         }
     }
 
     pub(crate) async fn change(&self, change: Change) -> Result<Members> {
-        match self.request(Operation::Change(change)).await? {
-            Done::Members(members) => Ok(members),
+        match self.request(Operation::Change(change, None)).await? {
+            Done::Members(members, _) => Ok(members),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// The cluster's settings and the source of their lease, linearizably.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`] if no leader answered in time.
+    pub async fn settings(&self) -> Result<AgreedSettings> {
+        self.request_settings(Operation::Members).await
+    }
+
+    /// Changes the cluster's settings, and returns those in force afterwards. Unlike [`crate::RaftNode::change`], it can
+    /// fix the lease at the length that it has already, or leave it to the leaders again.
+    ///
+    /// # Errors
+    /// As [`crate::RaftNode::change`].
+    pub async fn change_settings(
+        &self,
+        mut settings: Settings,
+        lease: LeaseChoice,
+    ) -> Result<AgreedSettings> {
+        if lease == LeaseChoice::Automatic {
+            // An older leader ignores the choice, and treats the default length as automatic.
+            settings.lease_ms = Settings::default().lease_ms;
+        }
+        let change = Change {
+            members: Vec::new(),
+            settings: Some(settings),
+        };
+        self.request_settings(Operation::Change(change, Some(lease)))
+            .await
+    }
+
+    async fn request_settings(&self, operation: Operation) -> Result<AgreedSettings> {
+        match self.request(operation).await? {
+            Done::Members(members, source) => Ok(AgreedSettings::new(members.settings, source)),
             _ => Err(Error::Unexpected),
         }
     }

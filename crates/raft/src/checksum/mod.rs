@@ -63,7 +63,7 @@ impl Entry {
                 crc.update(head.map(u64::to_be_bytes).as_flattened());
                 crc.update(&command.data);
             }
-            Payload::Noop | Payload::Configuration(_) | Payload::LeaseEpoch(_) => {
+            Payload::Noop | Payload::Configuration(..) | Payload::LeaseEpoch(_) => {
                 crc.update([index, term].map(u64::to_be_bytes).as_flattened());
             }
         }

@@ -23,7 +23,7 @@ fn node(me: NodeKey, log: &str) -> Raft {
     let mut entries = formed(3).entries;
     for (index, byte) in (2..).zip(log.bytes()) {
         let payload = match byte.is_ascii_digit() {
-            true => Payload::Configuration(Box::new(configuration((byte - b'0').into()))),
+            true => Payload::Configuration(Box::new(configuration((byte - b'0').into())), None),
             false => Payload::Command(Command::new(
                 ClientId(7),
                 RequestNumber(index),

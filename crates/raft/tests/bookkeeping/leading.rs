@@ -185,7 +185,7 @@ impl Twin {
     fn commit_index(&self) -> Index {
         let mut unstored = self.entries.iter().filter(|e| e.index > self.persisted);
         let is_sole_voter = self.configuration.all_voters().eq([ME]);
-        if is_sole_voter && unstored.any(|e| matches!(e.payload, Payload::Configuration(_))) {
+        if is_sole_voter && unstored.any(|e| matches!(e.payload, Payload::Configuration(..))) {
             return self.committed;
         }
         let holds = |key: NodeKey, index: Index| match key == ME {
@@ -424,7 +424,7 @@ impl Pair {
     /// A leader sets one configuration by itself: the one that follows on a joint one.
     fn reconfigure(&mut self, entries: &[Entry]) {
         for entry in entries {
-            let Payload::Configuration(configuration) = &entry.payload else {
+            let Payload::Configuration(configuration, _) = &entry.payload else {
                 continue;
             };
             let twin = &mut self.twin;

@@ -281,7 +281,7 @@ impl Pair {
                     Index(index),
                     Term(*term),
                     match index {
-                        1 => Payload::Configuration(Box::new(configuration.clone())),
+                        1 => Payload::Configuration(Box::new(configuration.clone()), None),
                         _ => Payload::Noop,
                     },
                 )

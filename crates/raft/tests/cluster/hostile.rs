@@ -25,8 +25,8 @@ fn configuration() -> Configuration {
 
 fn entry(dice: &mut Dice, index: Index, term: Term) -> Entry {
     let payload = match dice.below(8) {
-        0 if dice.percent(20) => Payload::Configuration(Box::default()),
-        0 => Payload::Configuration(Box::new(configuration())),
+        0 if dice.percent(20) => Payload::Configuration(Box::default(), None),
+        0 => Payload::Configuration(Box::new(configuration()), None),
         1..4 => Payload::Noop,
         _ => Payload::Command(command(1, 1, "x")),
     };

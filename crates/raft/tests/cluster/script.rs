@@ -832,7 +832,7 @@ fn entry(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => at,
         Payload::Command(command) if command.data.is_empty() => at,
-        Payload::Configuration(configuration) => format!("{at} {}", members(configuration)),
+        Payload::Configuration(configuration, _) => format!("{at} {}", members(configuration)),
         Payload::LeaseEpoch(number) => format!("{at} lease epoch {number}"),
         Payload::Command(command) if command.data.len() > 16 => {
             format!("{at} {} bytes", command.data.len())

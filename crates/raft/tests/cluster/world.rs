@@ -143,7 +143,7 @@ impl World {
     /// Makes a voter of the formation a witness, before any node starts.
     pub(crate) fn make_witness(&mut self, key: NodeKey) {
         self.configuration.witnesses.insert(key);
-        let formation = Payload::Configuration(Box::new(self.configuration.clone()));
+        let formation = Payload::Configuration(Box::new(self.configuration.clone()), None);
         for node in self.nodes.values_mut() {
             if let Some(first) = node.disk.entries.first_mut() {
                 first.payload = formation.clone();
@@ -158,7 +158,7 @@ impl World {
     /// disk or log holds after it.
     pub(crate) fn configurations(&self) -> Vec<Configuration> {
         let set = |entry: &Entry| match &entry.payload {
-            Payload::Configuration(configuration) => {
+            Payload::Configuration(configuration, _) => {
                 Some((entry.index, Configuration::clone(configuration)))
             }
             _ => None,
@@ -246,7 +246,7 @@ impl World {
     /// Gives a node another past.
     pub(crate) fn preset(&mut self, key: NodeKey, hard_state: HardState, terms: &[Term]) {
         self.crash(key, 0);
-        let formation = Payload::Configuration(Box::new(self.configuration.clone()));
+        let formation = Payload::Configuration(Box::new(self.configuration.clone()), None);
         let entries = terms.iter().zip(1..).map(|(term, index)| {
             Entry::new(
                 Index(index),
@@ -379,7 +379,7 @@ impl World {
             Input::Reconfigure {
                 id,
                 members,
-                settings,
+                settings: settings.map(|settings| raft::AgreedSettings::new(settings, None)),
             },
         )
     }
@@ -754,7 +754,7 @@ impl Facts {
     }
 
     fn learn_members(&mut self, entry: &Entry) {
-        if let Payload::Configuration(configuration) = &entry.payload {
+        if let Payload::Configuration(configuration, _) = &entry.payload {
             self.members.extend(configuration.all_members());
         }
     }

@@ -178,7 +178,7 @@ impl Replica {
                 }
             }
             raft::Effect::Apply(entries) => {
-                let configures = |e: &raft::Entry| matches!(e.payload, Payload::Configuration(_));
+                let configures = |e: &raft::Entry| matches!(e.payload, Payload::Configuration(..));
                 self.outdated.versions |= entries.iter().any(configures);
                 entries.iter().for_each(|entry| self.apply(entry));
             }

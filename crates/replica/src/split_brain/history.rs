@@ -116,6 +116,13 @@ fn checksum(raft: &Raft, last: Index, entries: u64) -> Option<u32> {
                 crc.update(&command.client.0.to_be_bytes());
                 crc.update(&command.data[..command.data.len().min(CHECKED_BYTES)]);
             }
+            // Older nodes drop the lease's source.
+            Payload::Configuration(configuration, _) => {
+                crc.update(&to_vec(&Payload::Configuration(
+                    configuration.clone(),
+                    None,
+                )));
+            }
             other => crc.update(&to_vec(other)),
         }
     }

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft::{
-    Configuration, Durable, HardState, Index, LogPosition, NodeKey, Payload, Persist, PersistSeq,
-    SaveSnapshot, Settings, Snapshot, SnapshotMeta, Term,
+    AgreedSettings, Configuration, Durable, HardState, Index, LeaseSource, LogPosition, NodeKey,
+    Payload, Persist, PersistSeq, SaveSnapshot, Snapshot, SnapshotMeta, Term,
 };
 
 use crate::channel::keys::ClusterId;
@@ -83,7 +83,7 @@ pub enum FoundError {
 /// A new cluster of `store`.
 fn found(
     source: &Formation,
-    settings: Settings,
+    agreed: AgreedSettings,
     term: Term,
     store: &Store,
     founder: Founder,
@@ -92,6 +92,7 @@ fn found(
     if !can_be_raised(term, index) {
         return Err(FoundError::TooFar { term, index });
     }
+    let settings = agreed.settings;
     let Founder { name, key, nonce } = founder;
     let voters = BTreeMap::from([(key, name.to_string())]);
     let formation = Formation {
@@ -111,6 +112,7 @@ fn found(
             last: LogPosition { index, term },
             configuration: Configuration::of(voters, settings),
             epoch: raft::LeaseEpoch { term, number: 0 },
+            lease_source: agreed.recorded_source,
         },
         data: store.snapshot(),
     };
@@ -140,7 +142,7 @@ impl SavedSnapshot {
     /// [`FoundError::TooFar`].
     pub fn found(&self, founder: Founder) -> Result<Founding, FoundError> {
         let meta = self.meta();
-        let settings = meta.configuration.settings;
+        let settings = self.settings();
         found(&meta.formation, settings, meta.term, self.store(), founder)
     }
 }
@@ -158,6 +160,7 @@ pub struct Survivor {
     pub committed: Index,
     /// The newest configuration that it holds.
     pub configuration: Configuration,
+    lease_source: Option<LeaseSource>,
     /// The state with every entry applied, also those that were perhaps never committed.
     pub store: Store,
 }
@@ -192,6 +195,7 @@ impl Survivor {
             return Err(FoundError::Unreadable(what));
         }
         let mut last = committed;
+        let mut lease_source = snapshot.and_then(|snapshot| snapshot.meta.lease_source);
         for entry in &durable.entries {
             if entry.index != store.applied() + 1 {
                 let (index, next) = (entry.index, store.applied() + 1);
@@ -199,8 +203,9 @@ impl Survivor {
                 return Err(FoundError::Unreadable(what));
             }
             store.apply(entry);
-            if let Payload::Configuration(newer) = &entry.payload {
+            if let Payload::Configuration(newer, source) = &entry.payload {
                 configuration = Configuration::clone(newer);
+                lease_source = *source;
             }
             last = entry.position();
         }
@@ -213,6 +218,7 @@ impl Survivor {
             last,
             committed: committed.index,
             configuration,
+            lease_source,
             store,
         })
     }
@@ -222,14 +228,14 @@ impl Survivor {
     /// # Errors
     /// [`FoundError::TooFar`].
     pub fn found(&self, founder: Founder) -> Result<Founding, FoundError> {
-        let settings = self.configuration.settings;
+        let settings = AgreedSettings::new(self.configuration.settings, self.lease_source);
         found(&self.formation, settings, self.term, &self.store, founder)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use raft::{ClientId, Command, Entry, RequestNumber};
+    use raft::{ClientId, Command, Entry, RequestNumber, Settings};
 
     use super::*;
     use crate::wire::Write;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raft::Time;
+use raft::{AgreedSettings, LeaseSource, Time};
 
 use crate::hash::sha256;
 use crate::state::store::Store;
@@ -38,8 +38,16 @@ const DIGEST: usize = 32;
 #[derive(Clone, Debug)]
 pub struct SavedSnapshot {
     meta: SavedMeta,
+    lease_source: Option<LeaseSource>,
     data: Bytes,
     store: Store,
+}
+
+/// The field that follows those of [`SavedMeta`] in a file. That struct cannot grow, because programs may construct it.
+#[derive(minicbor::Decode)]
+struct MetaExtension {
+    #[n(8)]
+    lease_source: Option<LeaseSource>,
 }
 
 /// Why bytes are no saved snapshot.
@@ -88,7 +96,23 @@ impl SavedSnapshot {
             let what = format!("a state of index and revision {found:?} that claims {said:?}");
             return Err(unreadable(what));
         }
-        Ok(SavedSnapshot { meta, data, store })
+        Ok(SavedSnapshot {
+            meta,
+            lease_source: None,
+            data,
+            store,
+        })
+    }
+
+    fn with_lease_source(self, lease_source: Option<LeaseSource>) -> SavedSnapshot {
+        SavedSnapshot {
+            lease_source,
+            ..self
+        }
+    }
+
+    pub(crate) fn settings(&self) -> AgreedSettings {
+        AgreedSettings::new(self.meta.configuration.settings, self.lease_source)
     }
 
     /// Which state of which cluster it is.
@@ -108,7 +132,12 @@ impl SavedSnapshot {
 
     /// The file.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let meta = to_vec(&self.meta);
+        let mut meta = to_vec(&self.meta);
+        if let Some(source) = self.lease_source {
+            // The first byte of a short CBOR array counts its items.
+            meta[0] += 1;
+            meta.extend(to_vec(&source));
+        }
         let size = HEADER + meta.len() + self.data.len() + DIGEST;
         let mut bytes = Vec::with_capacity(size);
         bytes.extend_from_slice(MAGIC);
@@ -157,9 +186,11 @@ impl SavedSnapshot {
         if bytes[end..] != sha256(&bytes[..end]) {
             return Err(SavedError::Checksum("contents"));
         }
-        let meta = from_slice(&bytes[HEADER..meta_end])
-            .map_err(|error| SavedError::Unreadable(error.to_string()))?;
-        SavedSnapshot::new(meta, bytes.slice(meta_end..end))
+        let unreadable = |error: minicbor::decode::Error| SavedError::Unreadable(error.to_string());
+        let meta = from_slice(&bytes[HEADER..meta_end]).map_err(unreadable)?;
+        let extension: MetaExtension = from_slice(&bytes[HEADER..meta_end]).map_err(unreadable)?;
+        let saved = SavedSnapshot::new(meta, bytes.slice(meta_end..end))?;
+        Ok(saved.with_lease_source(extension.lease_source))
     }
 }
 
@@ -275,7 +306,8 @@ impl Download {
             complete,
             ..self.export.meta.clone()
         };
-        Some(SavedSnapshot::new(meta, self.data.split().freeze()))
+        let saved = SavedSnapshot::new(meta, self.data.split().freeze());
+        Some(saved.map(|saved| saved.with_lease_source(self.export.lease_source)))
     }
 }
 
@@ -415,7 +447,7 @@ mod tests {
         ) {
             let store = store(keys);
             let data = store.snapshot();
-            let export = Export { id: 9, size: data.len() as u64, meta: meta(&store) };
+            let export = Export { id: 9, size: data.len() as u64, meta: meta(&store), lease_source: None };
             let mut download = Download::new(export);
             let mut late = Vec::new();
             let mut now = Time(0);

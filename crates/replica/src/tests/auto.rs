@@ -324,10 +324,13 @@ fn of_two_voters_one_gives_up_its_vote() {
     let mut world = World::empty();
     start(&mut world, &["a", "b"], 1);
     world.run(10 * SECOND);
-    let add = Operation::Change(Change {
-        members: vec![MemberOperation::Promote("b".to_owned())],
-        settings: None,
-    });
+    let add = Operation::Change(
+        Change {
+            members: vec![MemberOperation::Promote("b".to_owned())],
+            settings: None,
+        },
+        None,
+    );
     let changed = world.ask("a", add, 5 * SECOND);
     assert!(changed.is_ok(), "{changed:?}");
     world.run(5 * SECOND);
@@ -400,7 +403,7 @@ fn an_empty_newcomer_takes_the_place_of_the_voter_of_its_name() {
 
 fn change(members: Vec<MemberOperation>) -> Operation {
     let settings = None;
-    Operation::Change(Change { members, settings })
+    Operation::Change(Change { members, settings }, None)
 }
 
 #[test]

@@ -15,7 +15,7 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn failover(seconds: u64) -> Failover {
+pub(super) fn failover(seconds: u64) -> Failover {
     Failover::new(secs(seconds)).unwrap()
 }
 
@@ -30,7 +30,7 @@ fn following(seconds: Option<u64>, config: Config) -> Config {
     }
 }
 
-fn formed(seconds: [Option<u64>; 3]) -> World {
+pub(super) fn formed(seconds: [Option<u64>; 3]) -> World {
     let mut world = World::with(&ABC, |voter, key, voters| {
         let place = ABC.iter().position(|one| *one == voter.as_str()).unwrap();
         following(
@@ -65,7 +65,7 @@ fn assert_steady(world: &mut World, time: Duration) {
     }
 }
 
-fn restart_with(world: &mut World, who: &str, seconds: Option<u64>) {
+pub(super) fn restart_with(world: &mut World, who: &str, seconds: Option<u64>) {
     let node = world.nodes.get_mut(&name(who)).unwrap();
     node.config = following(seconds, node.config.clone());
     world.restart(who);

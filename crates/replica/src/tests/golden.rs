@@ -379,7 +379,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("append-noop", append(vec![Payload::Noop])),
         (
             "append-configuration",
-            append(vec![Payload::Configuration(Box::new(joint()))]),
+            append(vec![Payload::Configuration(Box::new(joint()), None)]),
         ),
         (
             "append-commands",
@@ -480,14 +480,17 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ),
         (
             "append-witness",
-            append(vec![Payload::Configuration(Box::new(Configuration {
-                settings: Settings {
-                    lease_reads: true,
-                    ..Settings::default()
-                },
-                witnesses: [NodeKey(3)].into(),
-                ..joint()
-            }))]),
+            append(vec![Payload::Configuration(
+                Box::new(Configuration {
+                    settings: Settings {
+                        lease_reads: true,
+                        ..Settings::default()
+                    },
+                    witnesses: [NodeKey(3)].into(),
+                    ..joint()
+                }),
+                None,
+            )]),
         ),
         (
             "request-vote-transfer",
@@ -562,7 +565,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
                 ends: false,
             }))),
         ),
-        ("change", request(Operation::Change(change()))),
+        ("change", request(Operation::Change(change(), None))),
         (
             "transfer",
             request(Operation::Transfer(Transfer {
@@ -571,7 +574,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
             })),
         ),
         ("members", request(Operation::Members)),
-        ("members-answer", reply(Answer::Members(members()))),
+        ("members-answer", reply(Answer::Members(members(), None))),
         ("not-yet", reply(Answer::NotYet("soon".into()))),
         ("refused", reply(Answer::Refused("never".into()))),
         ("transferred", reply(Answer::Transferred("gw-2".into()))),
@@ -649,6 +652,7 @@ fn export() -> Export {
     Export {
         id: 0x77,
         size: 100_000,
+        lease_source: None,
         meta: SavedMeta {
             root: ROOT.to_owned(),
             node: FROM.to_owned(),
@@ -673,7 +677,7 @@ fn variant(body: &Body) -> String {
             Raft::Append(append) => match append.entries.first().map(|entry| &entry.payload) {
                 None => "heartbeat",
                 Some(Payload::Noop) => "noop",
-                Some(Payload::Configuration(_)) => "configuration",
+                Some(Payload::Configuration(..)) => "configuration",
                 Some(Payload::Command(_)) => "command",
                 Some(Payload::LeaseEpoch(_)) => "lease-epoch",
             },
@@ -698,7 +702,7 @@ fn variant(body: &Body) -> String {
             Operation::Write(Write::Delete { .. }) => "delete",
             Operation::Write(Write::CompareAndSwap { .. }) => "swap",
             Operation::Get(_) => "get",
-            Operation::Change(_) => "change",
+            Operation::Change(..) => "change",
             Operation::Transfer(_) => "transfer",
             Operation::Members => "members",
             Operation::Write(Write::Transaction(_)) => "transaction",
@@ -717,7 +721,7 @@ fn variant(body: &Body) -> String {
             Answer::Busy => "busy",
             Answer::TooLarge(_) => "too-large",
             Answer::SessionExpired => "session-expired",
-            Answer::Members(_) => "members-answer",
+            Answer::Members(..) => "members-answer",
             Answer::NotYet(_) => "not-yet",
             Answer::Refused(_) => "refused",
             Answer::Transferred(_) => "transferred",
@@ -1252,7 +1256,7 @@ fn closed_arrays(body: &Body) -> usize {
         Body::Request(request) => {
             usize::from(matches!(
                 request.operation,
-                Operation::Change(_) | Operation::Members
+                Operation::Change(..) | Operation::Members
             )) + match &request.operation {
                 // Conditions and two branches.
                 Operation::Write(Write::Transaction(_)) => 3,
@@ -1262,7 +1266,7 @@ fn closed_arrays(body: &Body) -> usize {
         Body::Reply(reply) => match &reply.answer {
             Answer::Busy
             | Answer::SessionExpired
-            | Answer::Members(_)
+            | Answer::Members(..)
             | Answer::NoSuchLease
             | Answer::Range(_)
             | Answer::Leases(_) => 1,
@@ -1280,7 +1284,7 @@ fn closed_arrays(body: &Body) -> usize {
             Raft::Append(append) => {
                 let closed = |entry: &&Entry| match &entry.payload {
                     Payload::Noop => true,
-                    Payload::Configuration(configuration) => !configuration.witnesses.is_empty(),
+                    Payload::Configuration(configuration, _) => !configuration.witnesses.is_empty(),
                     Payload::Command(_) | Payload::LeaseEpoch(_) => false,
                 };
                 // The list of followers that are asked, like that of the entries.

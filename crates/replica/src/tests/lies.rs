@@ -156,7 +156,7 @@ fn the_cluster_survives_lies() {
         assert!(matches!(lie, Some(Rejection::TermTooFar { .. })));
     }
     let term = world.node(follower).replica.term().0;
-    let nobody = Payload::Configuration(Box::default());
+    let nobody = Payload::Configuration(Box::default(), None);
     let bad_chunks = [
         chunk(at(MAX, 1), 4, 0),
         chunk(at(1 << 50, MAX), 4, 0),
@@ -393,7 +393,7 @@ fn payload() -> BoxedStrategy<Payload> {
     });
     prop_oneof![
         2 => Just(Payload::Noop),
-        1 => configuration().prop_map(|next| Payload::Configuration(Box::new(next))),
+        1 => configuration().prop_map(|next| Payload::Configuration(Box::new(next), None)),
         3 => write,
         1 => garbage,
     ]

@@ -53,7 +53,7 @@ fn observe(world: &mut World, who: &str) {
 
 fn change(step: MemberOperation) -> Operation {
     let (members, settings) = (vec![step], None);
-    Operation::Change(Change { members, settings })
+    Operation::Change(Change { members, settings }, None)
 }
 
 fn add(who: &str) -> Operation {

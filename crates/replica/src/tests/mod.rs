@@ -15,6 +15,7 @@ mod hint;
 mod hostile;
 mod hung_disk;
 mod idle;
+mod lease_source;
 mod leases;
 mod leaving;
 mod lies;

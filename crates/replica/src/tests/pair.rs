@@ -379,10 +379,13 @@ fn a_witness_takes_the_place_of_the_tiebreaker_until_it_is_removed() {
     );
     plant.kill("w");
     let members = vec![crate::MemberOperation::Remove("w".to_owned())];
-    let remove = Operation::Change(crate::Change {
-        members,
-        settings: None,
-    });
+    let remove = Operation::Change(
+        crate::Change {
+            members,
+            settings: None,
+        },
+        None,
+    );
     plant.world.ask("a", remove, 5 * SECOND).expect("a change");
     plant.run(5 * SECOND);
     assert_ready(&plant);

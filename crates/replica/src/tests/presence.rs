@@ -426,8 +426,8 @@ fn a_record_says_what_its_node_is_to_the_cluster() {
         }],
         settings: None,
     };
-    let result = world.ask("a", Operation::Change(change), 10 * SECOND);
-    assert!(matches!(result, Ok(Answer::Members(_))), "{result:?}");
+    let result = world.ask("a", Operation::Change(change, None), 10 * SECOND);
+    assert!(matches!(result, Ok(Answer::Members(..))), "{result:?}");
     world.run(SECOND);
     assert_eq!(role(&world, "o"), AgreedRole::Learner);
     let seen = world.node("w").replica.active_nodes().len();

@@ -81,7 +81,7 @@ fn a_write_that_only_the_leaders_twin_denied_ends_unknown() {
 /// that may have been taken.
 #[test]
 fn a_change_whose_last_copy_is_not_answered_ends_unknown() {
-    let change = || Operation::Change(Change::default());
+    let change = || Operation::Change(Change::default(), None);
     let not_yet = || Answer::NotYet("another change is under way".to_owned());
     let asked = || {
         let mut requests = Requests::new(ClientId(7));

@@ -383,7 +383,9 @@ fn a_lease_that_an_operator_has_set_stays_and_is_named_if_it_is_too_short() {
             ..Settings::default()
         }),
     };
-    world.ask("a", Operation::Change(change), secs(5)).unwrap();
+    world
+        .ask("a", Operation::Change(change, None), secs(5))
+        .unwrap();
     world.run(secs(60));
     assert_eq!(world.warnings(Limit::Lease), []);
     world.set_round_trip(&ABC, ms(1_500));

@@ -66,8 +66,8 @@ fn change(world: &mut World, members: Vec<MemberOperation>) -> Result<Members, R
         settings: None,
     };
     let at = leader(world);
-    match world.ask(&at, Operation::Change(change), TIMEOUT) {
-        Ok(Answer::Members(members)) => Ok(members),
+    match world.ask(&at, Operation::Change(change, None), TIMEOUT) {
+        Ok(Answer::Members(members, _)) => Ok(members),
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err(error),
     }
@@ -482,8 +482,8 @@ fn settings_are_the_clusters() {
         members: Vec::new(),
         settings: Some(settings),
     };
-    let done = world.ask(&at, Operation::Change(change), TIMEOUT);
-    assert!(matches!(done, Ok(Answer::Members(members)) if members.settings == settings));
+    let done = world.ask(&at, Operation::Change(change, None), TIMEOUT);
+    assert!(matches!(done, Ok(Answer::Members(members, _)) if members.settings == settings));
     world.run(SECOND);
     for node in world.nodes.values() {
         let raft = node.replica.raft().expect("formed");

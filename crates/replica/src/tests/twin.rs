@@ -112,7 +112,7 @@ impl Story {
             settings,
             ..raft::Configuration::default()
         };
-        story.log(Payload::Configuration(Box::new(configuration)));
+        story.log(Payload::Configuration(Box::new(configuration), None));
         for _ in 0..5 {
             let client = story.client();
             story.clients.push(client);

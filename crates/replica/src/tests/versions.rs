@@ -40,10 +40,13 @@ fn upgrade(world: &mut World, who: &str) {
 }
 
 fn demote(who: &str) -> Operation {
-    Operation::Change(Change {
-        members: vec![MemberOperation::Demote(who.to_owned())],
-        settings: None,
-    })
+    Operation::Change(
+        Change {
+            members: vec![MemberOperation::Demote(who.to_owned())],
+            settings: None,
+        },
+        None,
+    )
 }
 
 fn transfer(to: &str) -> Operation {
@@ -104,7 +107,7 @@ fn what_is_new_waits_for_the_last_upgrade() {
     let result = world.ask("a", transfer(other), Duration::from_secs(5));
     assert_eq!(result, Ok(Answer::Transferred(other.to_owned())));
     let result = world.ask("b", demote("a"), Duration::from_secs(5));
-    assert!(matches!(result, Ok(Answer::Members(_))), "{result:?}");
+    assert!(matches!(result, Ok(Answer::Members(..))), "{result:?}");
 }
 
 /// Each reason names the node that has to be upgraded, whichever node is asked and whichever leads.
@@ -130,7 +133,7 @@ fn an_older_node_that_is_gone_holds_up_nothing() {
     world.kill("b");
     world.run(Duration::from_secs(3));
     let result = world.ask("a", demote("b"), Duration::from_secs(5));
-    assert!(matches!(result, Ok(Answer::Members(_))), "{result:?}");
+    assert!(matches!(result, Ok(Answer::Members(..))), "{result:?}");
 }
 
 /// A leader beside an older node stops as it always did: no node is asked to take over at once, and no lease

@@ -269,7 +269,7 @@ fn a_witness_is_added_as_one() {
         let who = "w".to_owned();
         let members = vec![MemberOperation::Add { who, witness }];
         let settings = None;
-        Operation::Change(Change { members, settings })
+        Operation::Change(Change { members, settings }, None)
     };
     let refused = world.ask("a", add(false), 10 * SECOND);
     let Err(RequestError::Refused(why)) = refused else {
@@ -279,10 +279,13 @@ fn a_witness_is_added_as_one() {
     assert!(world.ask("a", add(true), 10 * SECOND).is_ok());
     world.run(SECOND);
     let members = vec![MemberOperation::Promote("w".to_owned())];
-    let promote = Operation::Change(Change {
-        members,
-        settings: None,
-    });
+    let promote = Operation::Change(
+        Change {
+            members,
+            settings: None,
+        },
+        None,
+    );
     assert!(world.ask("a", promote, 10 * SECOND).is_ok());
     let gone = leader(&world);
     let left = if gone == "a" { "b" } else { "a" };

@@ -156,7 +156,7 @@ impl Operation {
                 request.range.check_size().is_ok()
                     && after.is_none_or(|after| key_fits(&after.0).is_ok())
             }
-            Operation::Change(change) => change.members.len() <= MAX_CHANGES,
+            Operation::Change(change, _) => change.members.len() <= MAX_CHANGES,
             Operation::Transfer(_)
             | Operation::Members
             | Operation::KeepAlive(_)

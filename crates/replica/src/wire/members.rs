@@ -1,7 +1,7 @@
 //! The members of the cluster, and changes of them.
 
 use minicbor::{Decode, Encode};
-use raft::{NodeKey, Settings};
+use raft::{AgreedSettings, LeaseSource, NodeKey, Settings};
 
 /// To which node the lead is to go.
 ///
@@ -25,9 +25,51 @@ pub struct Change {
     /// Which nodes come, go, get or lose a vote.
     #[n(0)]
     pub members: Vec<MemberOperation>,
-    /// The settings from then on; `None` leaves them.
+    /// The settings from then on; `None` leaves them. A lease that differs from the one in force is
+    /// [fixed](LeaseChoice::Fixed), and an equal one is [kept](LeaseChoice::Keep).
     #[n(1)]
     pub settings: Option<Settings>,
+}
+
+/// How a change of settings treats the leader's lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+#[non_exhaustive]
+pub enum LeaseChoice {
+    /// The lease and its source stay as they are.
+    #[n(0)]
+    Keep,
+    /// The lease of the new settings holds until an operator changes it.
+    #[n(1)]
+    Fixed,
+    /// Leaders choose the lease, by the link and the voters' failover times.
+    #[n(2)]
+    Automatic,
+}
+
+impl Change {
+    /// The settings after this change, if it has any.
+    pub(crate) fn settings_after(
+        &self,
+        current: AgreedSettings,
+        choice: Option<LeaseChoice>,
+    ) -> Option<AgreedSettings> {
+        let asked = self.settings?;
+        let in_force = current.settings.lease();
+        let implied = match asked.lease() == in_force {
+            true => LeaseChoice::Keep,
+            false => LeaseChoice::Fixed,
+        };
+        let (lease, source) = match (choice.unwrap_or(implied), current.lease_source()) {
+            (LeaseChoice::Keep, _) => (in_force, current.recorded_source),
+            (LeaseChoice::Fixed, _) => (asked.lease(), Some(LeaseSource::Operator)),
+            (LeaseChoice::Automatic, LeaseSource::Operator) => {
+                (Settings::default().lease(), Some(LeaseSource::Automatic))
+            }
+            (LeaseChoice::Automatic, source) => (in_force, Some(source)),
+        };
+        Some(AgreedSettings::new(asked.with_lease(lease), source))
+    }
 }
 
 /// One step of a [`Change`]. A member is meant by its name or, where two share one, by its name, `#`

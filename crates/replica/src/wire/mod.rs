@@ -28,7 +28,7 @@ pub(crate) use formation::{Committed, Hello, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
 pub use limits::{Excess, MAX_TRANSACTION};
 pub use limits::{key_fits, value_fits};
-pub use members::{Change, Member, MemberOperation, Members, Transfer};
+pub use members::{Change, LeaseChoice, Member, MemberOperation, Members, Transfer};
 pub(crate) use pair::{Epoch, Pairing, Settled, TakeOver};
 pub use request::{
     Answer, GatherHint, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written,

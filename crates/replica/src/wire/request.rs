@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use raft::{Index, RequestNumber};
+use raft::{Index, LeaseSource, RequestNumber};
 
 use crate::channel::frame::MAX_BODY;
 use crate::state::{
     Action, LeaseGrant, LeaseId, LeaseStatus, RangeReading, RangeRequest, Transacted, Transaction,
 };
-use crate::wire::{Change, Members, Transfer, Value};
+use crate::wire::{Change, LeaseChoice, Members, Transfer, Value};
 
 /// A client's request, answered by the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -44,7 +44,7 @@ pub enum Operation {
     Get(#[cbor(n(0), with = "raft::codec")] Bytes),
     /// Change the members, the settings, or both at once.
     #[n(2)]
-    Change(#[n(0)] Change),
+    Change(#[n(0)] Change, #[n(1)] Option<LeaseChoice>),
     /// Hand the lead over.
     #[n(3)]
     Transfer(#[n(0)] Transfer),
@@ -70,7 +70,7 @@ impl Operation {
     pub fn is_read(&self) -> bool {
         !matches!(
             self,
-            Operation::Write(_) | Operation::Change(_) | Operation::Transfer(_)
+            Operation::Write(_) | Operation::Change(..) | Operation::Transfer(_)
         )
     }
 
@@ -84,7 +84,7 @@ impl Operation {
         match self {
             Operation::Write(write) => write.version(),
             Operation::Get(_) => 1,
-            Operation::Change(_)
+            Operation::Change(..)
             | Operation::Transfer(_)
             | Operation::Members
             | Operation::Range(_)
@@ -254,9 +254,9 @@ pub enum Answer {
     /// stays unknown.
     #[n(5)]
     SessionExpired,
-    /// The members, after the change where one was asked for.
+    /// The members, after the change where one was asked for, and the recorded source of the lease.
     #[n(6)]
-    Members(#[n(0)] Members),
+    Members(#[n(0)] Members, #[n(1)] Option<LeaseSource>),
     /// Not now, for this reason: ask again.
     #[n(7)]
     NotYet(#[n(0)] String),
@@ -314,7 +314,7 @@ impl Answer {
             Answer::Range(_) => matches!(operation, Operation::Range(_)),
             Answer::Lease(_) => matches!(operation, Operation::Lease(_)),
             Answer::Leases(_) => matches!(operation, Operation::Leases(_)),
-            Answer::Members(_) => matches!(operation, Operation::Change(_) | Operation::Members),
+            Answer::Members(..) => matches!(operation, Operation::Change(..) | Operation::Members),
             Answer::Transferred(_) => matches!(operation, Operation::Transfer(_)),
             Answer::NotLeader(_)
             | Answer::Busy
@@ -341,7 +341,7 @@ impl Answer {
             | Answer::Range(_)
             | Answer::Lease(_)
             | Answer::Leases(_)
-            | Answer::Members(_)
+            | Answer::Members(..)
             | Answer::NotYet(_)
             | Answer::Refused(_)
             | Answer::Transferred(_) => 2,

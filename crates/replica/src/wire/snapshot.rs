@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use raft::{Configuration, Index, Term};
+use raft::{Configuration, Index, LeaseSource, Term};
 
 use crate::channel::keys::ClusterId;
 use crate::wire::Formation;
@@ -45,6 +45,9 @@ pub struct Export {
     /// The cluster and the revision that were copied.
     #[n(2)]
     pub meta: SavedMeta,
+    /// The recorded source of the cluster's lease.
+    #[n(3)]
+    pub lease_source: Option<LeaseSource>,
 }
 
 /// Asks for a part of a copy.

@@ -91,7 +91,7 @@ pub(crate) fn payload_version(payload: &Payload) -> u8 {
     match payload {
         Payload::Noop => 1,
         Payload::Command(command) => command_version(command),
-        Payload::Configuration(configuration) => configuration_version(configuration),
+        Payload::Configuration(configuration, _) => configuration_version(configuration),
         Payload::LeaseEpoch(_) => 2,
     }
 }

@@ -216,7 +216,7 @@ impl Logs {
         let there = &mut self.taken[index - 1];
         let Some(known) = there.iter_mut().find(|taken| taken.term == entry.term) else {
             let (term, payload) = (entry.term, entry.payload.clone());
-            if let Payload::Configuration(configuration) = &payload {
+            if let Payload::Configuration(configuration, _) = &payload {
                 self.members.extend(configuration.all_members());
                 self.proposed
                     .push((entry.index, Configuration::clone(configuration)));
@@ -291,7 +291,7 @@ impl Logs {
         self.check_later_leaders(at, position, observer);
         self.epochs
             .extend(opened_by(entry).map(|epoch| (position.index, epoch)));
-        if let Payload::Configuration(configuration) = &entry.payload {
+        if let Payload::Configuration(configuration, _) = &entry.payload {
             let configuration = configuration.clone();
             self.configurations.push((position.index, *configuration));
         }
@@ -439,7 +439,7 @@ impl Mirror {
 
     fn push(&mut self, entry: &Entry) {
         self.terms.push(entry.term);
-        if let Payload::Configuration(configuration) = &entry.payload {
+        if let Payload::Configuration(configuration, _) = &entry.payload {
             self.configurations
                 .push((entry.index, Configuration::clone(configuration)));
         }
@@ -523,7 +523,7 @@ fn opened_by(entry: &Entry) -> Option<LeaseEpoch> {
     let number = match &entry.payload {
         Payload::Noop => 0,
         Payload::LeaseEpoch(number) => *number,
-        Payload::Command(_) | Payload::Configuration(_) => return None,
+        Payload::Command(_) | Payload::Configuration(..) => return None,
     };
     let term = entry.term;
     Some(LeaseEpoch { term, number })

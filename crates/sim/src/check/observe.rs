@@ -170,7 +170,7 @@ impl World {
             let from = was.commit.max(raft.first_index()) + 1;
             let entries = raft.entries_through(from, progress.commit);
             let term = progress.term;
-            let sets = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
+            let sets = |entry: &Entry| matches!(entry.payload, Payload::Configuration(..));
             reconfigured = entries.iter().any(sets);
             judge.learn(at, Fact::Committed { term, entries });
         }
@@ -411,7 +411,7 @@ impl Host {
         let mut before = self.seen.log.configuration();
         let mut proposals = Vec::new();
         for entry in own {
-            let Payload::Configuration(next) = &entry.payload else {
+            let Payload::Configuration(next, _) = &entry.payload else {
                 continue;
             };
             let local = self.clock.read(now);

@@ -216,7 +216,7 @@ impl Model {
         assert_eq!(entry.index, self.applied() + 1, "one after the other");
         let index = entry.index;
         let outcome = match &entry.payload {
-            Payload::Configuration(configuration) => {
+            Payload::Configuration(configuration, _) => {
                 self.drift_ppm = configuration.settings.drift_ppm;
                 None
             }

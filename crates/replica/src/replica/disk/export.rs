@@ -103,6 +103,7 @@ impl Replica {
         let export = Box::new(Export {
             id: self.endpoint.nonces.draw(),
             size: data.len() as u64,
+            lease_source: snapshot.meta.lease_source,
             meta: SavedMeta {
                 root: self.endpoint.topics.root().to_owned(),
                 formation: self.lobby.formation().cloned().expect("consensus runs"),

@@ -36,6 +36,8 @@ pub struct Config {
     pub tags: Tags,
     /// The cluster's settings, if it is formed now.
     pub settings: Settings,
+    /// Whether the user has chosen the lease of `settings`, by setting the election timeout.
+    pub fixes_lease: bool,
     /// The node's own timing and bounds.
     pub raft: raft::Options,
     /// The failover time that `raft` follows from. The leader chooses the lease by those of all voters.
@@ -80,6 +82,7 @@ impl Config {
             metric: Metric::default(),
             tags: Tags::default(),
             settings: Settings::default(),
+            fixes_lease: false,
             raft: raft::Options {
                 follows_link: true,
                 ..raft::Options::default()

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{ChangeId, Measured, Raft, Settings, Time};
+use raft::{AgreedSettings, ChangeId, LeaseSource, Measured, Raft, Settings, Time};
 
 use crate::failover::Failover;
 use crate::replica::{Event, Limit, Phase, Replica, TooShort};
 
 /// How often the measurements are compared with the settings, at most.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a limit must have been too short before it is lengthened or reported, and a lease too long before it is
 /// shortened.
@@ -27,19 +27,22 @@ const OUTAGE_FACTOR: u32 = 3;
 pub(crate) struct Pace {
     /// The last round trip to the broker.
     pub(crate) broker: Duration,
-    look_at: Time,
+    check_at: Time,
     lease_short_since: Option<Time>,
     lease_long_since: Option<Time>,
     short_since: BTreeMap<Limit, Time>,
     /// The value that was last recommended for each limit.
     recommended: BTreeMap<Limit, Duration>,
     pub(super) failover: Option<Failover>,
+    /// See [`crate::Config::fixes_lease`].
+    fixes_lease: bool,
 }
 
 impl Pace {
-    pub(crate) fn new(failover: Option<Failover>) -> Pace {
+    pub(crate) fn new(failover: Option<Failover>, fixes_lease: bool) -> Pace {
         Pace {
             failover,
+            fixes_lease,
             ..Pace::default()
         }
     }
@@ -75,12 +78,13 @@ impl Replica {
     }
 
     pub(crate) fn follow_pace(&mut self) {
-        if self.now < self.pace.look_at || self.phase != Phase::Running {
+        if self.now < self.pace.check_at || self.phase != Phase::Running {
             return;
         }
-        self.pace.look_at = self.now + LOOK_INTERVAL;
+        self.pace.check_at = self.now + CHECK_INTERVAL;
         let Some(raft) = &self.raft else { return };
-        let (measured, settings) = (raft.measured(), raft.configuration().settings);
+        let (measured, agreed) = (raft.measured(), raft.settings());
+        let settings = agreed.settings;
         self.presence.set_link_time(raft.link_time());
         if !self.options.follows_link {
             let (set, sync) = (self.options.election_timeout, measured.sync);
@@ -94,8 +98,11 @@ impl Replica {
                 measured,
             );
         }
-        let follows = self.lease_follows_link(settings) || self.has_failover_lease(settings);
-        if self.leads() && follows && self.follow_failover(settings, measured) {
+        if self.leads() && self.has_unrecorded_founding_lease(agreed) {
+            self.propose_settings(settings, LeaseSource::Operator);
+        }
+        let follows = self.may_change_lease(agreed);
+        if self.leads() && follows && self.follow_failover(agreed, measured) {
             (self.pace.lease_short_since, self.pace.lease_long_since) = (None, None);
             return;
         }
@@ -108,11 +115,25 @@ impl Replica {
         }
     }
 
-    /// An election timeout that a user has set is also the lease of a new cluster, even if that is the default.
-    fn lease_follows_link(&self, settings: Settings) -> bool {
-        let options = &self.options;
-        let is_set = !options.follows_link && options.election_timeout == settings.lease();
-        settings.has_automatic_lease() && !is_set
+    /// A leader keeps an operator's lease, and one that equals an election timeout that its user has set.
+    fn may_change_lease(&self, agreed: AgreedSettings) -> bool {
+        agreed.lease_source() != LeaseSource::Operator && !self.is_set_timeout(agreed.settings)
+    }
+
+    fn is_set_timeout(&self, settings: Settings) -> bool {
+        !self.options.follows_link && settings.with_lease(self.options.election_timeout) == settings
+    }
+
+    /// Whether this node has founded the cluster with an operator's lease that other nodes would take for a leader's.
+    /// The formation record cannot name the source, because older nodes must compute the same digest of it.
+    fn has_unrecorded_founding_lease(&self, agreed: AgreedSettings) -> bool {
+        let is_mistaken =
+            agreed.recorded_source.is_none() && agreed.lease_source() != LeaseSource::Operator;
+        let has_founded = self.lobby.formation().is_some_and(|formation| {
+            formation.voters.contains_key(&self.endpoint.key)
+                && self.is_set_timeout(formation.settings)
+        });
+        is_mistaken && has_founded && self.pace.fixes_lease && self.is_set_timeout(agreed.settings)
     }
 
     fn fit_lease(&mut self, settings: Settings, measured: Measured) {
@@ -136,25 +157,26 @@ impl Replica {
     }
 
     fn propose_lease(&mut self, settings: Settings, round_trip: Duration) {
-        if self.propose_settings(settings) {
+        if self.propose_settings(settings, LeaseSource::Automatic) {
             let lease = settings.lease();
             self.event(Event::LeaseFitted { lease, round_trip });
         }
     }
 
-    /// Whether consensus took the proposal. One that it refuses is made again at the next look.
-    pub(super) fn propose_settings(&mut self, settings: Settings) -> bool {
+    /// Whether consensus took the proposal. One that it refuses is made again at the next check.
+    pub(super) fn propose_settings(&mut self, settings: Settings, source: LeaseSource) -> bool {
         if self.leaving.is_some() || self.split_brain.is_retiring() || self.older_build().is_some()
         {
             return false;
         }
+        let agreed = AgreedSettings::new(settings, Some(source));
         self.consensus(raft::Input::Reconfigure {
             id: ChangeId(0),
             members: Vec::new(),
-            settings: Some(settings),
+            settings: Some(agreed),
         });
         let raft = self.raft.as_ref();
-        raft.is_some_and(|raft| raft.configuration().settings == settings)
+        raft.is_some_and(|raft| raft.settings() == agreed)
     }
 
     /// Warns once, and again if the value that was recommended has become too short as well.

@@ -572,10 +572,13 @@ impl Replica {
     }
 
     fn request_change(&mut self, members: Vec<MemberOperation>, timeout: Duration) {
-        let operation = Operation::Change(Change {
-            members,
-            settings: None,
-        });
+        let operation = Operation::Change(
+            Change {
+                members,
+                settings: None,
+            },
+            None,
+        );
         // Where too many are under way it is asked for again later.
         let _ = self
             .requests

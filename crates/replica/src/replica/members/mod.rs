@@ -23,7 +23,7 @@ use crate::presence::{ActiveNode, OBSERVER, Standing};
 use crate::replica::serve::asked::Asked;
 use crate::replica::status::WITNESS;
 use crate::replica::{Phase, Replica, StopReason, TransferReason};
-use crate::wire::{Answer, Change, Member, MemberOperation, Members};
+use crate::wire::{Answer, Change, LeaseChoice, Member, MemberOperation, Members};
 
 /// How many changes are remembered as answered.
 const MAX_ANSWERED: usize = 64;
@@ -54,7 +54,7 @@ impl Membership {
 }
 
 impl Replica {
-    pub(super) fn on_change(&mut self, asked: Asked, change: &Change) {
+    pub(super) fn on_change(&mut self, asked: Asked, change: &Change, lease: Option<LeaseChoice>) {
         let same = |other: &Asked| (other.client, other.number) == (asked.client, asked.number);
         if self
             .membership
@@ -69,8 +69,7 @@ impl Replica {
             .answered
             .contains(&(asked.client, asked.number))
         {
-            let members = self.members();
-            return self.reply(&asked, Answer::Members(members));
+            return self.reply(&asked, self.members_answer());
         }
         if let Some(why) = self.older_build() {
             return self.reply(&asked, Answer::NotYet(why));
@@ -79,7 +78,8 @@ impl Replica {
             Err(why) => self.reply(&asked, Answer::Refused(why)),
             Ok(Err(why)) => self.reply(&asked, Answer::NotYet(why)),
             Ok(Ok(members)) => {
-                let settings = change.settings;
+                let raft = self.raft.as_ref();
+                let settings = raft.and_then(|raft| change.settings_after(raft.settings(), lease));
                 self.membership.last_change = self.membership.last_change.next();
                 let id = self.membership.last_change;
                 let leaves = |change: &MemberChange| match change {
@@ -240,8 +240,7 @@ impl Replica {
         self.membership
             .answered
             .push_back((asked.client, asked.number));
-        let members = self.members();
-        self.reply(&asked, Answer::Members(members));
+        self.reply(&asked, self.members_answer());
         self.outdated.rank = true;
     }
 
@@ -309,6 +308,12 @@ impl Replica {
     pub(super) fn called(&self, key: NodeKey) -> String {
         self.name_of(key)
             .map_or_else(|| key.to_string(), |name| name.to_string())
+    }
+
+    pub(super) fn members_answer(&self) -> Answer {
+        let raft = self.raft.as_ref();
+        let source = raft.and_then(|raft| raft.settings().recorded_source);
+        Answer::Members(self.members(), source)
     }
 
     /// The members of the cluster, as this node knows them.

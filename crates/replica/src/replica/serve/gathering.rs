@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raft::{Options, Time};
+use raft::{LeaseSource, Options, Time};
 
 use crate::replica::Replica;
 use crate::replica::serve::asked::{Asked, Read};
@@ -73,9 +73,10 @@ impl Replica {
     }
 
     fn gathering_period_ms(&self) -> Option<u32> {
-        let settings = self.raft.as_ref()?.configuration().settings;
+        let agreed = self.raft.as_ref()?.settings();
+        let (settings, source) = (agreed.settings, agreed.lease_source());
         let is_rare = Options::heartbeat_interval(settings.lease()) >= Options::RARE_HEARTBEATS;
-        (settings.has_failover_lease() && is_rare).then_some(settings.lease_ms / 100 * 38)
+        (source == LeaseSource::Failover && is_rare).then_some(settings.lease_ms / 100 * 38)
     }
 }
 

@@ -87,7 +87,7 @@ impl Replica {
                 Fits::NotYet => self.reply(&asked, Answer::Busy),
                 Fits::No(limit) => self.read(asked, Read::Full(limit)),
             },
-            Operation::Change(change) => self.on_change(asked, &change),
+            Operation::Change(change, lease) => self.on_change(asked, &change, lease),
             Operation::Transfer(to) => self.on_transfer(asked, &to),
             Operation::KeepAlive(lease) => self.gather(asked, lease),
             read => self.read(asked, Read::Operation(read)),
@@ -174,7 +174,7 @@ impl Replica {
     /// The answer to a read that a quorum has confirmed.
     fn answer_to(&mut self, read: Read) -> Answer {
         match read {
-            Read::Operation(Operation::Members) => Answer::Members(self.members()),
+            Read::Operation(Operation::Members) => self.members_answer(),
             Read::KeepAlive(lease, _) => self.keep_alive(lease),
             Read::Operation(Operation::Lease(lease)) => self.lease_status(lease),
             Read::Operation(read) => self.store.read(&read),

@@ -104,7 +104,7 @@ impl Store {
                 Answer::Leases(leases.map(|(lease, _)| lease).collect())
             }
             Operation::Write(_)
-            | Operation::Change(_)
+            | Operation::Change(..)
             | Operation::Transfer(_)
             | Operation::Members
             | Operation::KeepAlive(_)
@@ -297,7 +297,7 @@ impl Store {
         self.digest = entry.extend_digest(self.digest);
         match &entry.payload {
             Payload::Command(command) => self.apply_command(command, entry.term),
-            Payload::Configuration(configuration) => {
+            Payload::Configuration(configuration, _) => {
                 self.settings = configuration.settings;
                 None
             }
