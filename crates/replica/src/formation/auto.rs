@@ -25,7 +25,7 @@ use crate::channel::link::Link;
 use crate::formation::{Heard, LISTEN, Lobby, SILENT, Step};
 use crate::name::Name;
 use crate::trouble::Trouble;
-use crate::wire::{Formation, Hello, Holds, Origin};
+use crate::wire::{Formation, Hello, Holds};
 
 /// How long it listens after a connection was refused or lost: longer than the pause between two attempts of
 /// any node to connect (5 s at most), and what a hello and its answer take after that.
@@ -289,12 +289,7 @@ impl Lobby {
             return None;
         }
         let voters = BTreeMap::from([(self.key, self.me.to_string())]);
-        let record = Formation {
-            voters,
-            settings: self.settings,
-            origin: Some(Origin::AUTO),
-            witnesses: BTreeSet::new(),
-        };
+        let record = Formation::auto(voters, self.settings);
         self.auto.as_mut()?.founds = Some(record.clone());
         Some(Step::Save(Holds::Formed(record)))
     }

@@ -184,23 +184,34 @@ pub struct Formation {
     pub witnesses: BTreeSet<NodeKey>,
 }
 
-/// Which cluster a restored or recovered one goes back to.
+/// The ancestry of a cluster as its formation record stores it. `Formation::ancestry` decodes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Origin {
-    /// The digest of that cluster's formation record.
+    /// The digest of the formation record of the cluster that was restored or recovered.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub formation: [u8; 32],
-    /// Drawn for the new one: what is restored twice makes two clusters.
+    /// Drawn for the new cluster, so that restoring twice makes two clusters.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub nonce: [u8; 16],
 }
 
 impl Origin {
-    /// Of a cluster that a node founded by itself, without a list of voters: it goes back to none.
-    pub const AUTO: Origin = Origin {
+    /// The encoding of [`Ancestry::Auto`].
+    const AUTO: Origin = Origin {
         formation: [0; 32],
         nonce: [0; 16],
     };
+}
+
+/// How a cluster came to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ancestry {
+    /// Voters that were listed or counted formed it, with an empty state.
+    Planned,
+    /// One node founded it by itself, with an empty state.
+    Auto,
+    /// It was restored or recovered from the cluster whose formation record has this digest.
+    Restored([u8; 32]),
 }
 
 impl Formation {
@@ -214,9 +225,25 @@ impl Formation {
         }
     }
 
+    /// The formation of a node that founds a cluster by itself.
+    pub(crate) fn auto(voters: BTreeMap<NodeKey, String>, settings: Settings) -> Formation {
+        Formation {
+            origin: Some(Origin::AUTO),
+            ..Formation::new(voters, settings)
+        }
+    }
+
+    pub(crate) fn ancestry(&self) -> Ancestry {
+        match self.origin {
+            None => Ancestry::Planned,
+            Some(Origin::AUTO) => Ancestry::Auto,
+            Some(origin) => Ancestry::Restored(origin.formation),
+        }
+    }
+
     /// Whether a node founded it by itself, without a list of voters.
     pub fn is_auto(&self) -> bool {
-        self.origin == Some(Origin::AUTO)
+        self.ancestry() == Ancestry::Auto
     }
 
     /// SHA-256 of the record as it stands on the wire.
@@ -240,8 +267,7 @@ impl Formation {
 
     /// Whether this cluster was restored or recovered from `source`.
     pub(crate) fn is_recovered_from(&self, source: &Formation) -> bool {
-        let origin = self.origin.as_ref();
-        origin.is_some_and(|origin| origin.formation == source.digest())
+        matches!(self.ancestry(), Ancestry::Restored(digest) if digest == source.digest())
     }
 
     /// Whether no key is in both.

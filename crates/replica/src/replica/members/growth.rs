@@ -32,7 +32,7 @@ use crate::name::Metric;
 use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
 use crate::replica::serve::asked::{Asked, Origin};
 use crate::replica::{Autopilot, Effect, Phase, Replica, TransferReason};
-use crate::wire::{Change, MemberOperation, Operation};
+use crate::wire::{Ancestry, Change, MemberOperation, Operation};
 
 /// To how many voters a cluster grows by itself.
 const TARGET: usize = 5;
@@ -115,9 +115,13 @@ impl Replica {
     /// Whether this cluster gives votes to new nodes by itself: a node founded it alone, or it was restored or
     /// recovered, and so was told no voters either, and this node runs with `--auto`.
     pub fn grows(&self) -> bool {
-        self.lobby.formation().is_some_and(|formation| {
-            formation.is_auto() || (formation.origin.is_some() && self.lobby.is_auto())
-        })
+        self.lobby
+            .formation()
+            .is_some_and(|formation| match formation.ancestry() {
+                Ancestry::Planned => false,
+                Ancestry::Auto => true,
+                Ancestry::Restored(_) => self.lobby.is_auto(),
+            })
     }
 
     // A learner.
