@@ -54,12 +54,26 @@ impl From<Exit> for ExitCode {
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) message: String,
+    /// The part of the message that lists possible causes.
+    guesses: Option<&'static str>,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Failure {
         let message = message.into();
-        Failure { exit, message }
+        Failure {
+            exit,
+            message,
+            guesses: None,
+        }
+    }
+
+    /// No answer came. The guesses are shown unless the cause is found.
+    pub(crate) fn unanswered(summary: &str, guesses: &'static str) -> Failure {
+        Failure {
+            guesses: Some(guesses),
+            ..Failure::new(Exit::NoAnswer, format!("{summary}: {guesses}"))
+        }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Failure {
@@ -68,10 +82,14 @@ impl Failure {
 
     /// Names the cause of a missing answer, in the place of the usual list of guesses.
     pub(crate) fn explain(&mut self, cause: &str) {
-        let (what, guesses) = self.message.rsplit_once(": ").unwrap_or_default();
-        self.message = match guesses.contains("cluster key") {
-            true => format!("{what}: {cause}"),
-            false => format!("{}; {cause}", self.message),
+        // Callers may have added to the message, or replaced it.
+        let around = self
+            .guesses
+            .take()
+            .and_then(|guesses| self.message.rsplit_once(guesses));
+        self.message = match around {
+            Some((before, after)) => format!("{before}{cause}{after}"),
+            None => format!("{}; {cause}", self.message),
         };
     }
 
@@ -138,7 +156,10 @@ impl From<&Error> for Failure {
         };
         let hint = HINT.get().filter(|_| refused);
         let hint = hint.map_or(String::new(), |hint| format!("; {hint}"));
-        Failure::new(exit_of(error), format!("{error}{hint}"))
+        Failure {
+            guesses: error.guesses(),
+            ..Failure::new(exit_of(error), format!("{error}{hint}"))
+        }
     }
 }
 
@@ -166,5 +187,29 @@ fn exit_of(error: &Error) -> Exit {
         Kind::DataDir | Kind::File => Exit::Disk,
         Kind::Stopped | Kind::Closed => Exit::Stopped,
         _ => Exit::Usage,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_cause_replaces_the_guesses_and_nothing_else() {
+        let mut timed_out = Failure::from(Error::TimedOut(Duration::from_secs(2)));
+        timed_out.message += "; 3 keys were imported";
+        for (mut failure, expected) in [
+            (timed_out, "no answer in 2s: CAUSE; 3 keys were imported"),
+            (Failure::unanswered("silence", "a: b?"), "silence: CAUSE"),
+            (
+                Failure::usage("lock: cluster key"),
+                "lock: cluster key; CAUSE",
+            ),
+        ] {
+            failure.explain("CAUSE");
+            assert_eq!(failure.message, expected);
+        }
     }
 }

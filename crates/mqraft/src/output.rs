@@ -110,7 +110,7 @@ impl Lines {
 
 /// Says on stderr why a command failed.
 pub(crate) fn failure(format: Format, failure: &Failure) {
-    let Failure { exit, message } = failure;
+    let Failure { exit, message, .. } = failure;
     if message.is_empty() {
         return;
     }

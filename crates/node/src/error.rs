@@ -160,9 +160,7 @@ pub enum Error {
     Unknown(Duration),
     /// No answer in time, and nothing was changed: a read, or a write that found no leader to be
     /// sent to.
-    #[error(
-        "no answer in {0:?}: is there a leader (see `mqraft status`), and are cluster, prefix and cluster key the right ones?"
-    )]
+    #[error("no answer in {0:?}: {TIMEOUT_GUESSES}")]
     TimedOut(Duration),
     /// The cluster is not formed: its first start needs all voters.
     #[error("the cluster is not formed after {waited:?}: it waits for {}", .missing.join(", "))]
@@ -275,6 +273,8 @@ impl From<replica::FailoverError> for Error {
     }
 }
 
+const TIMEOUT_GUESSES: &str = "is there a leader (see `mqraft status`), and are cluster, prefix and cluster key the right ones?";
+
 impl Error {
     /// The class of this error.
     pub fn kind(&self) -> ErrorKind {
@@ -342,6 +342,11 @@ impl Error {
             Error::Ended(cause) => cause.root_cause(),
             error => error,
         }
+    }
+
+    /// The part of the message that lists possible causes, for a caller that finds the real one and replaces it.
+    pub fn guesses(&self) -> Option<&'static str> {
+        matches!(self.root_cause(), Error::TimedOut(_)).then_some(TIMEOUT_GUESSES)
     }
 
     pub(crate) fn of_request(error: RequestError, timeout: Duration) -> Error {

@@ -22,9 +22,9 @@ pub(crate) async fn ask_all(client: &Client) -> Result<Vec<NodeStatus>, Failure>
     let (first, wait) = (FIRST_WAIT.min(left), STATUS_WAIT.min(left));
     let statuses = client.statuses_after_first(first, wait).await?;
     if statuses.is_empty() {
-        return Err(Failure::new(
-            Exit::NoAnswer,
-            "no node answered: check that nodes run, that --cluster, --prefix and the cluster key match theirs, and that the broker's access list lets this user ask them",
+        return Err(Failure::unanswered(
+            "no node answered",
+            "check that nodes run, that --cluster, --prefix and the cluster key match theirs, and that the broker's access list lets this user ask them",
         ));
     }
     match timeout.follows_link() && lacks_voters(&statuses) {
