@@ -39,7 +39,7 @@ impl Closing {
             // A wait that was dropped revokes its lease in the background. A request that is made after it, and
             // answered, shows that it was sent.
             tokio::task::yield_now().await;
-            let _ = timeout(LAST_REQUEST, kv.get("_/")).await;
+            let _ = timeout(LAST_REQUEST, kv.get(raft_over_mqtt::reserved::RESERVED)).await;
         }
     }
 }

@@ -133,10 +133,11 @@ pub use raft::{
     Term, Time,
 };
 pub use recipes::contender::{Claim, Contender, Progress};
-pub use recipes::lock::{Fence, Held, LOCK_HOLDERS, LockToken, MAX_LOCK_NAME};
+pub use recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME};
 pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::Queue;
+pub use replica::reserved::{self, LOCK_HOLDERS};
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
     ClusterKey, Comparison, Condition, Failover, FailoverError, Formation, FoundError, HandOver,

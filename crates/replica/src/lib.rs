@@ -71,7 +71,7 @@ pub use state::bounds::{
 pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
 pub use state::pair::PAIR_OVERHEAD;
 pub use state::queue::{MAX_LOCK_NAME, Queue};
-pub use state::reserved::{DRAINS, FILES, SERVICES};
+pub use state::reserved::{self, DRAINS, FILES, SERVICES};
 pub use state::restore::{FoundError, Founder, Founding, Survivor};
 pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
 pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};

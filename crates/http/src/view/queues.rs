@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_over_mqtt::{KeyEvent, KeyValue, LOCK_HOLDERS, Queue};
+use raft_over_mqtt::{KeyEvent, KeyValue, LOCK_HOLDERS, Queue, reserved};
 use serde_json::{Value, json};
 
 /// How many queues of a kind are told of, and how many places of each.
@@ -14,8 +14,8 @@ const MAX_PLACES: usize = 20;
 pub(super) const PREFIXES: [&str; 5] = [
     Queue::Lock.root(),
     Queue::Election.root(),
-    "_/group/",
-    "_/barrier/",
+    reserved::GROUPS,
+    reserved::BARRIERS,
     LOCK_HOLDERS,
 ];
 

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use replica::reserved::{LEADER_RIGHT, LEASE_RIGHT};
 use replica::{
     Action, Comparison, Condition, Cursor, Excess, KeyRange, LeaseId, MAX_ACTIONS, Queue, RESERVED,
     RangeRequest, Target, Transaction, Value, key_fits, value_fits,
@@ -38,10 +39,6 @@ const MAX_CANDIDATE_VALUE: usize = 4 << 10;
 
 /// The steps of a transaction, less those for the records of its request.
 const MAX_STEPS: usize = MAX_ACTIONS - 2;
-
-/// The rights to list and revoke leases, and to transfer leadership.
-const LEASES: &str = "_/lease/";
-const LEADER: &str = "_/leader/";
 
 type Fields = Map<String, Json>;
 type Parser = fn(Fields, &WriteAccess) -> Result<Question, ApiError>;
@@ -83,15 +80,15 @@ const OPERATIONS: &[(&str, Parser)] = &[
         form(fields).map(|NoForm {}| Question::Members)
     }),
     ("transfer", |fields, access| {
-        access.check_right(LEADER)?;
+        access.check_right(LEADER_RIGHT)?;
         form(fields).map(|TransferForm { to }| Question::Call(Call::Transfer(to)))
     }),
     ("leases", |fields, access| {
-        access.check_right(LEASES)?;
+        access.check_right(LEASE_RIGHT)?;
         form(fields).map(|NoForm {}| Question::Call(Call::Leases))
     }),
     ("revoke", |fields, access| {
-        access.check_right(LEASES)?;
+        access.check_right(LEASE_RIGHT)?;
         form(fields).map(|RevokeForm { lease }| Question::Call(Call::Revoke(LeaseId(lease))))
     }),
     ("services", |fields, _| {
@@ -429,7 +426,7 @@ impl OwnerForm {
         let is_lease = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
         let parts = self.owner.split_once('-');
         if parts.is_some_and(|(lease, number)| is_lease(lease) && number.parse::<u64>().is_ok()) {
-            access.check_right(LEASES)?;
+            access.check_right(LEASE_RIGHT)?;
         }
         let key = [&queue, self.owner.as_bytes()].concat();
         Ok((queue, key.into()))

@@ -16,7 +16,7 @@ pub struct MirrorRecord {
 
 impl MirrorRecord {
     /// Where it stands in the state.
-    pub const KEY: &str = "_/mirror";
+    pub const KEY: &str = replica::reserved::MIRROR;
 
     /// Reads it; `None` if it was written by something else.
     pub fn read(value: &[u8]) -> Option<MirrorRecord> {

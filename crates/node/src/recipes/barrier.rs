@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use replica::reserved::BARRIERS;
 use replica::{
     Action, ActionResult, Comparison, Condition, KeyEvent, KeyRange, KeyValue, MAX_ACTIONS,
     RangeRequest, Target,
@@ -183,8 +184,8 @@ impl Names {
     fn of(name: &str) -> Result<Names> {
         crate::recipes::lock::check_name(name)?;
         Ok(Names {
-            open: format!("_/barrier/{name}"),
-            waiting: format!("_/barrier/{name}/"),
+            open: format!("{BARRIERS}{name}"),
+            waiting: format!("{BARRIERS}{name}/"),
         })
     }
 }

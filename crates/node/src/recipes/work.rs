@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use replica::reserved::GROUPS;
 use replica::{KeyEvent, KeyRange, KeyValue};
 
 use crate::error::{Error, Result};
@@ -68,7 +69,7 @@ impl Session {
     ) -> Result<Work> {
         crate::recipes::lock::check_name(group)?;
         crate::recipes::lock::check_name(me)?;
-        let prefix = format!("_/group/{group}/");
+        let prefix = format!("{GROUPS}{group}/");
         // One of its own each time: what was begun before may end later.
         let key = format!("{prefix}{me}/{:016x}-{}", self.lease().0, self.next_entry());
         let key = bytes::Bytes::from(key);

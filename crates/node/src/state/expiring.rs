@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use integrations::KeyLine;
+use replica::reserved::OWN_LEASES;
 use replica::{Action, KeyRange, LeaseId, RangeRequest, Transaction, Write, Written};
 
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
-
-/// With a lease's number behind it, a key under that lease which says that it was granted for one key alone.
-const OWN_LEASES: &str = "_/ttl/";
 
 impl Kv {
     /// Sets a key that is deleted after `ttl`, 100 ms to a year. Setting it again in this way starts the time anew.

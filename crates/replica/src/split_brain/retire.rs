@@ -30,10 +30,10 @@ use raft::Time;
 
 use super::rank::Rank;
 use super::situation::Situation;
-use super::summary::{RETIRED, holds_only_presence_and, retired_for};
+use super::summary::{holds_only_presence_and, retired_for};
 use super::{Action, SplitBrain};
 use crate::name::Name;
-use crate::state::reserved::{DRAINS, SERVICES};
+use crate::state::reserved::{DRAINS, RETIRED, SERVICES};
 use crate::state::{self, KeyRange};
 use crate::trouble::Trouble;
 use crate::wire::{Formation, Hello, Holds, Write, name};

@@ -7,12 +7,9 @@ use bytes::Bytes;
 use raft::{LogPosition, Payload, Raft};
 
 use crate::state::NODES;
+use crate::state::reserved::{RETIRED, TOKEN_FLOOR};
 use crate::state::store::Store;
-use crate::state::tokens::TOKEN_FLOOR;
 use crate::wire::command;
-
-/// The key that names a node of the cluster that this one gave way to.
-pub(super) const RETIRED: &[u8] = b"_/retired";
 
 /// Whether a state holds nothing but the list of nodes.
 fn holds_only_presence(store: &Store) -> bool {

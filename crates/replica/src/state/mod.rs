@@ -6,7 +6,7 @@ pub(crate) mod large_buffer;
 pub(crate) mod leases;
 pub(crate) mod pair;
 pub(crate) mod queue;
-pub(crate) mod reserved;
+pub mod reserved;
 pub(crate) mod restore;
 pub(crate) mod sessions;
 pub(crate) mod snapshot_file;

@@ -1,5 +1,6 @@
 //! The keys of locks and elections.
 
+use crate::state::reserved::{ELECTIONS, LOCKS};
 use bytes::Bytes;
 
 /// The longest name of a lock, a semaphore or an election, in bytes.
@@ -18,8 +19,8 @@ impl Queue {
     /// The prefix of all queues of this kind.
     pub const fn root(self) -> &'static str {
         match self {
-            Queue::Lock => "_/lock/",
-            Queue::Election => "_/election/",
+            Queue::Lock => LOCKS,
+            Queue::Election => ELECTIONS,
         }
     }
 

@@ -1,4 +1,4 @@
-//! The keys that the cluster reserves for itself.
+//! All keys that the cluster reserves for itself. They are stored, so their spelling never changes.
 
 /// The prefix of the cluster's own keys: presence, locks, elections. A range that
 /// does not begin so does not hold them, however wide it is.
@@ -16,3 +16,40 @@ pub const SERVICES: &str = "_/service/";
 
 /// The prefix of the keys of drained machines.
 pub const DRAINS: &str = "_/drain/";
+
+/// The prefix of the queues of locks.
+pub const LOCKS: &str = "_/lock/";
+
+/// The prefix of the queues of elections.
+pub const ELECTIONS: &str = "_/election/";
+
+/// The prefix of the keys that name the machines that hold locks. A holder may write its name to `_/holder/LEASE`, under
+/// that lease: the entries of a lock have no room for it.
+pub const LOCK_HOLDERS: &str = "_/holder/";
+
+/// The prefix of the groups that share work.
+pub const GROUPS: &str = "_/group/";
+
+/// The prefix of barriers and their waiters.
+pub const BARRIERS: &str = "_/barrier/";
+
+/// The prefix of the keys that mark a lease as granted for one key alone. The lease's number follows.
+pub const OWN_LEASES: &str = "_/ttl/";
+
+/// The key of the record of the mirror, which publishes keys as topics.
+pub const MIRROR: &str = "_/mirror";
+
+/// Stands for the right to list and revoke leases in JSON requests. No key is stored there.
+pub const LEASE_RIGHT: &str = "_/lease/";
+
+/// Stands for the right to transfer leadership in JSON requests. No key is stored there.
+pub const LEADER_RIGHT: &str = "_/leader/";
+
+/// The prefix of the records by which a repeated JSON write is recognised.
+pub(crate) const REQUESTS: &[u8] = b"_/request/";
+
+/// The key that names a node of the cluster that this one gave way to.
+pub(crate) const RETIRED: &[u8] = b"_/retired";
+
+/// The key of the highest token that another cluster is known to have given out, as a decimal number.
+pub(crate) const TOKEN_FLOOR: &[u8] = b"_/token-floor";

@@ -14,10 +14,8 @@ use bytes::Bytes;
 use raft::{Index, Term};
 
 use crate::state::Action;
+use crate::state::reserved::TOKEN_FLOOR;
 use crate::wire::Write;
-
-/// The highest token that another cluster is known to have given out, as a decimal number.
-pub(crate) const TOKEN_FLOOR: &[u8] = b"_/token-floor";
 
 /// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
 const MARGIN: u64 = 1 << 20;

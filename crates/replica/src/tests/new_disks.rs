@@ -5,8 +5,8 @@ use super::meeting::Sites;
 use super::plant::{Plant, SECOND};
 use super::world::name;
 use crate::Plan;
+use crate::state::reserved::TOKEN_FLOOR;
 use crate::state::store::Store;
-use crate::state::tokens::TOKEN_FLOOR;
 
 /// After a power cut `newcomer` boots with an empty disk, and runs the program.
 fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {

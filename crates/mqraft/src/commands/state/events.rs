@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use raft_over_mqtt::reserved::NODES;
 use raft_over_mqtt::{KeyEvent, KeyRange};
 use serde_json::{Value, json};
 
@@ -13,9 +14,6 @@ use crate::settings::ConnectionArgs;
 
 /// How often to ask which node leads, in case a change is not announced.
 const POLL: Duration = Duration::from_millis(500);
-
-/// The prefix of the keys that list the online nodes.
-const NODES: &str = "_/node/";
 
 /// Prints a line for each new leader, and for each node that comes online or goes offline.
 #[derive(Args)]

@@ -30,10 +30,6 @@ use crate::state::kv::Kv;
 /// The longest name of a lock, a semaphore or an election, in bytes.
 pub const MAX_LOCK_NAME: usize = replica::MAX_LOCK_NAME;
 
-/// The prefix of the keys that name the machines that hold locks. A holder may write its name to `_/holder/LEASE`, under
-/// that lease: the entries of a lock have no room for it.
-pub const LOCK_HOLDERS: &str = "_/holder/";
-
 /// A lock that cannot be watched is looked at once in its TTL, and at least so often: a client may hold thousands,
 /// and watches few.
 const MAX_PAUSE: Duration = Duration::from_secs(60);

@@ -4,13 +4,11 @@ use bytes::Bytes;
 
 use crate::hash::digest;
 use crate::state::pair::PAIR_OVERHEAD;
+use crate::state::reserved::REQUESTS;
 use crate::state::{Action, LeaseId};
 
-/// The prefix of the keys of records.
-const RECORDS: &[u8] = b"_/request/";
-
 /// The size of a record in the state.
-pub(crate) const RECORD_BYTES: usize = RECORDS.len() + 16 + 17 + PAIR_OVERHEAD;
+pub(crate) const RECORD_BYTES: usize = REQUESTS.len() + 16 + 17 + PAIR_OVERHEAD;
 
 /// The identity of a write, by which its copies are recognised.
 #[derive(Clone, Copy, Debug, Eq)]
@@ -32,7 +30,7 @@ impl PartialEq for WriteId {
 }
 
 pub(crate) fn record_key(name: [u8; 16]) -> Bytes {
-    [RECORDS, &name].concat().into()
+    [REQUESTS, &name].concat().into()
 }
 
 impl WriteId {

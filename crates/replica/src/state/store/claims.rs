@@ -8,15 +8,16 @@ use bytes::Bytes;
 
 use crate::state::pair::Pair;
 use crate::state::queue::Queue;
+use crate::state::reserved::{GROUPS, TOKEN_FLOOR};
 use crate::state::store::Store;
-use crate::state::tokens::{TOKEN_FLOOR, parse_floor};
+use crate::state::tokens::parse_floor;
 use crate::state::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
 use crate::wire::Write;
 
 /// The prefixes of the keys of claims.
 const PREFIXES: [&[u8]; 3] = [
     Queue::Election.root().as_bytes(),
-    b"_/group/",
+    GROUPS.as_bytes(),
     Queue::Lock.root().as_bytes(),
 ];
 
