@@ -186,7 +186,7 @@ impl Raft {
         if round >= following.round {
             following.round = round;
             following.sessions = sessions;
-            following.ended = following.ended.that_are_in(&sessions);
+            following.ended = following.ended.intersection(&sessions);
             if let Some(before) = following.heard_at.replace(self.now) {
                 self.probe_if_silent(before);
             }

@@ -56,9 +56,9 @@ impl Sessions {
         self.iter().all(|session| others.contains(session))
     }
 
-    /// Those that are in both.
+    /// The sessions that are in both sets.
     #[must_use]
-    pub fn that_are_in(&self, others: &Sessions) -> Sessions {
+    pub fn intersection(&self, others: &Sessions) -> Sessions {
         self.iter()
             .filter(|session| others.contains(*session))
             .collect()
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(sessions, set([1, 2, 3]));
         assert!(sessions.are_all_in(&set([1, 2, 3, 4])));
         assert!(!sessions.are_all_in(&set([1, 3])));
-        assert_eq!(sessions.that_are_in(&set([3, 4])), set([3]));
+        assert_eq!(sessions.intersection(&set([3, 4])), set([3]));
         assert!(sessions.insert(SessionId(4)));
         assert!(!sessions.insert(SessionId(9)), "it is full");
         assert!(sessions.insert(SessionId(4)), "it is there");

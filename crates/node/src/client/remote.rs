@@ -30,9 +30,9 @@ use crate::timeout::Timeout;
 #[derive(Debug)]
 pub struct Remote {
     client: Client,
-    /// Keys that the next question is asked with.
+    /// The cluster keys to use from the next request on.
     new_keys: Option<KeyRing>,
-    /// As it was after the last question, once it is looked at.
+    /// Caches [`Client::not_formed`] until the next request.
     not_formed: OnceLock<BTreeMap<String, Vec<String>>>,
 }
 

@@ -257,7 +257,7 @@ impl Examination {
         trials
     }
 
-    /// Where a node's own status stands, that shows that it can be published.
+    /// A running node's retained status proves write access, so we do not overwrite it.
     fn status_trial(&mut self) -> Trial {
         let (_, session) = self.messages.session();
         let will = self.messages.will(session);

@@ -83,7 +83,7 @@ impl Writer {
     fn send(&self, job: Job) {
         if let Some(jobs) = &self.jobs {
             self.load.waiting.fetch_add(1, Ordering::Relaxed);
-            // A thread that ended has said why.
+            // Sending fails only if the writer thread has exited, and it has already reported its error.
             let _ = jobs.send(job);
         }
     }
