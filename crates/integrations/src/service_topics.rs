@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::Time;
 use replica::{Name, Topics};
 use serde_json::json;
@@ -170,11 +171,7 @@ impl ServiceTopics {
 fn topic_level(name: &str) -> String {
     let spelled = |letter: char| match letter.is_alphanumeric() || matches!(letter, '-' | '_') {
         true => letter.to_string(),
-        false => letter
-            .to_string()
-            .bytes()
-            .map(|byte| format!("%{byte:02X}"))
-            .collect(),
+        false => utf8_percent_encode(&letter.to_string(), NON_ALPHANUMERIC).collect(),
     };
     name.chars().map(spelled).collect()
 }

@@ -8,6 +8,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::exit::{Exit, Failure};
+use crate::procfs::{self, Stat};
 
 /// SIGINT, SIGTERM or SIGHUP, also one that comes before this is awaited. Under `nohup` SIGHUP ends nothing.
 pub(crate) fn interrupted() -> Result<impl Future<Output = Signal>, Failure> {
@@ -44,10 +45,7 @@ pub(crate) fn watch_stdin() -> oneshot::Receiver<()> {
 /// listening to the signal, since that changes what the system says.
 pub(crate) fn ignores_hang_up() -> bool {
     static IGNORED: OnceLock<bool> = OnceLock::new();
-    *IGNORED.get_or_init(|| {
-        let status = read_own("status").unwrap_or_default();
-        is_first_signal_ignored(&status)
-    })
+    *IGNORED.get_or_init(procfs::is_hang_up_ignored)
 }
 
 /// The terminal in whose foreground this process was started, if it was.
@@ -85,32 +83,13 @@ impl Terminal {
     }
 
     fn stat() -> Option<(bool, bool)> {
-        terminal_of(&read_own("stat")?)
+        procfs::own_stat().as_ref().map(terminal_of)
     }
 }
 
-/// A file of `/proc/self`. The name of the process in it need not be UTF-8.
-fn read_own(file: &str) -> Option<String> {
-    let bytes = std::fs::read(format!("/proc/self/{file}")).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Whether a process has a terminal, and whether its group is in the foreground there: the fifth field is its
-/// group, the seventh the terminal, the eighth the group in the foreground.
-fn terminal_of(stat: &str) -> Option<(bool, bool)> {
-    let (_, rest) = stat.rsplit_once(')')?;
-    let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-    let [_, _, group, _, terminal, foreground, ..] = fields[..] else {
-        return None;
-    };
-    Some((terminal != "0", group == foreground))
-}
-
-/// Reads the mask of ignored signals; the first is SIGHUP. Where there is none to read, none is ignored.
-fn is_first_signal_ignored(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 == 1)
+/// Whether a process has a terminal, and whether its group is in the foreground there.
+fn terminal_of(stat: &Stat) -> (bool, bool) {
+    (stat.tty_nr != 0, stat.pgrp == stat.tpgid)
 }
 
 #[cfg(test)]
@@ -120,30 +99,12 @@ mod tests {
     #[test]
     fn the_foreground_is_told_from_the_background() {
         for (stat, expected) in [
-            ("7 (mqraft) S 1 7 5 34816 7 4194304", Some((true, true))),
-            ("7 (a) S 1 (b) R 1 7 5 34816 5 4194304", Some((true, false))),
-            ("7 (mqraft) S 1 7 7 0 -1 4194304", Some((false, false))),
-            ("7 (mqraft) S 1", None),
+            ("7 (mqraft) S 1 7 5 34816 7", (true, true)),
+            ("7 (a) S 1 (b) R 1 7 5 34816 5", (true, false)),
+            ("7 (mqraft) S 1 7 7 0 -1", (false, false)),
         ] {
-            assert_eq!(terminal_of(stat), expected, "{stat:?}");
-        }
-    }
-
-    #[test]
-    fn the_mask_of_ignored_signals_is_read() {
-        for (status, ignored) in [
-            (
-                "Name:\tmqraft\nSigIgn:\t0000000000001001\nSigCgt:\t0\n",
-                true,
-            ),
-            (
-                "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001000\n",
-                false,
-            ),
-            ("SigIgn:\tnone", false),
-            ("", false),
-        ] {
-            assert_eq!(is_first_signal_ignored(status), ignored, "{status:?}");
+            let parsed = procfs::tests::stat_beginning(stat.as_bytes());
+            assert_eq!(terminal_of(&parsed), expected, "{stat:?}");
         }
     }
 }

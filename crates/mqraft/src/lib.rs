@@ -30,6 +30,7 @@ mod output;
 mod pasted;
 #[cfg(target_os = "linux")]
 mod process;
+mod procfs;
 #[cfg(feature = "demo")]
 mod screen;
 mod secret_file;

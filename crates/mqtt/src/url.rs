@@ -306,22 +306,10 @@ fn parse_credentials(text: &str) -> Result<Credentials, UrlError> {
 }
 
 fn percent_decode(text: &str) -> Result<String, UrlError> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let digits = [rest.next(), rest.next()].map(|digit| {
-            digit
-                .and_then(|digit| char::from(digit).to_digit(16))
-                .and_then(|digit| u8::try_from(digit).ok())
-        });
-        let [Some(high), Some(low)] = digits else {
-            return Err(UrlError::Percent);
-        };
-        bytes.push(high << 4 | low);
+    let bytes: Vec<u8> = percent_encoding::percent_decode_str(text).collect();
+    // The decoder passes a malformed escape through. Each valid one shortens the text by two bytes.
+    if bytes.len() + 2 * text.matches('%').count() != text.len() {
+        return Err(UrlError::Percent);
     }
     let text = String::from_utf8(bytes).map_err(|_| UrlError::Percent)?;
     if text.contains('\0') {

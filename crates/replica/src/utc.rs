@@ -1,24 +1,13 @@
 //! The wall clock in words, for operators: there is no other use for a date in here.
 
-/// Seconds since the Unix epoch as `2026-12-17 20:55:03 UTC`.
+use time::UtcDateTime;
+
+/// Seconds since the Unix epoch as `2026-12-17 20:55:03 UTC`. Later years than 9999 are shown as its end.
 pub(crate) fn utc(seconds: u64) -> String {
-    let (day, time) = (seconds / 86_400, seconds % 86_400);
-    // Years begin in March here, so that the day of a leap year is the last. 719,468 days lie between
-    // 0000-03-01 and the epoch, 146,097 in four centuries.
-    let day = day + 719_468;
-    let (era, day) = (day / 146_097, day % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 {
-        (month + 3, 0)
-    } else {
-        (month - 9, 1)
-    };
-    let year = 400 * era + year + next;
-    let (hour, minute, second) = (time / 3_600, time / 60 % 60, time % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+    let moment = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+    let (hour, minute, second) = moment.as_hms();
+    format!("{} {hour:02}:{minute:02}:{second:02} UTC", moment.date())
 }
 
 #[cfg(test)]

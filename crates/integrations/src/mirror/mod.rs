@@ -15,11 +15,11 @@ mod carried;
 mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use percent_encoding::percent_encode_byte;
 use raft::Time;
 use replica::{FILES, KeyEvent, KeyRange, KeyValue, RESERVED};
 
@@ -469,10 +469,7 @@ fn is_plain(c: char) -> bool {
 }
 
 fn escape(bytes: &[u8], topic: &mut String) {
-    for byte in bytes {
-        // Writing to a string does not fail.
-        let _ = write!(topic, "%{byte:02X}");
-    }
+    topic.extend(bytes.iter().copied().map(percent_encode_byte));
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use data_encoding::HEXLOWER;
 use raft_over_mqtt::{Client, Error, NewCluster, Recovery, SavedSnapshot};
 use serde_json::{Value, json};
 
@@ -204,7 +205,10 @@ fn description(saved: &SavedSnapshot) -> Vec<(&'static str, Value)> {
     vec![
         ("cluster", json!(meta.cluster())),
         ("cluster_id", json!(meta.cluster_id().to_string())),
-        ("formation", json!(hex(&meta.formation.digest()))),
+        (
+            "formation",
+            json!(HEXLOWER.encode(&meta.formation.digest())),
+        ),
         ("node", json!(meta.node)),
         ("complete", json!(meta.complete)),
         ("index", json!(meta.index.0)),
@@ -343,7 +347,10 @@ fn next_steps(new: &NewCluster, was: &[u8; 32], data_dir: &Path) -> String {
         revision,
         ..
     } = new;
-    let (formation, was) = (&hex(&new.formation)[..16], &hex(was)[..16]);
+    let (formation, was) = (
+        &HEXLOWER.encode(&new.formation)[..16],
+        &HEXLOWER.encode(was)[..16],
+    );
     format!(
         "{}: a new cluster {cluster} with {id} as its only voter\n\
          \x20 formation           {formation}, from {was}\n\
@@ -360,14 +367,10 @@ fn new_json(new: &NewCluster, was: &[u8; 32], data_dir: &Path) -> Value {
         "data_dir": data_dir.display().to_string(),
         "id": new.id,
         "cluster": new.cluster,
-        "formation": hex(&new.formation),
-        "origin": hex(was),
+        "formation": HEXLOWER.encode(&new.formation),
+        "origin": HEXLOWER.encode(was),
         "term": new.term,
         "index": new.index,
         "revision": new.revision,
     })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -6,17 +6,16 @@
 //! which is not given to another process before its parent has reaped it; any other descendant by a pidfd.
 
 use std::collections::HashSet;
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitIdStatus, getpid, kill_process, pidfd_open,
     pidfd_send_signal, set_child_subreaper, waitid,
 };
 
 use super::conmon;
+use crate::procfs::{self, Stat};
 
 /// How often a kill looks for processes that were forked meanwhile. Limited, because a parent that may not
 /// be signalled can fork for ever.
@@ -58,7 +57,7 @@ pub(crate) fn children() -> io::Result<Vec<Process>> {
     // The kernel's list is quick however many processes there are, and has the children that `hidepid`
     // hides, such as ssh-agent. Orphans go to the first thread, which also starts all our children.
     let own = getpid();
-    let Ok(listed) = fs::read_to_string(format!("/proc/self/task/{own}/children")) else {
+    let Some(listed) = procfs::own_children() else {
         return search_children();
     };
     let child = |pid| {
@@ -71,11 +70,7 @@ pub(crate) fn children() -> io::Result<Vec<Process>> {
         };
         Ok(Process::read(pid)?.unwrap_or(hidden))
     };
-    listed
-        .split_ascii_whitespace()
-        .filter_map(parse_pid)
-        .map(child)
-        .collect()
+    listed.into_iter().map(child).collect()
 }
 
 /// For kernels that keep no list of children.
@@ -126,12 +121,6 @@ pub(crate) fn is_descendant(pid: Pid) -> bool {
 /// This process.
 pub(crate) fn own() -> Option<Process> {
     Process::read(getpid()).ok()?
-}
-
-/// The name of a process, as `ps` shows it.
-pub(crate) fn name(pid: Pid) -> Option<String> {
-    let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
-    Some(String::from_utf8_lossy(&name).trim_end().to_owned())
 }
 
 /// Signals a descendant. The process may have ended, and one that has become another user may refuse.
@@ -231,10 +220,8 @@ fn code(status: &WaitIdStatus) -> u8 {
 /// Every process that we can see.
 pub(crate) fn processes() -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
-    for entry in fs::read_dir("/proc")? {
-        if let Some(pid) = entry?.file_name().to_str().and_then(parse_pid) {
-            processes.extend(Process::read(pid)?);
-        }
+    for pid in procfs::pids()? {
+        processes.extend(Process::read(pid)?);
     }
     Ok(processes)
 }
@@ -246,39 +233,18 @@ impl Process {
 
     /// `None` for a process that has been reaped or is hidden.
     fn read(pid: Pid) -> io::Result<Option<Process>> {
-        let is_absent = |error: &io::Error| {
-            matches!(
-                error.kind(),
-                ErrorKind::NotFound | ErrorKind::PermissionDenied
-            ) || Errno::from_io_error(error) == Some(Errno::SRCH)
-        };
-        match fs::read(format!("/proc/{pid}/stat")) {
-            Ok(stat) => Ok(Process::parse(pid, &stat)),
-            Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(error),
+        Ok(procfs::stat(pid)?.map(|stat| Process::new(pid, &stat)))
+    }
+
+    fn new(pid: Pid, stat: &Stat) -> Process {
+        Process {
+            pid,
+            parent: procfs::pid_of(stat.ppid),
+            group: procfs::pid_of(stat.pgrp),
+            session: procfs::pid_of(stat.session),
+            started: stat.starttime,
         }
     }
-
-    /// The second field is the name, in parentheses: any bytes, cut off after 15 of them.
-    fn parse(pid: Pid, stat: &[u8]) -> Option<Process> {
-        let stat = String::from_utf8_lossy(stat);
-        let (_, after_name) = stat.rsplit_once(')')?;
-        let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
-        let [_state, parent, group, session, ..] = fields[..] else {
-            return None;
-        };
-        Some(Process {
-            pid,
-            parent: parse_pid(parent),
-            group: parse_pid(group),
-            session: parse_pid(session),
-            started: fields.get(19)?.parse().ok()?,
-        })
-    }
-}
-
-fn parse_pid(text: &str) -> Option<Pid> {
-    Pid::from_raw(text.parse().ok().filter(|number| *number > 0)?)
 }
 
 #[cfg(test)]
@@ -289,10 +255,9 @@ mod tests {
 
     use super::*;
 
-    const REST: &[u8] = b" 43 0 -1 4194304 90 0 0 0 0 0 0 0 20 0 1 0 777 5586944";
-
     fn parse(start: &[u8]) -> Process {
-        Process::parse(getpid(), &[start, REST].concat()).expect("a whole line")
+        let stat = procfs::tests::stat_beginning(&[start, b" 43 0 -1"].concat());
+        Process::new(getpid(), &stat)
     }
 
     #[test]
@@ -303,7 +268,6 @@ mod tests {
             assert_eq!(process.group, Pid::from_raw(42), "{name:?}");
             assert_eq!(process.started, 777, "{name:?}");
         }
-        assert_eq!(Process::parse(getpid(), b""), None);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::process::descendants;
 use crate::process::guarded::{Event, Guarded};
 use crate::process::program::must_exist;
 use crate::process::protocol::{Order, Report};
+use crate::procfs;
 
 pub(super) struct Promotion {
     settings: Settings,
@@ -141,7 +142,7 @@ impl Promotion {
                 None
             }
             Report::Detached(pid) => {
-                let name = descendants::name(pid).unwrap_or_default();
+                let name = procfs::name(pid).unwrap_or_default();
                 tracing::warn!(
                     "program has left process {pid} {name:?}, which goes on as a daemon under the claim: the program is not started again while it runs. If it is only a helper, such as ssh-agent, end it before the program exits; if it is the program, tell it not to fork"
                 );

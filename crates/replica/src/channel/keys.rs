@@ -10,6 +10,7 @@
 
 use std::fmt;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use raft::NodeKey;
 use ring::{aead, digest, hkdf, hmac};
 
@@ -335,17 +336,11 @@ impl Nonces {
 
 /// Lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(bytes)
 }
 
 pub(crate) fn hex_decode(digits: &str) -> Option<Vec<u8>> {
-    // Parsing a number by itself would take `+a` for ten.
-    let all_digits = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    if !all_digits || !digits.len().is_multiple_of(2) {
-        return None;
-    }
-    let pair = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(pair).collect()
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl Events {
 
 fn print_node(event: &KeyEvent, initially: bool, format: Format) -> Result<(), Failure> {
     let key = String::from_utf8_lossy(event.key()).into_owned();
-    let node = key.strip_prefix(NODES).unwrap_or(&key).to_owned();
+    let node = key.get(NODES.len()..).unwrap_or(&key).to_owned();
     let (kind, record) = match event {
         KeyEvent::Put(pair) if pair.version > 1 && !initially => ("changed", Some(&pair.value)),
         KeyEvent::Put(pair) if initially => ("there", Some(&pair.value)),

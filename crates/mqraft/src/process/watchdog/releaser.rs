@@ -1,8 +1,7 @@
 //! The watchdog's last act after mqraft was killed: it becomes a client that releases the claim, so that the next
 //! machine need not wait for the claim to expire.
 
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, getppid};
 
 use crate::process::reexec::{ORPHANED, OWN_PROGRAM};
+use crate::procfs;
 
 /// How long after its socket has closed a process that was killed may still be the parent.
 const DYING: Duration = Duration::from_secs(1);
@@ -25,11 +25,8 @@ impl Releaser {
     /// `None` if mqraft has died already.
     pub(super) fn of_parent(token: u64) -> Option<Releaser> {
         let parent = getppid()?;
-        let line = std::fs::read(format!("/proc/{parent}/cmdline")).ok()?;
-        let program = |pid: &str| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
-        let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0).skip(1);
-        let arguments = words.map(|word| OsStr::from_bytes(word).into()).collect();
-        (program(&parent.to_string()) == program("self")).then_some(Releaser {
+        let arguments = procfs::command_line(parent)?.into_iter().skip(1).collect();
+        procfs::runs_own_program(parent).then_some(Releaser {
             token,
             parent,
             arguments,

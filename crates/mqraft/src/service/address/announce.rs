@@ -45,8 +45,7 @@ pub(super) fn announce(
 
 /// Whether a switch of an interface is on.
 pub(super) fn is_set(family: &str, interface: &str, name: &str) -> bool {
-    std::fs::read(format!("/proc/sys/net/{family}/conf/{interface}/{name}"))
-        .is_ok_and(|value| value != b"0\n")
+    crate::procfs::is_sysctl_on(&format!("net/{family}/conf/{interface}/{name}"))
 }
 
 fn arp(mac: [u8; 6], ip: Ipv4Addr, operation: u8, target: [u8; 6]) -> Vec<u8> {

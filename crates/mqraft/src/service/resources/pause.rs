@@ -1,7 +1,6 @@
 //! Pausing the program while its files are read.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -12,6 +11,7 @@ use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use crate::process::descendants::{self, Process};
+use crate::procfs;
 
 /// After this time the program goes on, whether or not its files have been read. The rest of 100 ms is for a late timer.
 const LONGEST: Duration = Duration::from_millis(70);
@@ -40,7 +40,7 @@ impl Processes {
         let activity = *self.activity.borrow();
         let found = match (&self.control_group, activity) {
             (Some(name), _) => descendants::processes().map(|mut all| {
-                all.retain(|process| is_in_group(&proc_file(process.pid, "cgroup"), name));
+                all.retain(|process| is_in_group(&procfs::cgroups(process.pid), name));
                 all
             }),
             (None, Activity::Promoted(Some(watchdog))) => descendants::below(watchdog),
@@ -62,7 +62,7 @@ impl Program for Processes {
         let maps: String = self
             .list()
             .iter()
-            .map(|process| proc_file(process.pid, "maps"))
+            .map(|process| procfs::maps(process.pid))
             .collect();
         maps.lines().filter_map(inode).collect()
     }
@@ -138,21 +138,7 @@ fn stop(processes: &[Process]) -> bool {
 
 /// Whether every thread of a process is stopped or dead.
 fn stands_still(pid: Pid) -> bool {
-    let mut threads = fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    threads.all(|thread| {
-        let stat = proc_file(pid, &format!("task/{}/stat", thread.file_name().display()));
-        stat.rsplit_once(") ")
-            .is_none_or(|(_, state)| state.starts_with(['T', 't', 'Z', 'X']))
-    })
-}
-
-/// Empty for a process that has ended or is hidden.
-fn proc_file(pid: Pid, name: &str) -> String {
-    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default())
-        .into_owned()
+    procfs::threads(pid).all(|thread| matches!(thread.state, 'T' | 't' | 'Z' | 'X'))
 }
 
 /// A unit of the same name may run in a container or for a user: ours has only slices above it.

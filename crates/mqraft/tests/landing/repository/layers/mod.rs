@@ -54,6 +54,7 @@ const PURE: [(&str, &[&str]); 4] = [
         &[
             "bytes",
             "crc32fast",
+            "data-encoding",
             // Memory from the system, no file.
             "memmap2",
             "minicbor",
@@ -61,6 +62,8 @@ const PURE: [(&str, &[&str]); 4] = [
             "serde",
             "serde_json",
             "thiserror",
+            // The calendar, not the clock.
+            "time",
         ],
     ),
     (
@@ -73,6 +76,7 @@ const PURE: [(&str, &[&str]); 4] = [
             "base64",
             "bytes",
             "crc32fast",
+            "percent-encoding",
             "serde",
             "serde_json",
             "serde_path_to_error",
@@ -82,7 +86,8 @@ const PURE: [(&str, &[&str]); 4] = [
 ];
 
 /// What would give a pure crate a clock, chance, a thread, a file or a socket of its own.
-const IMPURE: [&str; 13] = [
+const IMPURE: [&str; 14] = [
+    "DateTime::now",
     "Instant::now",
     "SystemTime",
     "std::thread",
