@@ -140,4 +140,16 @@ mod tests {
         let lease = raft.lease().expect("it leads");
         assert_eq!(lease.from.since(Time(0)), Settings::default().lease_wait());
     }
+
+    #[test]
+    fn the_source_of_the_lease_outlasts_a_received_snapshot_and_going_on_alone() {
+        let mut raft = node(&[1, 2], &[]);
+        let last = crate::LogPosition::new(crate::Index(9), Term(5));
+        let mut meta = crate::SnapshotMeta::new(last, raft.configuration().clone());
+        meta.lease_source = Some(crate::LeaseSource::Operator);
+        raft.log.install(&meta);
+        assert!(
+            matches!(raft.sole_voter(), Payload::Configuration(_, source) if source == meta.lease_source)
+        );
+    }
 }

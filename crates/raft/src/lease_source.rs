@@ -137,3 +137,44 @@ impl Settings {
         AgreedSettings::new(self, None).round_trip()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::LeaseSource::{Automatic, Failover, Operator};
+    use super::*;
+
+    #[test]
+    fn the_length_decides_only_where_no_source_is_recorded() {
+        for (lease_ms, inferred) in [
+            (1_000, Automatic),
+            (1_024, Operator),
+            (2_048, Automatic),
+            (65_536, Automatic),
+            (66_560, Operator),
+            (1_037, Failover),
+            (1_087, Failover),
+            (2_000, Operator),
+        ] {
+            let settings = Settings {
+                lease_ms,
+                ..Settings::default()
+            };
+            assert_eq!(AgreedSettings::new(settings, None).lease_source(), inferred);
+            let fixed = AgreedSettings::new(settings, Some(Operator));
+            assert_eq!(
+                (fixed.lease_source(), fixed.round_trip()),
+                (Operator, Duration::ZERO)
+            );
+        }
+    }
+
+    #[test]
+    fn the_source_ends_its_entry_and_an_unknown_one_is_skipped() {
+        let entry = |source| crate::Payload::Configuration(Box::default(), source);
+        let released = minicbor::to_vec(entry(None)).unwrap();
+        for (number, source) in (0..).zip([Some(Automatic), Some(Failover), Some(Operator), None]) {
+            let bytes = [&[0x83], &released[1..], &[number]].concat();
+            assert_eq!(minicbor::decode(&bytes).ok(), Some(entry(source)));
+        }
+    }
+}

@@ -539,7 +539,8 @@ impl Raft {
     /// Those configurations of which one is the cluster's, as far as this node can tell: the one
     /// that is committed, and all that came after.
     pub(crate) fn possible_configurations(&self) -> impl Iterator<Item = &Configuration> {
-        self.log.configurations_from(self.commit_index)
+        let possible = self.log.configurations_from(self.commit_index);
+        possible.map(|(configuration, _)| configuration)
     }
 
     /// Whether this node's vote may still be needed. A voter that sees itself gone from an entry

@@ -71,7 +71,9 @@ impl ClusterSettings {
             .lease_reads
             .map_or(current.lease_reads, |on| on == OnOff::On);
         let fixes = choice == LeaseChoice::Fixed;
-        if settings != current || self.lease.is_some() {
+        // Every build leaves other lengths alone, so their source need not be recorded.
+        let is_ambiguous = settings.has_automatic_lease() || settings.has_failover_lease();
+        if settings != current || choice == LeaseChoice::Automatic || (fixes && is_ambiguous) {
             agreed = client.kv().change_settings(settings, choice).await?;
         }
         let (settings, source) = (agreed.settings, agreed.lease_source());

@@ -48,7 +48,7 @@ pub enum LeaseChoice {
 }
 
 impl Change {
-    /// The settings after this change, if it has any.
+    /// The settings after this change, or `None` if it leaves them alone.
     pub(crate) fn settings_after(
         &self,
         current: AgreedSettings,
@@ -61,6 +61,9 @@ impl Change {
             false => LeaseChoice::Fixed,
         };
         let (lease, source) = match (choice.unwrap_or(implied), current.lease_source()) {
+            (LeaseChoice::Keep, _) if asked.with_lease(in_force) == current.settings => {
+                return None;
+            }
             (LeaseChoice::Keep, _) => (in_force, current.recorded_source),
             (LeaseChoice::Fixed, _) => (asked.lease(), Some(LeaseSource::Operator)),
             (LeaseChoice::Automatic, LeaseSource::Operator) => {

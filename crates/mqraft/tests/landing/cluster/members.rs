@@ -189,3 +189,50 @@ fn settings_are_replicated() {
     wrong.assert_stderr_has("10 ms");
     wrong.expect_exit(1);
 }
+
+#[test]
+fn a_lease_of_one_second_stays_through_restart_restore_and_recovery() {
+    let bench = bench_or_skip!();
+    let start = |dir: &str, flags: &str| {
+        let node = bench.process(&format!(
+            "node --id gw-1 --data-dir {dir} {flags} {}",
+            bench.insecure()
+        ));
+        bench.await_leader();
+        node
+    };
+    let source = |flags: &str| {
+        bench.ask_ok(&format!("settings {flags} -o json")).json()["lease_source"].clone()
+    };
+    let dir = |name| bench.path(name).display().to_string();
+    let copy = |words: &str, to| bench.run_ok(&format!("{words} {}", dir(to)));
+    let recover = format!("recover --unsafe --data-dir {} --to", dir("first"));
+
+    let node = start(&dir("first"), "--voters gw-1");
+    assert_eq!(source(""), "automatic");
+    assert_eq!(source("--lease 1s"), "operator");
+    drop(node);
+    copy(&recover, "from-log");
+    let node = start(&dir("first"), "");
+    bench.ask_ok("snapshot save saved");
+    drop(node);
+    copy(&recover, "from-snapshot");
+    copy("snapshot restore saved --id gw-1 --data-dir", "restored");
+    for name in ["first", "from-log", "from-snapshot", "restored"] {
+        let _node = start(&dir(name), "--failover 5s");
+        assert_eq!(source(""), "operator", "{name}");
+        assert_ne!(source("--lease auto"), "operator", "{name}");
+    }
+}
+
+#[test]
+fn the_election_timeout_of_a_founder_is_an_operators_lease() {
+    let bench = bench_or_skip!();
+    let _node = bench.process(&format!(
+        "{} --election-timeout 1s",
+        bench.lone_node("gw-1")
+    ));
+    bench.await_leader();
+    let shown = || bench.ask_ok("settings").stdout;
+    eventually!(|| shown().contains("lease-source operator"), "{}", shown());
+}
