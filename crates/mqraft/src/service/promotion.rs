@@ -12,7 +12,6 @@ use service::{Grant, Input, Limits, Repeat};
 use super::check::Environment;
 use super::settings::Settings;
 use crate::process::attachment::Attachment;
-use crate::process::descendants;
 use crate::process::guarded::{Event, Guarded};
 use crate::process::program::must_exist;
 use crate::process::protocol::{Order, Report};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::{AgreedMembers, Client, NodeStatus, Services};
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// How long to wait for nodes that may not be there, once the others have answered.
 pub(crate) const STATUS_WAIT: Duration = Duration::from_millis(500);

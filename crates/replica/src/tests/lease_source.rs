@@ -158,7 +158,7 @@ fn a_node_that_has_dropped_the_source_keeps_its_history_and_learns_the_source_ag
     let leader = world.leader().unwrap();
     world.assert_alive(leader.as_str());
     let older = ABC.into_iter().find(|one| *one != leader.as_str()).unwrap();
-    for entry in &mut world.nodes.get_mut(&name(older)).unwrap().disk.entries {
+    for entry in &mut world.nodes.get_mut(&name(older)).unwrap().durable.entries {
         if let Payload::Configuration(_, source) = &mut entry.payload {
             *source = None;
         }

@@ -23,10 +23,11 @@ use crate::state::bounds::Bounds;
 use crate::state::history::History;
 use crate::state::leases::{Leases, MAX_LEASES};
 use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
+use crate::state::reserved::TOKEN_FLOOR;
 use crate::state::sessions::{Introduction, Session, Sessions};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
-use crate::state::tokens::{MAX_TOKEN_FLOOR, TOKEN_FLOOR};
+use crate::state::tokens::MAX_TOKEN_FLOOR;
 use crate::state::{
     Action, ActionResult, Condition, Cursor, FILES, KeyEvent, KeyRange, LEASE_TTL_MS, LeaseGrant,
     LeaseId, MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted,
