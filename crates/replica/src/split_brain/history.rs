@@ -413,3 +413,25 @@ impl SplitBrain {
         self.history.leaders.remove(&key);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft::{Durable, Entry, HardState, LeaseSource, Options};
+
+    use super::*;
+
+    #[test]
+    fn the_checksum_that_older_nodes_compare_leaves_out_the_source_of_the_lease() {
+        let [dropped, recorded] = [None, Some(LeaseSource::Operator)].map(|source| {
+            let entry = Entry::new(
+                Index(1),
+                Term(1),
+                Payload::Configuration(Box::default(), source),
+            );
+            let durable = Durable::of_log(HardState::new(Term(1), None), vec![entry]);
+            let raft = Raft::new(NodeKey(1), Options::default(), 7, durable, Time(0));
+            checksum(&raft, Index(1), 1).expect("the entry is in memory")
+        });
+        assert_eq!(dropped, recorded);
+    }
+}
