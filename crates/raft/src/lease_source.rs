@@ -24,7 +24,6 @@ const FAILOVER_REMAINDER_MS: u32 = 37;
 
 /// Who has chosen the leader's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
-#[cbor(index_only)]
 #[non_exhaustive]
 pub enum LeaseSource {
     /// It is the default, or a leader has fitted it to a slow link.
@@ -173,7 +172,7 @@ mod tests {
         let entry = |source| crate::Payload::Configuration(Box::default(), source);
         let released = minicbor::to_vec(entry(None)).unwrap();
         for (number, source) in (0..).zip([Some(Automatic), Some(Failover), Some(Operator), None]) {
-            let bytes = [&[0x83], &released[1..], &[number]].concat();
+            let bytes = [&[0x83], &released[1..], &[0x82, number, 0x80]].concat();
             assert_eq!(minicbor::decode(&bytes).ok(), Some(entry(source)));
         }
     }

@@ -79,9 +79,9 @@ impl ClusterSettings {
         let (settings, source) = (agreed.settings, agreed.lease_source());
         let lease = settings.lease();
         if fixes && source != LeaseSource::Operator {
-            tracing::warn!(
-                "the leader runs an older build, which may change a lease of {lease:?}: repeat this command when all nodes are upgraded"
-            );
+            crate::log::raw_line(&format!(
+                "warning: the leader runs an older build, which may change a lease of {lease:?}: repeat this command when all nodes are upgraded"
+            ));
         }
         let source = source.as_str();
         let reads = if settings.lease_reads { "on" } else { "off" };
@@ -89,7 +89,7 @@ impl ClusterSettings {
             context.format,
             || {
                 format!(
-                    "lease        {lease:?}\ndrift        {} ppm\nlease-reads  {reads}\nlease-source {source}",
+                    "lease        {lease:?}\ndrift        {} ppm\nlease-reads  {reads}",
                     settings.drift_ppm
                 )
             },

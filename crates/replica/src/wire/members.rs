@@ -33,7 +33,6 @@ pub struct Change {
 
 /// How a change of settings treats the leader's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
 #[non_exhaustive]
 pub enum LeaseChoice {
     /// The lease and its source stay as they are.

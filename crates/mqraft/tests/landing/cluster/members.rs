@@ -233,6 +233,6 @@ fn the_election_timeout_of_a_founder_is_an_operators_lease() {
         bench.lone_node("gw-1")
     ));
     bench.await_leader();
-    let shown = || bench.ask_ok("settings").stdout;
-    eventually!(|| shown().contains("lease-source operator"), "{}", shown());
+    let shown = || bench.ask_ok("settings -o json").json();
+    eventually!(|| shown()["lease_source"] == "operator", "{}", shown());
 }
