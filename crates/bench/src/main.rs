@@ -18,6 +18,7 @@
 //! | `steady` | a service with `--failover 2s` for `--rounds` minutes: exit code 1 if it is restarted or moved |
 //! | `metered` | bytes a month of idle machines with `--failover 2m`: exit code 1 above 150 MB |
 //! | `services` | thirty idle services on a pair: exit code 1 above the sessions of one, 40 publishes a second or 80 MiB |
+//! | `upkeep` | traffic, writes and processor time of `--sync-dir` for SQLite and for unchanged files |
 //! | `files` | time, memory, pauses and traffic of `--sync-dir`: exit code 1 above what is promised |
 //! | `presence` | `--rounds` observers arrive, idle, die, and outlast a restart of the broker |
 //! | `idle` | the cost of an idle node |
@@ -88,6 +89,7 @@ fn main() -> ExitCode {
                 after(&words, "--only"),
             );
         }
+        "upkeep" => return service::upkeep::run(dir.path()),
         "files" => return service::files::run(dir.path(), rounds.unwrap_or(3)),
         "services" => return service::many::run(dir.path(), rounds.unwrap_or(30)),
         "steady" => return service::steady::run(dir.path(), rounds.unwrap_or(60)),

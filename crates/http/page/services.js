@@ -61,9 +61,27 @@ function drawService(service, view) {
   tile.append(make("p", { class: "outcome", role: "status" }));
   if (service.why) tile.append(make("p", { class: "why" }, service.why));
   if (service.files_fault) tile.append(make("p", { class: "why" }, `Its files are no longer copied: ${service.files_fault}`));
+  for (const note of fileNotes(service)) tile.append(make("p", { class: "advice" }, note));
   if (ADVICE[state]) tile.append(make("p", { class: "advice" }, ADVICE[state]));
   tile.append(drawFacts(service));
   return tile;
+}
+
+/**
+ * What an operator has to know about a service's files.
+ * @param {{ name: string, files_behind?: { machine: string, copied_ms: number | null, accepted: boolean },
+ *   files_warnings?: string[], files_set_aside?: { machine: string, path: string }[] }} service
+ * @returns {string[]}
+ */
+function fileNotes({ name, files_behind: behind, files_warnings: warnings = [], files_set_aside: setAside = [] }) {
+  const notes = [
+    ...warnings.map((text) => `Warning: ${text}`),
+    ...setAside.map(({ machine, path }) => `${machine} has set aside files that the copy lacked, in ${path}`),
+  ];
+  if (!behind) return notes;
+  const old = behind.copied_ms === null ? "without a copy" : `on the copy from ${new Date(behind.copied_ms).toLocaleString()}`;
+  const way = behind.accepted ? `Another machine may start ${old}.` : `To let another machine start ${old}: mqraft service accept-copy ${name}`;
+  return [`Only ${behind.machine} has the newest files. ${way}`, ...notes];
 }
 
 function drawFacts({ standbys, target, last_move: move }) {

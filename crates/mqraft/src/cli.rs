@@ -82,7 +82,7 @@ pub(crate) enum Command {
     Bench(bench::BenchCommand),
     /// Runs a node until it is interrupted.
     Node(node::NodeArgs),
-    /// Runs a witness: a voter that stores the log and no state, for clusters with two other nodes.
+    /// Runs a witness: a third voter beside two nodes. It serves no keys, but its log holds recent writes, services' files too.
     /// It serves no reads, and leads only until another voter can take over.
     Witness(node::NodeArgs),
     #[cfg(feature = "http")]

@@ -92,6 +92,7 @@ pub use crate::service::order::GivenOrder;
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
 pub use ::integrations::{KeyLine, LineError};
 pub use ::integrations::{LEGACY_ROLE, WriteAccess};
+pub use ::service::files::{FilesBehind, FilesSetAside};
 pub use ::service::{
     Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,
     StandbyState,

@@ -45,8 +45,8 @@ pub use machine::Machine;
 pub use order::{FollowUp, Order, OrderReport, Outcome};
 pub use placement::{Candidacy, Decision, Placement, Seat};
 pub use record::{
-    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, ServiceKey, ServiceOrder,
-    StartRecord,
+    CandidateRecord, DEFAULT_PRIORITY, FilesRecord, Fitness, Health, MoveReason, ServiceKey,
+    ServiceOrder, StartRecord,
 };
 pub use replica::{DRAINS, SERVICES};
 pub use signal::Signal;

@@ -19,6 +19,10 @@ pub enum ServiceKey<'a> {
     Candidate(LeaseId),
     /// The priority of a machine that has been a candidate. It outlasts the machine.
     Machine(&'a str),
+    /// The [`Custody`](crate::files::Custody) of its files.
+    Custody,
+    /// The [`Excludes`](crate::files::Excludes) of its files. The key begins with that of the custody: one watch has both.
+    Excludes,
     /// The [`ServiceOrder`].
     Order,
     /// The [`StartRecord`] of the latest holder.
@@ -41,6 +45,8 @@ impl<'a> ServiceKey<'a> {
         let rest = match self {
             ServiceKey::Candidate(lease) => format!("candidate/{:016x}", lease.0),
             ServiceKey::Machine(machine) => format!("machine/{machine}"),
+            ServiceKey::Custody => "files".to_owned(),
+            ServiceKey::Excludes => "files-exclude".to_owned(),
             ServiceKey::Order => "order".to_owned(),
             ServiceKey::Start => "start".to_owned(),
         };
@@ -55,6 +61,7 @@ impl<'a> ServiceKey<'a> {
                 Some(ServiceKey::Candidate(LeaseId(lease)))
             }
             Some(("machine", machine)) => Some(ServiceKey::Machine(machine)),
+            None if rest == "files" => Some(ServiceKey::Custody),
             None if rest == "order" => Some(ServiceKey::Order),
             None if rest == "start" => Some(ServiceKey::Start),
             _ => None,
@@ -163,6 +170,9 @@ pub struct CandidateRecord {
     /// Why the holder's files are no longer copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) files_fault: Option<String>,
+    /// `None` without a directory, and from an earlier version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) files: Option<FilesRecord>,
     /// The crashes that it knows of. `None` from an earlier version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) streaks: Option<Streaks>,
@@ -181,9 +191,26 @@ impl Default for CandidateRecord {
             leaving: None,
             kept_token: None,
             files_fault: None,
+            files: None,
             streaks: None,
         }
     }
+}
+
+/// The part of a [`CandidateRecord`] that concerns files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FilesRecord {
+    /// A standby whose files would count, and differ from the copy.
+    pub is_ahead: bool,
+    /// The directory has reached three quarters of a limit, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub near_limit: Option<String>,
+    /// The machine's own patterns are not the service's.
+    pub has_other_excludes: bool,
+    /// The folder with the directories that were set aside, and their number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub set_aside: Option<(String, usize)>,
 }
 
 /// The streak of each machine, by its name.

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::files::{FilesBehind, FilesSetAside};
 use super::placement::rank;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
 use super::view::{Queued, ServiceKeys, ServiceView};
@@ -34,6 +35,15 @@ pub struct ServiceStatus {
     /// Why the copy of its directory is older than it may be.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_fault: Option<String>,
+    /// Which machine has the newest files, while the copy is missing or too old.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_behind: Option<FilesBehind>,
+    /// Matters of its directory that need attention, and are no fault yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files_warnings: Vec<String>,
+    /// The directories that its machines have set aside, as far as these are online.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files_set_aside: Vec<FilesSetAside>,
 }
 
 /// The health of a service.
@@ -157,7 +167,12 @@ impl ServiceView {
             token: holder.map(|holder| holder.token),
             since_ms: own_start.map(|start| start.since_ms),
             standbys: self.standbys(),
-            files_fault: holder.and_then(|holder| holder.record.files_fault.clone()),
+            files_fault: holder
+                .and_then(|holder| holder.record.files_fault.clone())
+                .or_else(|| Some(self.files_behind()?.why)),
+            files_behind: self.files_behind(),
+            files_warnings: self.files_warnings(),
+            files_set_aside: self.files_set_aside(),
             target: self.order.target.clone(),
             // A holder of an older version has left no record of how it came.
             last_move: self

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use replica::{DRAINS, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, SERVICES, Store};
 
+use super::files::Custody;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, ServiceKey, ServiceOrder, StartRecord};
 
 /// A copy of the keys below some prefixes, kept current from lists and watches.
@@ -114,6 +115,8 @@ pub struct ServiceView {
     pub(super) order: ServiceOrder,
     pub(super) order_revision: u64,
     pub(super) start: Option<StartRecord>,
+    pub(super) custody: Option<Custody>,
+    pub(super) custody_revision: u64,
 }
 
 /// An entry of the election's queue.
@@ -188,7 +191,11 @@ impl ServiceView {
                 self.order_revision = pair.modified;
             }
             Some(ServiceKey::Start) => self.start = serde_json::from_slice(value).ok(),
-            None => {}
+            Some(ServiceKey::Custody) => {
+                self.custody = serde_json::from_slice(value).ok();
+                self.custody_revision = pair.modified;
+            }
+            Some(ServiceKey::Excludes) | None => {}
         }
     }
 }

@@ -156,7 +156,7 @@ fn start(dir: &Path, rate: Option<&str>) -> Site {
             );
         }
         let words = format!(
-            "run --id gw-{machine} --data-dir gw-{machine} {FLAGS} --priority {priority} --log info,raft_over_mqtt::sync_dir=debug \
+            "run --id gw-{machine} --data-dir gw-{machine} {FLAGS} --priority {priority} --log info,raft_over_mqtt::service::files=debug \
              --sync-dir files-{machine} -- python3 files.py files-{machine}"
         );
         site.supervise(machine, site.mqraft(machine, &words));

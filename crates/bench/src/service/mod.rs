@@ -6,6 +6,7 @@ pub(crate) mod many;
 pub(crate) mod metered;
 mod site;
 pub(crate) mod steady;
+pub(crate) mod upkeep;
 mod work;
 
 use std::process::ExitCode;

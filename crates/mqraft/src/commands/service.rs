@@ -1,7 +1,11 @@
 //! `mqraft service`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
-use raft_over_mqtt::{GivenOrder, Order, OrderReport, Outcome, ServiceState};
+use raft_over_mqtt::{
+    FilesBehind, GivenOrder, Kv, Order, OrderReport, Outcome, ServiceState, ServiceStatus, Standby,
+};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -9,6 +13,9 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
 use crate::settings::{ConnectionArgs, Span};
 use crate::status::service_table;
+
+/// How long `accept-copy` waits for a standby to become ready.
+const STANDBYS_HEAR: Duration = Duration::from_secs(2);
 
 /// Lists, moves, stops and starts the programs of `mqraft run`, and drains machines.
 #[derive(Subcommand)]
@@ -48,6 +55,13 @@ pub(crate) enum ServiceCommand {
     },
     #[cfg(unix)]
     Files(super::service_files::FilesArgs),
+    /// Lets a service start on the stored copy of its files, although one machine has newer ones.
+    AcceptCopy {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
     /// Forgets a service that no machine offers any more, and the copy of its files.
     Remove {
         /// The service.
@@ -90,6 +104,9 @@ impl ServiceCommand {
             ServiceCommand::List { connection } => return list(context, connection).await,
             #[cfg(unix)]
             ServiceCommand::Files(files) => return files.run(context).await,
+            ServiceCommand::AcceptCopy { name, connection } => {
+                return accept_copy(context, &name, connection).await;
+            }
             ServiceCommand::Remove { name, connection } => {
                 return give(context, Order::Remove(name), connection, None).await;
             }
@@ -131,6 +148,55 @@ async fn list(context: &Context, connection: ConnectionArgs) -> Result<(), Failu
     )
 }
 
+async fn accept_copy(
+    context: &Context,
+    name: &str,
+    connection: ConnectionArgs,
+) -> Result<(), Failure> {
+    let kv = context.kv(connection).await?;
+    let behind = kv.service(name).await?.and_then(|it| it.files_behind);
+    let accepted = kv.accept_copy(name).await?;
+    if accepted {
+        // So that a move right after this command finds them ready.
+        let _ =
+            tokio::time::timeout(STANDBYS_HEAR, await_successor(&kv, name, behind.as_ref())).await;
+    }
+    let text = || {
+        printable(&match &behind {
+            _ if !accepted => {
+                format!("the copy of service {name:?} is not behind: there is nothing to accept")
+            }
+            Some(behind) => format!(
+                "service {name:?} may start {}; the newer files stay on {}",
+                service_table::old_files(behind),
+                behind.machine
+            ),
+            None => format!("service {name:?} may start on the stored copy"),
+        })
+    };
+    output::answer(context.format, text, || json!({ "accepted": accepted }))
+}
+
+/// Waits until another machine than the one with the newest files has the service, or could take it.
+async fn await_successor(kv: &Kv, name: &str, behind: Option<&FilesBehind>) -> Result<(), Failure> {
+    let has_successor = |it: &ServiceStatus| {
+        it.standbys.iter().any(Standby::can_take_over)
+            || it
+                .machine
+                .as_ref()
+                .is_some_and(|holder| behind.is_none_or(|behind| behind.machine != *holder))
+    };
+    let mut services = kv.watch_services().await?;
+    while !services
+        .list()
+        .iter()
+        .any(|it| it.name == name && has_successor(it))
+    {
+        services.changed().await?;
+    }
+    Ok(())
+}
+
 async fn give(
     context: &Context,
     order: Order,
@@ -168,7 +234,8 @@ fn joined(parts: impl Iterator<Item = String>, separator: &str) -> String {
 /// The outcome of an order for one service.
 fn line(report: &OrderReport) -> String {
     let OrderReport { service, text, .. } = report;
-    let needs_operator = matches!(service.state, ServiceState::Blocked | ServiceState::Down);
+    let needs_operator = matches!(service.state, ServiceState::Blocked | ServiceState::Down)
+        || report.outcome == Outcome::Failed && service.files_behind.is_some();
     let remedy = match needs_operator && report.outcome != Outcome::Pending {
         true => format!(" ({})", service_table::remedy(service)),
         false => String::new(),

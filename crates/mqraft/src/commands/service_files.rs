@@ -22,6 +22,9 @@ pub(crate) struct FilesArgs {
     /// Writes the files into this directory, which must be empty or missing.
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
+    /// Takes the copy as it was before the service last started or moved.
+    #[arg(long)]
+    previous: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -30,6 +33,7 @@ impl FilesArgs {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (cluster, name) = (context.client(self.connection).await?.into(), &self.name);
         let copy = match &self.to {
+            to if self.previous => StoredFiles::previous(&cluster, name, to.as_deref()).await?,
             Some(to) => StoredFiles::fetch(&cluster, name, to).await?,
             None => StoredFiles::list(&cluster, name).await?,
         };
@@ -41,6 +45,9 @@ impl FilesArgs {
         }) = copy
         else {
             let why = match cluster.kv().service(name).await? {
+                Some(_) if self.previous => format!(
+                    "service {name:?} has no previous copy: it has not started on a stored one, or the room was needed"
+                ),
                 Some(_) => format!(
                     "service {name:?} has no stored files: it needs --sync-dir, and a file there"
                 ),

@@ -64,7 +64,10 @@ impl Settings {
 
     /// Opens the directory of `--sync-dir`.
     pub(super) fn open_files(&self, timing: Timing) -> Result<Option<SyncedDir>, Failure> {
-        let open = |settings| SyncedDir::open(settings, &self.name, &self.node, timing.ttl);
+        let open = |mut settings: raft_over_mqtt::SyncSettings| {
+            settings.is_warm = self.kind.on_promote.is_some() && !self.kind.is_outside();
+            SyncedDir::open(settings, &self.name, &self.node, timing.ttl)
+        };
         self.resources.sync_settings().map(open).transpose().map_err(|error| {
             let remedy = match error.kind() {
                 raft_over_mqtt::ErrorKind::File => "; it must be a directory that mqraft may write, in a unit by ReadWritePaths= or StateDirectory=",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use raft_over_mqtt::{ServiceState, ServiceStatus, Standby, StandbyState};
+use raft_over_mqtt::{FilesBehind, ServiceState, ServiceStatus, Standby, StandbyState};
 
 use crate::commands::init::paths::for_shell;
 use crate::output::{self, printable};
@@ -73,8 +73,15 @@ fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
         .standbys
         .iter()
         .filter(|standby| standby.why.is_some());
+    let warnings = service
+        .files_warnings
+        .iter()
+        .map(|text| format!("warning: {text}"));
+    let set_aside = service.files_set_aside.iter().map(|it| format!("{} has set aside files that the copy lacked, in {} (folders: {}): take what you need, and delete them", it.machine, it.path, it.count));
     last_move
         .chain(target)
+        .chain(warnings)
+        .chain(set_aside)
         .chain(standbys.map(Standby::in_words))
         .collect()
 }
@@ -103,10 +110,38 @@ pub(crate) fn problem(service: &ServiceStatus) -> Option<String> {
     Some(printable(&match service.fault() {
         Some(fault) => format!("service {name:?} {fault} ({})", remedy(service)),
         None => format!(
-            "the files of service {name:?} are no longer copied: {}",
-            service.files_fault.as_ref()?
+            "the files of service {name:?} are no longer copied: {}{}",
+            service.files_fault.as_ref()?,
+            files_remedy(service)
+                .map(|it| format!(" ({it})"))
+                .unwrap_or_default()
         ),
     }))
+}
+
+/// The files with which another machine would start, as a phrase.
+pub(crate) fn old_files(behind: &FilesBehind) -> String {
+    match behind.copied_ms {
+        Some(copied_ms) => format!("on the copy from {}", ago(copied_ms, now_ms())),
+        None => "without a copy".to_owned(),
+    }
+}
+
+/// What follows from a copy that is behind, and the way out.
+fn files_remedy(service: &ServiceStatus) -> Option<String> {
+    let behind = service.files_behind.as_ref()?;
+    let (machine, old, name) = (&behind.machine, old_files(behind), for_shell(&service.name));
+    let verb = if service.machine.as_ref() == Some(machine) {
+        "stays on"
+    } else {
+        "waits for"
+    };
+    Some(match behind.accepted {
+        true => format!("an operator has accepted that another machine starts {old}"),
+        false => format!(
+            "it {verb} {machine}, which has the newest files; `mqraft service accept-copy {name}` lets it start {old}"
+        ),
+    })
 }
 
 /// What an operator can do about the state of a service.
@@ -121,6 +156,9 @@ pub(crate) fn remedy(service: &ServiceStatus) -> String {
     match service.state {
         ServiceState::Blocked => {
             format!("make sure that it has ended, then run `mqraft service start {name}`")
+        }
+        _ if service.files_behind.as_ref().is_some_and(|it| !it.accepted) => {
+            files_remedy(service).unwrap_or_default()
         }
         ServiceState::Down => match with_state(StandbyState::Drained) {
             Some(drained) => format!(

@@ -123,6 +123,11 @@ impl Candidate {
         let _ = superseded.wait_for(|superseded| *superseded).await;
     }
 
+    #[cfg(all(unix, feature = "sync-dir"))]
+    pub(crate) fn set_files(&self, report: service::files::FilesReport) {
+        self.update(|placement, _| placement.set_files(report));
+    }
+
     pub(crate) fn machine(&self) -> String {
         self.shared
             .machine()

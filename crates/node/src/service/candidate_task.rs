@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::candidate::{Candidate, Shared};
 use super::feed::Feed;
-use super::to_json;
+use super::{replace_record, to_json};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;
@@ -101,7 +101,8 @@ impl CandidateTask {
                 Decision::Join => self.join(&view).await?,
                 Decision::Leave => self.leave().await?,
                 Decision::Stay | Decision::GiveWay(_) => {
-                    let is_published = self.publish(&view).await;
+                    let is_published =
+                        self.publish(&view).await && self.record_custody(&view).await;
                     if let Decision::GiveWay(reason) = decision {
                         self.shared.has_announced.send_replace(true);
                         self.dismiss.send_replace(Some(reason));
@@ -208,6 +209,17 @@ impl CandidateTask {
         }
         self.start = None;
         true
+    }
+
+    /// Records who has the newest files, for a holder that does not. Returns whether nothing is left to write.
+    async fn record_custody(&self, view: &ServiceView) -> bool {
+        let Some(custody) = self.shared.machine().placement().custody_for_holder(view) else {
+            return true;
+        };
+        let key = ServiceKey::Custody.of(&self.name);
+        replace_record(self.session.kv(), key, view.custody().1, &custody)
+            .await
+            .is_ok()
     }
 
     /// The record of the start, and with the session's first write the list of machines.

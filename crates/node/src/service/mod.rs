@@ -16,6 +16,24 @@ pub(crate) mod operator;
 pub(crate) mod order;
 
 use bytes::Bytes;
+use replica::{Action, Condition, Target};
+
+use crate::error::Result;
+use crate::state::kv::Kv;
+
+/// Writes a record unless its key has changed since this revision, and returns whether it did.
+async fn replace_record(
+    kv: &Kv,
+    key: Bytes,
+    revision: u64,
+    record: &impl serde::Serialize,
+) -> Result<bool> {
+    let unchanged = Condition::equal(key.clone(), Target::Modified(revision));
+    Ok(kv
+        .act([unchanged], [Action::put(key, to_json(record))])
+        .await?
+        .succeeded)
+}
 
 fn to_json(record: &impl serde::Serialize) -> Bytes {
     let json = serde_json::to_vec(record);

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use replica::{Action, Condition, KeyRange, MAX_ACTIONS, Queue, RangeRequest, Target};
-use service::files::FileKeys;
+use service::files::{Behind, FileKeys};
 use service::{ServiceKey, ServiceOrder, ServiceStatus, ServiceView, StandbyState};
 
 use super::feed::Feed;
-use super::to_json;
+use super::replace_record;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
@@ -80,9 +80,9 @@ impl Kv {
             if order.stopped {
                 return Err(format!("service {name:?} is stopped: start it first"));
             }
-if let Some(why) = &status.files_fault && to != status.machine.as_deref() {
-return Err(format!("the files of service {name:?} are no longer copied: {why}. To move it all the same, drain its machine"));
-}
+            if to != status.machine.as_deref() {
+                must_be_copied(status)?;
+            }
             order.target = Some(choose_target(status, to)?);
             Ok(())
         });
@@ -122,7 +122,20 @@ return Err(format!("the files of service {name:?} are no longer copied: {why}. T
     /// As [`Kv::clear_move`].
     pub async fn start_service(&self, name: &str) -> Result<()> {
         let start = |order: &mut ServiceOrder| (order.stopped, order.blocked) = (false, None);
+        // The fault of a directory that was replaced names a stop and a start as the way back to the copy.
+        self.accept_copy_if(name, |order, behind| order.stopped && behind.is_replaced)
+            .await?;
         self.amend_order(name, start).await
+    }
+
+    /// Lets a service start on the stored copy of its files although that is too old, or without one on a machine's own
+    /// files. That holds until the service starts again or the copy has caught up. The newer files are set aside when their
+    /// machine next gets the service. Returns `false` if the copy is current, so that there is nothing to accept.
+    ///
+    /// # Errors
+    /// As [`Kv::clear_move`].
+    pub async fn accept_copy(&self, name: &str) -> Result<bool> {
+        self.accept_copy_if(name, |_, _| true).await
     }
 
     /// Forgets a service that no machine offers any more, and the copy of its files.
@@ -150,7 +163,7 @@ return Err(format!("the files of service {name:?} are no longer copied: {why}. T
     }
 
     /// Moves all services off a machine, and keeps them off until [`Kv::undrain`]. A service that has no other machine
-    /// stops.
+    /// stops. One whose newest files are only on this machine stays until they are copied.
     ///
     /// # Errors
     /// [`Error::Refused`] for a machine that no service knows; as [`Kv::propose`].
@@ -185,13 +198,37 @@ return Err(format!("the files of service {name:?} are no longer copied: {why}. T
         self.act([], [Action::Delete(key)]).await.map(drop)
     }
 
+    async fn accept_copy_if(
+        &self,
+        name: &str,
+        applies: impl Fn(&ServiceOrder, &Behind) -> bool,
+    ) -> Result<bool> {
+        loop {
+            let view = self.service_view(name).await?;
+            let (custody, revision) = view.custody();
+            // A directory may also follow a plain election, which is not listed as a service.
+            if custody.is_none() {
+                self.known_service(name).await?;
+            }
+            let mut custody = custody.cloned().unwrap_or_default();
+            match &mut custody.behind {
+                Some(behind) if applies(view.order().0, behind) => behind.accepted = true,
+                _ => return Ok(false),
+            }
+            if replace_record(self, ServiceKey::Custody.of(name), revision, &custody).await? {
+                return Ok(true);
+            }
+        }
+    }
+
     /// Removes the head first, and chunks only while no machine has begun a new copy.
     async fn remove_files(&self, name: &str) -> Result<()> {
         let keys = FileKeys::of(name);
         let absent =
             [keys.barrier(), keys.head()].map(|key| Condition::equal(key, Target::Created(0)));
         let delete = |key| Action::Delete(KeyRange::Key(key));
-        self.act(&absent[..1], [delete(keys.head())]).await?;
+        self.act(&absent[..1], [keys.head(), keys.previous()].map(delete))
+            .await?;
         let chunks = self.all_pages(RangeRequest::keys(keys.chunks())).await?;
         for batch in chunks.pairs.chunks(MAX_ACTIONS) {
             let deletes: Vec<_> = batch.iter().map(|pair| delete(pair.key.clone())).collect();
@@ -237,13 +274,26 @@ return Err(format!("the files of service {name:?} are no longer copied: {why}. T
             let mut order = order.clone();
             amend(&mut order, &view.status(name)).map_err(Error::Refused)?;
             let key = ServiceKey::Order.of(name);
-            let unchanged = Condition::equal(key.clone(), Target::Modified(revision));
-            let written = self.act([unchanged], [Action::put(key, to_json(&order))]);
-            if written.await?.succeeded {
+            if replace_record(self, key, revision, &order).await? {
                 return Ok(order);
             }
         }
     }
+}
+
+/// Refuses a move while the next machine would start on an old copy that no operator has accepted.
+fn must_be_copied(status: &ServiceStatus) -> std::result::Result<(), String> {
+    let (name, Some(why)) = (&status.name, &status.files_fault) else {
+        return Ok(());
+    };
+    let remedy = match &status.files_behind {
+        Some(behind) if behind.accepted => return Ok(()),
+        Some(_) => "first accept the old copy with `mqraft service accept-copy`",
+        None => "drain its machine",
+    };
+    Err(format!(
+        "the files of service {name:?} are no longer copied: {why}. To move it all the same, {remedy}"
+    ))
 }
 
 /// The machine for a move, or why there is none.

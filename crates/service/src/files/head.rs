@@ -29,6 +29,11 @@ impl FileKeys {
         self.key("head")
     }
 
+    /// The key of the [`Head`] that the latest takeover found.
+    pub fn previous(&self) -> Bytes {
+        self.key("previous")
+    }
+
     /// The key whose revision every write names. Setting it voids all writes that are still on their way.
     pub fn barrier(&self) -> Bytes {
         self.key("barrier")
@@ -73,6 +78,9 @@ pub struct Writer {
     /// The patterns of the files that were left out.
     #[n(4)]
     pub exclude: Vec<String>,
+    /// The [`Manifest::digest`](super::Manifest::digest) of its last copy. An earlier version writes and keeps none.
+    #[n(5)]
+    pub digest: Option<ChunkId>,
 }
 
 /// The record of the current copy.

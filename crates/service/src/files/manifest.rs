@@ -135,6 +135,32 @@ impl Manifest {
             .any(|entry| entry.content != Content::Folder)
     }
 
+    /// A hash of the names and contents of all files and links.
+    pub fn digest(&self) -> ChunkId {
+        let files = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.content != Content::Folder);
+        let files: Vec<(ByteVec, _)> = files
+            .map(|(path, entry)| (path.clone().into(), &entry.content))
+            .collect();
+        ChunkId::of(&minicbor::to_vec(files).expect("a vector takes all"))
+    }
+
+    /// A warning, once the directory has reached three quarters of a limit.
+    pub fn near_limit(&self) -> Option<String> {
+        let limit = if self.size() >= MAX_SYNCED_BYTES / 4 * 3 {
+            format!("{} MiB", MAX_SYNCED_BYTES >> 20)
+        } else if self.entries.len() > MAX_SYNCED_ENTRIES / 4 * 3 {
+            format!("{MAX_SYNCED_ENTRIES} files")
+        } else {
+            return None;
+        };
+        Some(format!(
+            "the directory has reached three quarters of the limit of {limit}, beyond which the service cannot move: remove files, or leave some out (--sync-exclude)"
+        ))
+    }
+
     /// The bytes of all files.
     pub fn size(&self) -> u64 {
         self.files()

@@ -8,18 +8,32 @@
 //!
 //! - `manifest`: the list of a directory's entries;
 //! - `head`: the record of the current copy, and the keys;
-//! - `takeover`: whether a machine that gets the service keeps its files or takes the copy;
+//! - `custody`: the rule, and the record of who has the newest files;
+//! - `takeover`: whether a machine that gets the service keeps its files, takes the copy or waits;
+//! - `placement`, `status`: the same record in placement, and as operators see it;
+//! - `excludes`: the service's patterns;
+//! - `pace`: when copies are taken;
 //! - `window`: how much may be sent at once without delaying the claim's renewals.
 
+mod custody;
+mod excludes;
 mod head;
 mod manifest;
+mod pace;
+mod placement;
+mod status;
 mod takeover;
 mod window;
 
+pub use custody::{Behind, Custody, Proof};
+pub use excludes::Excludes;
 pub use head::{FileKeys, Head, Writer};
 pub use manifest::{
     ChunkId, Content, Entry, MAX_CHUNK, MAX_MANIFEST, MAX_SYNCED_BYTES, MAX_SYNCED_ENTRIES,
     Manifest, OWN_FOLDER, Owner, parent,
 };
-pub use takeover::{Local, Takeover};
+pub use pace::Pace;
+pub use placement::FilesReport;
+pub use status::{FilesBehind, FilesSetAside};
+pub use takeover::{Evidence, Local, Takeover, Wait, latest_change};
 pub use window::Window;

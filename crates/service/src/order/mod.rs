@@ -207,6 +207,18 @@ impl Case {
         match (order, self.view.order.stopped) {
             (Order::Drain(machine), _) if holder == Some(machine) => {
                 match self.view.drained.contains(machine) {
+                    true if self
+                        .status
+                        .files_behind
+                        .as_ref()
+                        .is_some_and(|it| !it.accepted)
+                        && self.status.state != ServiceState::Stopping =>
+                    {
+                        let text = format!(
+                            "stays on {machine} until its files are copied; the order stands"
+                        );
+                        Verdict::new(Failed, text).if_steady()
+                    }
                     true => self.leaving(),
                     false => {
                         Verdict::new(Failed, format!("stays: {machine} was undrained meanwhile"))

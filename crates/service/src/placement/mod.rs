@@ -12,6 +12,7 @@ use replica::LeaseId;
 
 use super::back_off::{BackOff, LEAST_PROOF};
 use super::crash_loop::CrashLoops;
+use super::files::{Custody, FilesReport};
 use super::record::{
     CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, StartRecord, one_line,
 };
@@ -93,6 +94,10 @@ pub struct Placement {
     candidacy: Candidacy,
     unfit: Option<String>,
     files_fault: Option<String>,
+    /// `None` without a directory.
+    files: Option<FilesReport>,
+    /// Why the files keep the service from this machine, as of the last step.
+    files_bar: Option<String>,
     pub(crate) back_off: BackOff,
     crash_loops: CrashLoops,
     /// The token of this session's latest entry in the queue.
@@ -142,6 +147,8 @@ impl Placement {
             candidacy,
             unfit: None,
             files_fault: None,
+            files: None,
+            files_bar: None,
             back_off: BackOff::default(),
             run: None,
             leaving: None,
@@ -195,6 +202,16 @@ impl Placement {
     /// The holder's files are no longer copied for this reason, or with `None` they are again.
     pub fn set_files_fault(&mut self, why: Option<&str>) {
         self.files_fault = why.map(one_line);
+    }
+
+    /// The machine has a directory that follows the service, and this is its state.
+    pub fn set_files(&mut self, report: FilesReport) {
+        self.files = Some(report);
+    }
+
+    /// The record of the newest files that this candidate is to write for a holder that writes none.
+    pub fn custody_for_holder(&self, view: &ServiceView) -> Option<Custody> {
+        self.files.as_ref()?.custody_for_holder(view)
     }
 
     /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
@@ -291,18 +308,18 @@ impl Placement {
     pub fn record(&self) -> CandidateRecord {
         let failback = self.candidacy.failback;
         let doubt = self.crash_loops.doubt();
+        let unfit = self.unfit.as_ref().or(self.files_bar.as_ref());
         CandidateRecord {
             machine: self.candidacy.machine.clone(),
             priority: self.candidacy.priority,
             failback_ms: failback.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            fitness: match self.unfit {
+            fitness: match unfit {
                 Some(_) => Fitness::Unfit,
                 None if doubt.is_some() => self.back_off.fitness.min(Fitness::Doubtful),
                 None => self.back_off.fitness,
             },
-            why: self
-                .unfit
-                .clone()
+            why: unfit
+                .cloned()
                 .or_else(|| self.back_off.why.clone())
                 .or(doubt),
             health: self.run.map(|run| run.health),
@@ -310,6 +327,7 @@ impl Placement {
             leaving: self.leaving,
             kept_token: self.kept_token,
             files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
+            files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
         }
     }
@@ -422,16 +440,22 @@ impl Placement {
 
     /// Why this machine may not have the service at all.
     fn bar(&self, view: &ServiceView) -> Option<MoveReason> {
+        // A drain waits for the copy: no other machine could take the service, and only a holder can store the files.
+        let is_pinned = self.files.is_some() && view.pinned() == Some(&self.candidacy.machine);
         if view.order.stopped {
             Some(MoveReason::Stopped)
-        } else if view.drained.contains(&self.candidacy.machine) {
+        } else if view.drained.contains(&self.candidacy.machine) && !is_pinned {
             Some(MoveReason::Drained)
         } else {
-            self.unfit.is_some().then_some(MoveReason::Unfit)
+            (self.unfit.is_some() || self.files_bar.is_some()).then_some(MoveReason::Unfit)
         }
     }
 
     fn observe(&mut self, view: &ServiceView, now: Time) {
+        self.files_bar = self
+            .files
+            .as_ref()
+            .and_then(|files| files.bar(&self.candidacy.machine, view));
         if std::mem::replace(&mut self.was_stopped, view.order.stopped) && !view.order.stopped {
             // All machines join the queue at once.
             self.settles_at = now + SETTLE;
@@ -538,6 +562,7 @@ impl Placement {
         is_first_start
             || others.any(|(name, known)| {
                 let is_better = view.is_target(name)
+                    || self.files.is_some() && view.was_interrupted(name)
                     || keeper.is_some_and(|keeper| keeper.machine == *name)
                     || known.priority > *priority && !view.is_target(machine);
                 is_better && !is_queued(name) && !view.drained.contains(name)
@@ -621,5 +646,11 @@ fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {
 /// A standby with a higher rank comes first.
 pub(super) fn rank(view: &ServiceView, record: &CandidateRecord) -> impl Ord + use<> {
     let (fitness, is_target) = (fitness(view, record), view.is_target(&record.machine));
-    (record.kept_token, fitness, is_target, record.priority)
+    (
+        record.kept_token,
+        fitness,
+        view.has_last_writes(record),
+        is_target,
+        record.priority,
+    )
 }

@@ -7,6 +7,7 @@ use super::*;
 use crate::{ServiceKey, ServiceKeys, ServiceOrder, ServiceState, ServiceStatus};
 
 mod crash_loops;
+mod files;
 
 const NAME: &str = "s";
 const SECOND: Duration = Duration::from_secs(1);

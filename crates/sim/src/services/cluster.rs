@@ -9,6 +9,7 @@ use replica::{KeyEvent, KeyValue, LeaseId};
 use service::{ServiceKey, ServiceKeys};
 
 use super::NAME;
+use super::files::History;
 use crate::rng::Rng;
 
 pub(super) struct Cluster {
@@ -16,6 +17,7 @@ pub(super) struct Cluster {
     /// The longest delay of a message, in microseconds.
     slowest: u64,
     pub(super) revision: u64,
+    pub(super) files: History,
     pairs: BTreeMap<Bytes, KeyValue>,
     leases: BTreeMap<LeaseId, Lease>,
 }
@@ -34,6 +36,7 @@ impl Cluster {
             rng,
             slowest,
             revision: 0,
+            files: History::default(),
             pairs: BTreeMap::new(),
             leases: BTreeMap::new(),
         }
@@ -54,6 +57,10 @@ impl Cluster {
         let mut keys = ServiceKeys::default();
         keys.replace(b"", self.pairs.values().cloned());
         keys
+    }
+
+    pub(super) fn custody(&self) -> Option<service::files::Custody> {
+        serde_json::from_slice(&self.pairs.get(&ServiceKey::Custody.of(NAME))?.value).ok()
     }
 
     /// The latest write of a key that exists.

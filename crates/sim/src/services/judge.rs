@@ -56,6 +56,34 @@ impl Plant {
         }
     }
 
+    /// The service waits only for a machine that cannot run it, and not once an operator has accepted the copy.
+    pub(super) fn judge_files(&mut self) {
+        for machine in &mut self.machines {
+            machine.set_broken(None);
+            machine.set_unfit(false);
+        }
+        self.run_for(RECONNECTED);
+        let custody = self.cluster.custody().unwrap_or_default();
+        let owner = self
+            .machines
+            .iter()
+            .find(|it| custody.pins() == Some(&it.candidacy.machine));
+        if owner.is_some_and(|it| !it.is_on() || it.directory.iter().any(|it| it.disk.is_damaged)) {
+            super::files::accept_copy(&mut self.cluster, self.now);
+        }
+        self.run_for(RECONNECTED);
+        let worked = self.worked;
+        self.run_for(RECONNECTED);
+        // Until a copy is stored, a machine without files lets even a drained one with files come first.
+        let may_wait =
+            self.cluster.files.lacks_copy() && self.machines.iter().any(|it| it.is_drained);
+        assert!(
+            self.worked > worked || may_wait || !self.machines.iter().any(|it| self.may_run(it)),
+            "{Convergence}: the files keep it from running: {:?}",
+            self.cluster.keys().view(NAME).status(NAME)
+        );
+    }
+
     /// All machines that may run the program are sound.
     fn judge_place(&self, sound: &[usize]) {
         let status = self.cluster.keys().view(NAME).status(NAME);

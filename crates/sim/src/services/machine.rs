@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::Time;
 use replica::LeaseId;
+use service::files::FilesReport;
 use service::{
     Candidacy, CandidateRecord, CheckRules, Decision, Grant, Input, Output, Placement, Repeat,
     Rules, Seat, ServiceKey, ServiceKeys, Timing,
@@ -12,6 +13,7 @@ use service::{
 
 use super::NAME;
 use super::cluster::Cluster;
+use super::files::Directory;
 use super::program::Program;
 
 const FAILOVER: Duration = Duration::from_secs(3);
@@ -26,6 +28,7 @@ pub(super) struct Machine {
     pub(super) is_drained: bool,
     pub(super) is_unfit: bool,
     pub(super) program: Program,
+    pub(super) directory: Option<Directory>,
     rules: Rules,
     /// `None` while the machine is off.
     state: Option<service::Machine>,
@@ -75,6 +78,7 @@ impl Machine {
                 on_demote,
                 demotes_each_run: false,
             },
+            directory: None,
             state: None,
             tick_at: None,
             session: None,
@@ -140,6 +144,7 @@ impl Machine {
     pub(super) fn power_off(&mut self) -> &'static str {
         self.abandon();
         self.program.lose_power();
+        self.directory.iter_mut().for_each(Directory::lose_power);
         (self.state, self.claim, self.tick_at) = (None, None, None);
         "loses power"
     }
@@ -193,6 +198,7 @@ impl Machine {
             self.tick_at,
             self.claim_changes_at(),
             self.program.changes_at(),
+            self.directory.as_ref().map(|it| it.next_turn),
         ]
         .into_iter()
         .flatten()
@@ -213,6 +219,7 @@ impl Machine {
         if self.tick_at.is_some_and(|at| at <= now) {
             self.step(Input::Tick, cluster, now);
         }
+        self.advance_files(cluster, now);
         let state = self.state.as_mut().filter(|_| now >= self.busy_until)?;
         let session = self.session.get_or_insert_with(|| {
             let (lease, keys) = cluster.grant();
@@ -230,6 +237,35 @@ impl Machine {
         let is_due = state.placement().deadline().is_some_and(|at| at <= now);
         (std::mem::take(&mut self.must_place) || has_news || is_due)
             .then(|| self.place(cluster, now))?
+    }
+
+    fn advance_files(&mut self, cluster: &mut Cluster, now: Time) {
+        let has_program = self.has_program();
+        let Some(directory) = &mut self.directory else {
+            return;
+        };
+        if !has_program {
+            directory.seal(now);
+        }
+        if directory.next_turn <= now {
+            directory.postpone(now);
+            let claim = self.claim.filter(|_| self.session.is_some());
+            directory.run(cluster, claim.map(|it| it.token), true, now);
+            self.must_place |= !has_program;
+        }
+    }
+
+    /// Returns whether the program may start under this new claim. If not, the claim is given up.
+    fn take_files_over(&mut self, token: u64, cluster: &mut Cluster, now: Time) -> bool {
+        let (Some(directory), Some(state)) = (&mut self.directory, &mut self.state) else {
+            return true;
+        };
+        state.placement_mut().set_files(FilesReport::default());
+        let may_start = state.is_kept() || directory.take_over(cluster, token, now);
+        if !may_start {
+            self.abandon();
+        }
+        may_start
     }
 
     fn advance_claim(&mut self, now: Time) -> Option<Input> {
@@ -262,6 +298,9 @@ impl Machine {
                 .is_some()
                 && let Some(session) = self.session.take()
             {
+                if let (Some(directory), Output::Vacate(token)) = (&mut self.directory, output) {
+                    directory.run(cluster, Some(token), false, now);
+                }
                 let released_at = now + cluster.delay();
                 cluster.end_lease(session.lease, released_at);
             }
@@ -293,7 +332,13 @@ impl Machine {
     }
 
     fn place(&mut self, cluster: &mut Cluster, now: Time) -> Option<u64> {
+        let standby = self.directory.as_ref().filter(|_| !self.has_program());
         let (session, state) = (self.session.as_mut()?, self.state.as_mut()?);
+        if let Some(directory) = standby {
+            state
+                .placement_mut()
+                .set_files(directory.examine(cluster, now));
+        }
         let view = session.keys.view(NAME);
         let decision = match session.seat {
             _ if !self.is_old => state.place(&view, session.seat, now),
@@ -349,6 +394,7 @@ impl Machine {
         if cluster.revision > revision {
             (self.busy_until, self.must_place) = (now + cluster.delay(), true);
         }
+        let won = won.filter(|token| self.take_files_over(*token, cluster, now));
         let input = self.input_for(decision, won, now);
         self.step(input.unwrap_or(Input::Tick), cluster, now);
         won

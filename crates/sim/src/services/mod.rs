@@ -1,9 +1,11 @@
 //! One service on a few machines: the rules of [`service::Machine`] under faults, orders and late news.
 //!
 //! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
-//! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended.
+//! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended. Each
+//! seed lives a second time with a directory (`files`).
 
 mod cluster;
+mod files;
 mod judge;
 mod machine;
 mod program;
@@ -27,7 +29,11 @@ const TROUBLE: Duration = Duration::from_secs(600);
 
 /// Lives through these seeds, and returns those that failed. A panic has said why.
 pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
-    let fails = |seed: &u64| std::panic::catch_unwind(|| Plant::new(*seed, traces).live()).is_err();
+    let live = |seed| {
+        Plant::new(seed, traces).live();
+        Plant::new(seed, traces).with_files().live();
+    };
+    let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();
     seeds.filter(fails).collect()
 }
 
@@ -78,6 +84,15 @@ impl Plant {
         }
     }
 
+    fn with_files(mut self) -> Plant {
+        let appends = self.rng.chance(0.5);
+        for machine in &mut self.machines {
+            machine.is_old = false;
+            machine.directory = Some(files::Directory::new(&machine.candidacy.machine, appends));
+        }
+        self
+    }
+
     fn live(mut self) {
         for machine in &mut self.machines {
             machine.boot(self.now);
@@ -85,7 +100,11 @@ impl Plant {
         while self.now < Time(0) + TROUBLE {
             let pause = Duration::from_micros(self.rng.spread(1_000, 60_000_000));
             self.run_for(pause);
-            self.strike();
+            if self.machines[0].directory.is_some() && self.rng.chance(0.4) {
+                self.strike_files();
+            } else {
+                self.strike();
+            }
         }
         let holder = self
             .machines
@@ -96,6 +115,9 @@ impl Plant {
             (Some(holder), 1) => holder.cut_off(self.now, Duration::from_secs(10)),
             _ => "",
         };
+        if self.machines[0].directory.is_some() {
+            return self.judge_files();
+        }
         // What is broken, unfit, drained, stopped or off stays so.
         self.judge();
     }
@@ -143,6 +165,34 @@ impl Plant {
             }
         };
         self.trace(|plant| format!("{name} {what} (mends: {mends}; {:?})", plant.order));
+    }
+
+    fn strike_files(&mut self) {
+        let holder = self.machines.iter().position(Machine::has_program);
+        let any = self.rng.below(self.machines.len() as u64) as usize;
+        let (at, fault) = (
+            holder.filter(|_| self.rng.chance(0.7)).unwrap_or(any),
+            self.rng.below(10),
+        );
+        let machine = &mut self.machines[at];
+        if fault < 3 {
+            machine.boot(self.now);
+        }
+        let directory = machine.directory.as_mut().expect("all machines have one");
+        match fault {
+            0 => {}
+            1 => directory.disk.go_back(),
+            2 => directory.disk.vanish(),
+            3 | 4 => directory.disk.take_image(),
+            5 => files::accept_copy(&mut self.cluster, self.now),
+            _ => directory.is_too_large = fault < 8,
+        }
+        self.trace(|plant| {
+            format!(
+                "gw-{at} has fault {fault} of files ({:?})",
+                plant.cluster.custody()
+            )
+        });
     }
 
     fn run_for(&mut self, span: Duration) {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use raft_over_mqtt::{ExcludePattern, SyncSettings};
 
 use crate::exit::Failure;
@@ -25,6 +25,17 @@ pub(crate) struct ResourceArgs {
     /// How old the files of --sync-dir may be after a crash [default: 5s]
     #[arg(long, value_name = "TIME", requires = "sync_dir", value_parser = age)]
     sync_age: Option<Duration>,
+    /// What to do while the copy of --sync-dir is missing or older than --sync-age [default: wait]
+    #[arg(long, value_name = "WHAT", requires = "sync_dir")]
+    sync_stale: Option<Stale>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Stale {
+    /// The service stays with the machine that has the newest files, or waits for it.
+    Wait,
+    /// Any machine may start on the old copy, as suits a cache.
+    Accept,
 }
 
 fn age(text: &str) -> Result<Duration, String> {
@@ -101,6 +112,7 @@ impl ResourceArgs {
         let mut settings = SyncSettings::new(self.sync_dir.as_ref()?);
         settings.exclude.clone_from(&self.sync_exclude);
         settings.age = self.sync_age.unwrap_or(settings.age);
+        settings.accepts_stale = self.sync_stale == Some(Stale::Accept);
         Some(settings)
     }
 }

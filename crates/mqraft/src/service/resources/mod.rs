@@ -31,6 +31,9 @@ pub(super) use pause::Activity;
 /// How long a machine without files waits at a service's first start, so that one with files comes first.
 const HEAD_START: Duration = Duration::from_secs(3);
 
+/// The pause before a standby that could not read its directory or the copy tries again. It is unfit meanwhile.
+const EXAMINE_AGAIN: Duration = Duration::from_secs(5);
+
 /// The longest pause between two tries to attach: each may write the whole directory.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
@@ -66,9 +69,12 @@ impl Resources {
         timing: Timing,
         contact: &Arc<Contact>,
         candidate: Candidate,
-        files: Option<SyncedDir>,
+        mut files: Option<SyncedDir>,
         activity: watch::Receiver<Activity>,
     ) -> Arc<Resources> {
+        files
+            .iter_mut()
+            .for_each(|files| files.report_to(&candidate));
         let (settings, contact, files) =
             (settings.clone(), Arc::clone(contact), files.map(Mutex::new));
         Arc::new(Resources {
@@ -104,6 +110,11 @@ impl Resources {
             return pending().await;
         };
         let (mut files, mut outage) = (files.lock().await, Outage::default());
+        tokio::select! {
+        biased;
+        () = self.program_over() => {}
+        never = files.outlast_claim() => match never {},
+        }
         loop {
             let Err(error) = files.follow(&self.contact.cluster()).await;
             let passes =
@@ -111,7 +122,7 @@ impl Resources {
             if !passes && let Some(why) = outage.tell(&error.to_string()) {
                 tracing::warn!("this standby cannot keep the service's files ready: {why}");
             }
-            sleep(if passes { AGAIN } else { LONGEST_PAUSE }).await;
+            sleep(if passes { AGAIN } else { EXAMINE_AGAIN }).await;
         }
     }
 
@@ -238,7 +249,7 @@ impl Resources {
         while let Err(error) = files.hand_over(&self.contact.cluster(), fence).await {
             if !error.is_transient() || matches!(error, Error::NoSuchLease) {
                 return tracing::error!(
-                    "the last changes of the files stay on this machine, and another one would start with an older copy: {error}"
+                    "the last changes of the files stay on this machine: {error}"
                 );
             }
             tracing::warn!(

@@ -2,5 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod behind;
 mod kills;
 mod moves;
+mod warm;

@@ -25,24 +25,28 @@ fn machine_at(bench: &Bench, url: &str, id: &str, flags: &str, program: &str) ->
     Process::start(command, bench)
 }
 
-fn machine(bench: &Bench, id: &str, flags: &str) -> Process {
+pub(super) fn machine(bench: &Bench, id: &str, flags: &str) -> Process {
     machine_at(bench, &bench.url(), id, flags, PROGRAM)
 }
 
 /// A cluster, and the directory of machine `a` with a first note.
-fn cluster() -> (Process, Bench) {
+pub(super) fn cluster() -> (Process, Bench) {
     let bench = Bench::start();
     fs::create_dir(bench.path("a")).unwrap();
     bench.write("a/notes", "first\n");
     (bench.lone_leader(), bench)
 }
 
+pub(super) fn service(bench: &Bench) -> serde_json::Value {
+    bench.ask_ok("service list -o json").json()["services"][0].clone()
+}
+
 #[track_caller]
-fn expect_found(machine: &Process, notes: &str) {
+pub(super) fn expect_found(machine: &Process, notes: &str) {
     machine.expect_soon(|| machine.stdout().ends_with(&format!("found: {notes}\n")));
 }
 
-fn await_standby(bench: &Bench, standby: &Process) {
+pub(super) fn await_standby(bench: &Bench, standby: &Process) {
     standby.expect_soon(|| {
         bench.ask_ok("service list -o json").json()["services"][0]["standbys"][0]["state"]
             == "ready"
@@ -128,7 +132,7 @@ fn above_the_limit_the_service_runs_on_with_its_own_files_and_status_says_so() {
 }
 
 #[test]
-fn a_machine_that_cannot_restore_the_files_starts_nothing_and_gives_way() {
+fn a_machine_that_cannot_restore_the_files_starts_nothing_and_is_unfit_until_it_can() {
     require_mosquitto!();
     let (_node, bench) = cluster();
     let a = machine(&bench, "a", "");
@@ -138,9 +142,13 @@ fn a_machine_that_cannot_restore_the_files_starts_nothing_and_gives_way() {
     bench.write("b/.mqraft/new", "a file where a folder is needed");
     bench
         .ask("service move door")
-        .expect_failure(1, "cannot create b/.mqraft/new");
-    expect_found(&a, "first a ended demoted");
+        .expect_failure(1, "cannot write b/.mqraft/new");
+    b.expect_soon(|| {
+        service(&bench)["standbys"][0]["state"] == "unfit" && service(&bench)["machine"] == "a"
+    });
     b.assert_not_logged("program started");
+    fs::remove_file(bench.path("b/.mqraft/new")).unwrap();
+    await_standby(&bench, &b);
 }
 
 #[test]

@@ -19,6 +19,15 @@ impl Fence {
         &self.session
     }
 
+    /// The claim's fencing token.
+    #[cfg(all(unix, feature = "sync-dir"))]
+    pub(crate) fn token(&self) -> u64 {
+        match self.condition.target {
+            replica::Target::Created(token) => token,
+            _ => unreachable!("a claim is known by the revision of its entry"),
+        }
+    }
+
     /// The condition that holds as long as the claim does.
     pub fn condition(&self) -> Condition {
         self.condition.clone()

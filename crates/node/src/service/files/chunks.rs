@@ -13,7 +13,7 @@ pub(super) const AVERAGE_CHUNK: usize = 4 << 10;
 /// The unit in which changes are noted.
 const BLOCK: usize = MAX_CHUNK;
 
-/// The content of a file or a manifest. After a change, only the chunks near it are cut and hashed again.
+/// The content of a file. After a change, only the chunks near it are cut and hashed again.
 #[derive(Default)]
 pub(super) struct Chunked {
     bytes: Vec<u8>,
@@ -29,6 +29,10 @@ impl Chunked {
             bytes,
             ..Chunked::default()
         }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// Takes on the first `size` bytes of a file, and returns whether they differ from the content so far.
@@ -94,10 +98,30 @@ impl Chunked {
     }
 }
 
-/// The value under which a chunk is stored.
-pub(super) fn compress(chunk: &[u8]) -> Bytes {
+/// Cuts an encoded manifest. Each copy sends the ids of all its chunks, and a few of the chunks; that sum is least at a
+/// size near the square root.
+pub(super) fn cut_manifest(bytes: &[u8]) -> Vec<(ChunkId, &[u8])> {
+    let average = (4 * bytes.len())
+        .isqrt()
+        .next_power_of_two()
+        .clamp(256, AVERAGE_CHUNK);
+    let parts = FastCDC::new(bytes, average / 2, average, 4 * average)
+        .map(|it| &bytes[it.offset..it.offset + it.length]);
+    parts.map(|part| (ChunkId::of(part), part)).collect()
+}
+
+/// The values under which chunks are stored. Few are compressed well, and many quickly.
+pub(super) fn compress_all(chunks: BTreeMap<ChunkId, &[u8]>) -> BTreeMap<ChunkId, Bytes> {
+    let level = if chunks.len() <= 128 { 6 } else { 1 };
+    chunks
+        .into_iter()
+        .map(|(id, chunk)| (id, compress(chunk, level)))
+        .collect()
+}
+
+pub(super) fn compress(chunk: &[u8], level: u8) -> Bytes {
     // A copy, since the vector has spare room.
-    Bytes::copy_from_slice(&miniz_oxide::deflate::compress_to_vec(chunk, 1))
+    Bytes::copy_from_slice(&miniz_oxide::deflate::compress_to_vec(chunk, level))
 }
 
 /// The chunk in a stored value, if it is the one with this id.

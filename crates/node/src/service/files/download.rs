@@ -30,6 +30,8 @@ impl Outline {
 
 pub(super) struct Download {
     pub(super) keys: FileKeys,
+    /// The key of the head that is read.
+    head: Bytes,
     /// The chunks that were fetched, as long as the copy has them.
     pub(super) chunks: BTreeMap<ChunkId, Bytes>,
     /// The revision at which the head was last read.
@@ -42,9 +44,20 @@ impl Download {
     pub(super) fn new(service: &str, ttl: Duration) -> Download {
         Download {
             keys: FileKeys::of(service),
+            head: FileKeys::of(service).head(),
             chunks: BTreeMap::new(),
             revision: 0,
             window: Window::beside(ttl),
+        }
+    }
+
+    /// A download of the copy that the last takeover found.
+    pub(super) fn of_previous(&self) -> Download {
+        Download {
+            keys: self.keys.clone(),
+            head: self.keys.previous(),
+            chunks: self.chunks.clone(),
+            ..*self
         }
     }
 
@@ -56,17 +69,25 @@ impl Download {
     ) -> Result<Option<Outline>> {
         let mut incomplete = None;
         loop {
-            let reading = cluster.kv().read(self.keys.head()).await?;
+            let reading = cluster.kv().read(self.head.clone()).await?;
             self.revision = reading.revision;
             let Some(value) = reading.value else {
                 return Ok(None);
             };
             // A chunk is removed only after the head that needs it was replaced.
             if incomplete.replace(reading.modified) == Some(reading.modified) {
-                return Err(damaged());
+                // A holder of an earlier version removes the chunks of the previous copy.
+                return if self.head == self.keys.previous() {
+                    Ok(None)
+                } else {
+                    Err(damaged())
+                };
             }
             let head = Head::decode(&value.0).ok_or_else(damaged)?;
-            if !self.fetch_chunks(cluster, head.manifest.clone()).await? {
+            if !self
+                .fetch_chunks(cluster, head.manifest.clone(), AVERAGE_CHUNK / 4)
+                .await?
+            {
                 continue;
             }
             let copy = Outline {
@@ -76,7 +97,7 @@ impl Download {
             let needed = copy.chunks();
             self.chunks.retain(|id, _| needed.contains(id));
             let wanted = needed.into_iter().filter(&is_wanted).collect();
-            if self.fetch_chunks(cluster, wanted).await? {
+            if self.fetch_chunks(cluster, wanted, AVERAGE_CHUNK).await? {
                 return Ok(Some(copy));
             }
         }
@@ -94,18 +115,23 @@ impl Download {
             .ok_or_else(damaged)
     }
 
-    /// Returns whether all were there.
-    async fn fetch_chunks(&mut self, cluster: &Cluster, mut ids: Vec<ChunkId>) -> Result<bool> {
+    /// Returns whether all were there. `size` is their usual size.
+    async fn fetch_chunks(
+        &mut self,
+        cluster: &Cluster,
+        mut ids: Vec<ChunkId>,
+        size: usize,
+    ) -> Result<bool> {
         ids.retain(|id| !self.chunks.contains_key(id));
         let mut is_complete = true;
         while !ids.is_empty() {
-            let count = ids.len().min(self.window.bytes() / AVERAGE_CHUNK);
+            let count = ids.len().min(self.window.bytes() / size);
             let (mut reads, begun) = (JoinSet::new(), Instant::now());
             for id in ids.split_off(ids.len() - count) {
                 reads.spawn(read_chunk(cluster.clone(), self.keys.chunk(id), id));
             }
             let chunks = reads.join_all().await;
-            self.window.observe(count * AVERAGE_CHUNK, begun.elapsed());
+            self.window.observe(count * size, begun.elapsed());
             for chunk in chunks {
                 let chunk = chunk?;
                 is_complete &= chunk.is_some();

@@ -39,6 +39,14 @@ impl FromStr for ExcludePattern {
     }
 }
 
+pub(super) fn parse_all(texts: &[String]) -> Vec<ExcludePattern> {
+    texts.iter().flat_map(|text| text.parse()).collect()
+}
+
+pub(super) fn texts(patterns: &[ExcludePattern]) -> Vec<String> {
+    patterns.iter().map(|it| it.text.clone()).collect()
+}
+
 /// Whether an entry is left out, given that its folder is not. The last pattern that matches decides.
 pub(super) fn is_excluded(patterns: &[ExcludePattern], path: &[u8], is_folder: bool) -> bool {
     let options = MatchOptions {
@@ -56,10 +64,7 @@ pub(super) fn is_excluded(patterns: &[ExcludePattern], path: &[u8], is_folder: b
 }
 
 /// The paths that these patterns leave out, also by a folder above them.
-pub(super) fn excluded_paths(
-    patterns: &[ExcludePattern],
-    manifest: &Manifest,
-) -> BTreeSet<Vec<u8>> {
+fn excluded_paths(patterns: &[ExcludePattern], manifest: &Manifest) -> BTreeSet<Vec<u8>> {
     let mut paths = BTreeSet::new();
     for (path, entry) in &manifest.entries {
         if parent(path).is_some_and(|folder| {
@@ -71,7 +76,7 @@ pub(super) fn excluded_paths(
     paths
 }
 
-/// The copy without what this machine leaves out: its patterns may differ from those of the last holder.
+/// A manifest without the entries that these patterns leave out.
 pub(super) fn without_excluded(patterns: &[ExcludePattern], copy: &Manifest) -> Manifest {
     let (excluded, mut kept) = (excluded_paths(patterns, copy), copy.clone());
     kept.entries.retain(|path, _| !excluded.contains(path));

@@ -1,6 +1,6 @@
 //! A walk through the directory that reads no file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -19,6 +19,19 @@ pub(super) const MARKER: &[u8] = b".mqraft/marker";
 
 /// An empty file that is there while the directory has changes that could not be stored.
 pub(super) const UNSAVED: &[u8] = b".mqraft/unsaved";
+
+/// The directory's [`Proof`](service::files::Proof), in JSON.
+pub(super) const PROOF: &[u8] = b".mqraft/generation";
+
+/// An empty file by which an operator says that the directory counts as it is.
+pub(super) const KEEP: &[u8] = b".mqraft/keep";
+
+pub(super) const STAGED: &[u8] = b".mqraft/new";
+pub(super) const REPLACED: &[u8] = b".mqraft/replaced";
+pub(super) const SET_ASIDE: &[u8] = b".mqraft/set-aside";
+
+/// A file that was read so soon after a change can change again without a new stamp: the coarsest times are FAT's.
+pub(super) const UNSETTLED_NS: u64 = 2_000_000_000;
 
 /// The stamps of all entries, by path.
 pub(super) type Listing = BTreeMap<Vec<u8>, Stamp>;
@@ -109,8 +122,46 @@ impl Root {
     /// When the marker was made. Where a file system does not keep that, `chown` changes it too.
     pub(super) fn marker_ns(&self) -> Option<u64> {
         let changed_ns = self.stamp(MARKER)?.changed_ns;
-        let made = open(&self.dir, as_path(MARKER)).and_then(|marker| marker.metadata()?.created());
-        Some(made.map_or(changed_ns, ns_of))
+        Some(self.marker_birth_ns().unwrap_or(changed_ns))
+    }
+
+    pub(super) fn marker_birth_ns(&self) -> Option<u64> {
+        open(&self.dir, as_path(MARKER))
+            .and_then(|marker| marker.metadata()?.created())
+            .ok()
+            .map(ns_of)
+    }
+
+    /// Removes a file of `.mqraft` for good, if it is there.
+    pub(super) fn remove_mark(&self, mark: &[u8]) -> Result<()> {
+        let removed = self.with("remove", mark, |dir, path| {
+            unless_gone(dir.remove_file(path))
+        })?;
+        removed.map_or(Ok(()), |()| self.sync(OWN_FOLDER.as_bytes()))
+    }
+
+    pub(super) fn sync(&self, path: &[u8]) -> Result<()> {
+        self.with("sync", path, |dir, path| {
+            unless_gone(open(dir, path))?.map_or(Ok(()), |file| file.sync_all())
+        })
+    }
+
+    pub(super) fn sync_all(&self, paths: Vec<&[u8]>) -> Result<()> {
+        // A sync of the whole file system also waits for other programs' writes, so it pays only for many files.
+        if cfg!(target_os = "linux") && paths.len() > 64 {
+            return self.sync_file_system();
+        }
+        paths.into_iter().try_for_each(|path| self.sync(path))
+    }
+
+    pub(super) fn sync_file_system(&self) -> Result<()> {
+        #[cfg(target_os = "linux")]
+        self.with("sync", b"", |dir, path| {
+            Ok(rustix::fs::syncfs(open(dir, path)?)?)
+        })?;
+        #[cfg(not(target_os = "linux"))]
+        rustix::fs::sync();
+        Ok(())
     }
 
     /// Files, folders and symbolic links. It stops soon after it has found `most` of them.
@@ -131,20 +182,25 @@ impl Root {
             .iter()
             .filter_map(|path| Some((path.clone(), self.stamp(path)?)))
             .collect();
-        let mut listing = Listing::new();
+        let is_start: BTreeSet<&Vec<u8>> = starts.iter().collect();
+        // Gathered in nearly the order of the map, which is then quick to build.
+        let mut listing = Vec::new();
         while let Some((path, stamp)) = found.pop().filter(|_| listing.len() <= most) {
             let is_copied = stamp.kind.is_dir() || stamp.kind.is_file() || stamp.kind.is_symlink();
             let is_foreign = path == OWN_FOLDER.as_bytes() || path == b"lost+found";
             let is_left_out = !path.is_empty() && is_excluded(exclude, &path, stamp.kind.is_dir());
-            if !is_copied || is_foreign || is_left_out || listing.contains_key(&path) {
+            if !is_copied || is_foreign || is_left_out {
                 continue;
             }
             if stamp.kind.is_dir() {
-                found.extend(self.with("list", &path, |dir, _| children(dir, &path, skip))?);
+                let mut children = self.with("list", &path, |dir, _| children(dir, &path, skip))?;
+                children.retain(|(path, _)| !is_start.contains(path));
+                children.sort_unstable_by(|a, b| b.0.cmp(&a.0));
+                found.append(&mut children);
             }
-            listing.insert(path, stamp);
+            listing.push((path, stamp));
         }
-        Ok(listing)
+        Ok(listing.into_iter().collect())
     }
 }
 

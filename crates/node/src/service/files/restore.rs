@@ -1,26 +1,30 @@
-//! Making the directory equal to a copy. No file is overwritten: one that differs is moved into a folder below `.mqraft`.
+//! Making the directory equal to a copy. No content is lost: a file that differs goes into a folder below `.mqraft`.
 //!
 //! New files are written first, so a full disk changes nothing. The marker is absent from the first change until all is
 //! on the disk, so a directory that a power cut has left half restored never counts as the service's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Permissions, TryLockError};
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use cap_std::fs::{DirBuilder, DirBuilderExt};
+use cap_std::fs::{DirBuilder, DirBuilderExt, OpenOptions};
 use service::files::{ChunkId, Content, Entry, Manifest, OWN_FOLDER, Takeover, parent};
 
-use super::listing::{MARKER, Root, UNSAVED, as_path, join, open, unless_gone};
+use super::listing::{
+    KEEP, MARKER, PROOF, REPLACED, Root, SET_ASIDE, STAGED, UNSAVED, as_path, join, open,
+    unless_gone,
+};
 use super::owners::Owners;
+use super::plan::{Plan, Rewrite};
 use crate::error::{Error, Result};
 
-const STAGED: &[u8] = b".mqraft/new";
-const REPLACED: &[u8] = b".mqraft/replaced";
-const SET_ASIDE: &[u8] = b".mqraft/set-aside";
+/// Where the duplicates are gathered.
+const STAGED_ATTIC: &[u8] = b".mqraft/new/attic";
 
 /// For how many takeovers replaced files are kept.
 const KEPT_TAKEOVERS: u64 = 2;
@@ -31,14 +35,18 @@ pub(super) struct Moved {
     pub(super) folder: PathBuf,
 }
 
-/// Turns the directory, which holds `local`, into `copy`.
+/// Carries out a plan.
 pub(super) fn restore(
     root: &Root,
-    local: &Manifest,
-    copy: &Manifest,
+    plan: &Plan<'_>,
     chunks: &BTreeMap<ChunkId, &[u8]>,
-    takeover: Takeover,
 ) -> Result<Moved> {
+    let Plan {
+        local,
+        copy,
+        takeover,
+        ..
+    } = *plan;
     make_own_folder(root)?;
     let attic = next_folder(
         root,
@@ -52,8 +60,9 @@ pub(super) fn restore(
         root,
         local,
         copy,
+        plan,
         attic,
-        moved: 0,
+        moved: plan.in_place.len(),
         changed: BTreeSet::new(),
         owners: Owners::default(),
     };
@@ -66,7 +75,7 @@ pub(super) fn restore(
 }
 
 /// Makes `.mqraft`, and opens it. It belongs to the directory's owner, whose program may walk through it.
-fn make_own_folder(root: &Root) -> Result<File> {
+pub(super) fn make_own_folder(root: &Root) -> Result<File> {
     root.with("create", OWN_FOLDER.as_bytes(), |dir, path| {
         dir.create_dir_with(path, DirBuilder::new().recursive(true).mode(0o700))?;
         let folder = open(dir, path)?;
@@ -89,29 +98,20 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     }
 }
 
-/// Marks the directory as the service's, and returns the marker's time.
-pub(super) fn mark(root: &Root) -> Result<u64> {
-    if let Some(marker_ns) = root.marker_ns() {
-        return Ok(marker_ns);
+/// As [`lock`], unless `held` is still the directory's `.mqraft`: another process could take a lock that is let go.
+pub(super) fn relock(path: &Path, held: Arc<File>) -> Result<Arc<File>> {
+    let inode = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+    match inode(&make_own_folder(&Root::create(path)?)?) == inode(&held) {
+        true => Ok(held),
+        false => lock(path).map(Arc::new),
     }
-    let folder = make_own_folder(root)?;
-    root.with("create", MARKER, |dir, path| {
-        let marker = dir.create(path)?.into_std();
-        root.stamp(b"")
-            .iter()
-            .for_each(|stamp| give_to(&marker, stamp.owner));
-        folder.sync_all()?;
-        root.marker_ns().ok_or(ErrorKind::NotFound.into())
-    })
 }
 
-/// Notes whether the directory has changes that could not be stored. It writes only if that has changed.
-pub(super) fn note_unsaved(root: &Root, is_unsaved: bool) -> Result<()> {
-    match (root.stamp(UNSAVED).is_some(), is_unsaved) {
-        (false, true) => root.with("create", UNSAVED, |dir, path| dir.create(path)?.sync_all()),
-        (true, false) => root.with("remove", UNSAVED, |dir, path| dir.remove_file(path)),
-        _ => Ok(()),
-    }
+/// The folder with the directories that were set aside, and their number, if there are any.
+pub(super) fn set_aside(directory: &Path) -> Option<(String, usize)> {
+    let folder = std::path::absolute(directory.join(as_path(SET_ASIDE))).ok()?;
+    let count = folder.read_dir().ok()?.count();
+    (count > 0).then(|| (folder.display().to_string(), count))
 }
 
 pub(super) fn remove_all(root: &Root, folder: &[u8]) -> Result<()> {
@@ -146,6 +146,7 @@ fn numbered(folder: &[u8], number: impl ToString) -> Vec<u8> {
 
 struct Restore<'a> {
     root: &'a Root,
+    plan: &'a Plan<'a>,
     local: &'a Manifest,
     copy: &'a Manifest,
     /// The folder for the files that differ.
@@ -158,11 +159,11 @@ struct Restore<'a> {
 
 impl<'a> Restore<'a> {
     /// The entries of the copy that the directory lacks, numbered.
-    fn missing(&self) -> impl Iterator<Item = (usize, (&'a Vec<u8>, &'a Entry))> + use<'a> {
-        let (copy, local) = (self.copy, self.local);
-        copy.entries
-            .iter()
-            .filter(move |(path, _)| !copy.agrees_with(local, path))
+    fn missing(&self) -> impl Iterator<Item = (usize, (&'a [u8], &'a Entry))> + use<'a> {
+        let entries = &self.copy.entries;
+        self.plan
+            .missing()
+            .map(move |path| (path, &entries[path]))
             .enumerate()
     }
 
@@ -194,26 +195,78 @@ impl<'a> Restore<'a> {
             })?;
             written.push(staged);
         }
+        for path in &self.plan.duplicated {
+            written.extend(self.duplicate(path)?);
+        }
         // After all are written, so that they can share a commit of the file system's journal.
-        self.sync_all(written.iter().map(Vec::as_slice).collect())
+        self.root
+            .sync_all(written.iter().map(Vec::as_slice).collect())
+    }
+
+    /// Copies an entry that stays to those that will be moved away. Returns the new path of a file.
+    fn duplicate(&mut self, path: &[u8]) -> Result<Option<Vec<u8>>> {
+        let (entry, to) = (&self.local.entries[path], join(STAGED_ATTIC, path));
+        let owner = self.owners.numbered(entry);
+        self.root.with("set aside", path, |dir, path| {
+            dir.create_dir_all(as_path(parent(&to).unwrap_or_default()))?;
+            match &entry.content {
+                Content::Folder => dir.create_dir_all(as_path(&to)).map(|()| None),
+                Content::Symlink(target) => dir
+                    .symlink_contents(as_path(target), as_path(&to))
+                    .map(|()| None),
+                Content::File { .. } | Content::HardLink(_) => {
+                    let mut file = dir.create(as_path(&to))?.into_std();
+                    io::copy(&mut open(dir, path)?, &mut file)?;
+                    set_metadata(&file, entry, owner).map(|()| Some(to))
+                }
+            }
+        })
+    }
+
+    /// Gives a file the content of `from`, and keeps its inode. It is never shorter than in the end, since it may be mapped.
+    fn rewrite(&self, path: &[u8], mut from: impl Read) -> Result<()> {
+        self.root.with("write", path, |dir, path| {
+            let mut file = dir
+                .open_with(path, OpenOptions::new().write(true))?
+                .into_std();
+            let size = io::copy(&mut from, &mut file)?;
+            file.set_len(size)?;
+            file.sync_all()
+        })
     }
 
     fn swap(&mut self) -> Result<()> {
-        self.root.with("remove", MARKER, |dir, path| {
-            unless_gone(dir.remove_file(path))
-        })?;
-        self.sync(OWN_FOLDER.as_bytes())?;
+        [KEEP, PROOF, MARKER, UNSAVED]
+            .into_iter()
+            .try_for_each(|mark| self.root.remove_mark(mark))?;
+        if !self.plan.duplicated.is_empty() {
+            self.rename(STAGED_ATTIC, &self.attic)?;
+            self.root.sync(parent(&self.attic).unwrap_or_default())?;
+        }
         self.open_folders();
         self.clear()?;
         for (number, (path, entry)) in self.missing() {
-            self.place(path, entry, &numbered(STAGED, number))?;
+            let staged = numbered(STAGED, number);
+            match self.plan.in_place.get(path) {
+                None => self.place(path, entry, &staged)?,
+                Some(Rewrite::Copy) => {
+                    self.rewrite(path, self.root.with("read", &staged, open)?)?
+                }
+                Some(Rewrite::Zeros(_)) => {}
+            }
+        }
+        // Backwards, so that an index comes after its log.
+        for (path, rewrite) in self.plan.in_place.iter().rev() {
+            if let Rewrite::Zeros(size) = rewrite {
+                self.rewrite(path, io::repeat(0).take(*size))?;
+            }
         }
         self.set_all_metadata()?;
         let left = self
             .changed
             .iter()
             .filter(|folder| self.copy.content(folder) == Some(&Content::Folder));
-        self.sync_all(left.copied().collect())
+        self.root.sync_all(left.copied().collect())
     }
 
     /// Makes read-only folders writable. A failure shows when something is to be changed there.
@@ -229,12 +282,10 @@ impl<'a> Restore<'a> {
 
     /// Takes away what the copy does not have.
     fn clear(&mut self) -> Result<()> {
-        for (path, entry) in self.local.entries.iter().rev() {
-            if self.local.agrees_with(self.copy, path) {
-                continue;
-            }
+        for path in self.plan.different().rev() {
             self.changed.extend(parent(path));
-            match entry.content {
+            match self.local.entries[path].content {
+                _ if self.plan.in_place.contains_key(path) => {}
                 // It stays if it holds files that are left out.
                 Content::Folder => drop(self.root.dir.remove_dir(as_path(path))),
                 _ => self.move_to(path, &join(&self.attic, path))?,
@@ -245,6 +296,10 @@ impl<'a> Restore<'a> {
 
     fn move_to(&mut self, path: &[u8], to: &[u8]) -> Result<()> {
         self.moved += 1;
+        self.rename(path, to)
+    }
+
+    fn rename(&self, path: &[u8], to: &[u8]) -> Result<()> {
         self.root.with("set aside", path, |dir, path| {
             dir.create_dir_all(as_path(parent(to).unwrap_or_default()))?;
             dir.rename(path, dir, as_path(to))
@@ -284,22 +339,6 @@ impl<'a> Restore<'a> {
         }
         Ok(())
     }
-
-    fn sync_all(&self, paths: Vec<&[u8]>) -> Result<()> {
-        // A sync of the whole file system also waits for other programs' writes, so it pays only for many files.
-        #[cfg(target_os = "linux")]
-        if paths.len() > 64 {
-            return self.root.with("sync", b"", |dir, path| {
-                Ok(rustix::fs::syncfs(open(dir, path)?)?)
-            });
-        }
-        paths.into_iter().try_for_each(|path| self.sync(path))
-    }
-
-    fn sync(&self, path: &[u8]) -> Result<()> {
-        self.root
-            .with("sync", path, |dir, path| open(dir, path)?.sync_all())
-    }
 }
 
 /// Sets owner, mode and time where they differ, as far as this user may and the file system has them.
@@ -332,7 +371,7 @@ fn set_metadata(file: &File, entry: &Entry, owner: (u32, u32)) -> io::Result<()>
 }
 
 /// Only root can give a file away. Other users keep it, and can choose among their groups.
-fn give_to(file: &File, (user, group): (u32, u32)) {
+pub(super) fn give_to(file: &File, (user, group): (u32, u32)) {
     if file
         .metadata()
         .is_ok_and(|now| (now.uid(), now.gid()) != (user, group))

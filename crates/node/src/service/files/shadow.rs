@@ -7,20 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use service::files::{
-    ChunkId, Content, Entry, Local, MAX_SYNCED_BYTES, MAX_SYNCED_ENTRIES, Manifest,
-};
+use service::files::{ChunkId, Content, Entry, MAX_SYNCED_BYTES, MAX_SYNCED_ENTRIES, Manifest};
 
 use super::chunks::Chunked;
 use super::exclude::ExcludePattern;
-use super::listing::{Listing, Root, Stamp, UNSAVED, open, unless_gone, wall_ns};
+use super::listing::{Listing, Root, Stamp, UNSETTLED_NS, open, unless_gone, wall_ns};
+use super::open_files::OpenFiles;
 use super::owners::Owners;
 use crate::error::{Error, Result};
-
-/// A file that was read so soon after a change can change again without a new stamp: the coarsest times are FAT's.
-const UNSETTLED_NS: u64 = 2_000_000_000;
 
 /// How often one capture looks for a quiet moment, and how long the program runs between two tries.
 const TRIES: usize = 6;
@@ -50,6 +47,14 @@ pub trait Pause {
 pub(super) struct Shadow {
     pub(super) path: PathBuf,
     pub(super) exclude: Vec<ExcludePattern>,
+    /// A program that is not known may have the files open at any time.
+    pub(super) is_warm: bool,
+    /// Tells this handle from those of earlier processes.
+    pub(super) id: u64,
+    /// The manifest, until a pass reads anything.
+    manifest: Option<Arc<Manifest>>,
+    /// Every file of the listing was read, and its stamp vouches for it.
+    is_settled: bool,
     listing: Listing,
     /// The regular files, each under its first name.
     files: BTreeMap<Vec<u8>, File>,
@@ -76,6 +81,10 @@ impl Shadow {
         Shadow {
             path,
             exclude,
+            is_warm: false,
+            id: getrandom::u64().unwrap_or_else(|_| wall_ns()),
+            manifest: None,
+            is_settled: false,
             listing: Listing::new(),
             files: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -84,24 +93,30 @@ impl Shadow {
     }
 
     /// Reads a directory to which no program writes.
-    pub(super) fn survey(&mut self) -> Result<Local> {
-        let root = Root::create(&self.path)?;
+    pub(super) fn survey(&mut self, root: &Root) -> Result<Arc<Manifest>> {
         self.mapped.clear();
         self.read(
-            &root,
+            root,
             root.list(&self.exclude, usize::MAX)?,
             Unread::IsListed,
         )?;
-        Ok(Local {
-            manifest: self.manifest(),
-            changed_ns: self
-                .listing
-                .iter()
-                .map(|(path, stamp)| (path.clone(), stamp.changed_ns))
-                .collect(),
-            marker_ns: root.marker_ns(),
-            is_unsaved: root.stamp(UNSAVED).is_some(),
-        })
+        Ok(self.manifest())
+    }
+
+    /// Makes the next pass read every file, whatever its times say.
+    pub(super) fn distrust_stamps(&mut self) {
+        self.is_settled = false;
+        self.files.values_mut().for_each(|file| file.settled = None);
+    }
+
+    /// The stamps as of the last pass.
+    pub(super) fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    /// The content of a file as of the last pass, if it was read.
+    pub(super) fn content(&self, path: &[u8]) -> Option<&[u8]> {
+        Some(self.files.get(path)?.content.bytes())
     }
 
     /// Whether the directory has anything but folders.
@@ -113,6 +128,15 @@ impl Shadow {
     /// Makes the shadow the directory at one moment, and returns that moment in nanoseconds since 1970.
     pub(super) fn capture(&mut self, root: &Root, program: &dyn Program) -> Result<u64> {
         self.mapped = program.mapped_inodes();
+        if self.is_warm {
+            self.mapped
+                .extend(OpenFiles::mappings(&self.listing).mapped);
+            // The mappings of other users' processes are hidden.
+            let user = rustix::process::geteuid();
+            if !user.is_root() && self.listing.values().any(|it| it.owner.0 != user.as_raw()) {
+                self.distrust_stamps();
+            }
+        }
         if let Some(moment) = self.pass(root)? {
             return Ok(moment);
         }
@@ -139,7 +163,10 @@ impl Shadow {
     }
 
     /// The entries as of the last pass.
-    pub(super) fn manifest(&mut self) -> Manifest {
+    pub(super) fn manifest(&mut self) -> Arc<Manifest> {
+        if let Some(manifest) = &self.manifest {
+            return Arc::clone(manifest);
+        }
         let (mut manifest, mut owners) = (Manifest::default(), Owners::default());
         for (path, stamp) in &self.listing {
             let content = match self.links.get(path) {
@@ -171,7 +198,7 @@ impl Shadow {
                 },
             );
         }
-        manifest
+        Arc::clone(self.manifest.insert(Arc::new(manifest)))
     }
 
     /// The chunks of the last [`Shadow::manifest`].
@@ -186,6 +213,7 @@ impl Shadow {
         program: &dyn Program,
         busy_since_ns: u64,
     ) -> Result<Option<u64>> {
+        (self.manifest, self.is_settled) = (None, false);
         let is_busy = |stamp: &Stamp| {
             stamp.changed_ns >= busy_since_ns || self.mapped.contains(&stamp.inode.1)
         };
@@ -248,6 +276,16 @@ impl Shadow {
     /// Lists a directory that is within the limits.
     fn list(&self, root: &Root) -> Result<Listing> {
         let listing = root.list(&self.exclude, MAX_SYNCED_ENTRIES + 1)?;
+        // Hard links count once, which is worth finding out only near the limit.
+        if listing.len() <= MAX_SYNCED_ENTRIES
+            && listing
+                .values()
+                .map(|it| it.size)
+                .fold(0, u64::saturating_add)
+                <= MAX_SYNCED_BYTES
+        {
+            return Ok(listing);
+        }
         let files = listing.values().filter(|stamp| stamp.kind.is_file());
         let sizes: BTreeMap<_, _> = files.map(|stamp| (stamp.inode, stamp.size)).collect();
         let limit = match sizes.into_values().fold(0, u64::saturating_add) {
@@ -267,6 +305,13 @@ impl Shadow {
 
     /// Brings the shadow up to a listing, and returns whether anything has changed.
     fn read(&mut self, root: &Root, listing: Listing, unread: Unread) -> Result<bool> {
+        if self.is_settled
+            && self.listing == listing
+            && !listing.values().any(|it| self.mapped.contains(&it.inode.1))
+        {
+            return Ok(false);
+        }
+        (self.manifest, self.is_settled) = (None, false);
         // After an error the listing stays empty, so the next pass cannot take the shadow for complete.
         let mut has_changed = std::mem::take(&mut self.listing) != listing;
         let mut before = std::mem::take(&mut self.files);
@@ -296,6 +341,16 @@ impl Shadow {
                 return Err(self.too_large(&format!("{} MiB", MAX_SYNCED_BYTES >> 20)));
             }
         }
+        let entries = listing
+            .values()
+            .filter(|stamp| !stamp.kind.is_dir())
+            .count();
+        let settled = self
+            .files
+            .values()
+            .filter(|file| file.settled.is_some())
+            .count();
+        self.is_settled = !has_changed && settled + self.links.len() == entries;
         self.listing = listing;
         Ok(has_changed)
     }

@@ -8,6 +8,7 @@ use service::files::{Content, OWN_FOLDER, Takeover};
 
 use super::download::{Download, Outline};
 use super::listing::{Root, as_path};
+use super::plan::Plan;
 use super::restore::{remove_all, restore};
 use super::shadow::Shadow;
 use crate::cluster::Cluster;
@@ -59,11 +60,7 @@ impl StoredFiles {
     /// # Errors
     /// [`Error::Refused`] for a damaged copy; as [`Kv::get`](crate::Kv::get).
     pub async fn list(cluster: &Cluster, service: &str) -> Result<Option<StoredFiles>> {
-        Queue::check_name(service).map_err(Error::Refused)?;
-        let copy = Download::new(service, SHORT_CLAIM)
-            .fetch(cluster, |_| false)
-            .await?;
-        Ok(copy.as_ref().map(StoredFiles::of))
+        StoredFiles::read(cluster, download(service)?, None).await
     }
 
     /// Writes the copy, if there is one, into a directory that is empty or missing.
@@ -71,15 +68,41 @@ impl StoredFiles {
     /// # Errors
     /// As [`StoredFiles::list`]; [`Error::Refused`] for a directory that is not empty; [`Error::File`].
     pub async fn fetch(cluster: &Cluster, service: &str, to: &Path) -> Result<Option<StoredFiles>> {
-        Queue::check_name(service).map_err(Error::Refused)?;
+        StoredFiles::read(cluster, download(service)?, Some(to)).await
+    }
+
+    /// As [`StoredFiles::list`], or with a directory as [`StoredFiles::fetch`], for the copy that the last takeover found. It
+    /// is kept until the next takeover, unless the current copy needs its room.
+    ///
+    /// # Errors
+    /// As those functions.
+    pub async fn previous(
+        cluster: &Cluster,
+        service: &str,
+        to: Option<&Path>,
+    ) -> Result<Option<StoredFiles>> {
+        StoredFiles::read(cluster, download(service)?.of_previous(), to).await
+    }
+
+    async fn read(
+        cluster: &Cluster,
+        mut download: Download,
+        to: Option<&Path>,
+    ) -> Result<Option<StoredFiles>> {
+        let Some(to) = to else {
+            return Ok(download
+                .fetch(cluster, |_| false)
+                .await?
+                .as_ref()
+                .map(StoredFiles::of));
+        };
         must_be_empty(to)?;
-        let mut download = Download::new(service, SHORT_CLAIM);
         let Some(copy) = download.fetch(cluster, |_| true).await? else {
             return Ok(None);
         };
         let to = to.to_owned();
         let write = move || {
-            let local = Shadow::new(to.clone(), Vec::new()).survey()?;
+            let local = Shadow::new(to.clone(), Vec::new()).survey(&Root::create(&to)?)?;
             must_be_empty(&to)?;
             let (root, chunks) = (
                 Root::open(&to)?,
@@ -89,16 +112,8 @@ impl StoredFiles {
                     .map(|(id, chunk)| (*id, &chunk[..]))
                     .collect(),
             );
-            if restore(
-                &root,
-                &local.manifest,
-                &copy.manifest,
-                &chunks,
-                Takeover::SetAside,
-            )?
-            .count
-                == 0
-            {
+            let plan = Plan::new(&root, &local, &copy.manifest, Takeover::SetAside, None)?;
+            if restore(&root, &plan, &chunks)?.count == 0 {
                 remove_all(&root, OWN_FOLDER.as_bytes())?;
             }
             Ok(Some(StoredFiles::of(&copy)))
@@ -129,6 +144,11 @@ impl StoredFiles {
             files: files.collect(),
         }
     }
+}
+
+fn download(service: &str) -> Result<Download> {
+    Queue::check_name(service).map_err(Error::Refused)?;
+    Ok(Download::new(service, SHORT_CLAIM))
 }
 
 fn must_be_empty(dir: &Path) -> Result<()> {

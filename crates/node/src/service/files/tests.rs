@@ -1,5 +1,7 @@
 //! Directories on a real disk, copied through a real node.
 
+mod custody;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
@@ -29,6 +31,8 @@ impl Machine {
     fn new(cluster: &Cluster, name: &str) -> Machine {
         let dir = testkit::temp_dir();
         let mut settings = SyncSettings::new(dir.path());
+        // No copy is late, however slow the machine is.
+        settings.age = TTL;
         settings.exclude = vec!["*.log".parse().unwrap()];
         let files = SyncedDir::open(settings, "door", name, TTL).unwrap();
         Machine {
@@ -51,13 +55,23 @@ impl Machine {
     }
 
     async fn win(&mut self) -> Held {
+        self.try_win().await.unwrap()
+    }
+
+    async fn try_win(&mut self) -> Result<Held, String> {
         let session = Session::begin(&self.cluster.kv(), TTL).await.unwrap();
         let held = session.campaign("door", "").await.unwrap();
-        self.files
-            .take_over(&self.cluster, &held.fence())
-            .await
-            .unwrap();
-        held
+        match self.files.take_over(&self.cluster, &held.fence()).await {
+            Ok(()) => Ok(held),
+            Err(error) => {
+                held.release().await.unwrap();
+                Err(error.to_string())
+            }
+        }
+    }
+
+    async fn accept_copy(&self) {
+        assert!(self.cluster.kv().accept_copy("door").await.unwrap());
     }
 
     async fn store(&mut self, held: &Held) -> crate::Result<()> {
@@ -248,8 +262,17 @@ async fn a_machine_that_has_lost_its_claim_stores_nothing_and_keeps_its_files_un
             Err(Error::NoSuchLease)
         ));
     }
-    a.win().await.release().await.unwrap();
-    assert_eq!(a.read("file"), "late");
+    let copy = StoredFiles::list(&a.cluster, "door")
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(copy.files[0].kind, crate::StoredFileKind::File(6));
+    a.turn(|a| {
+        assert_eq!(a.read("file"), "late");
+        a.write("file", "stored");
+    })
+    .await;
+    a.write("file", "late");
     b.win().await.release().await.unwrap();
     let _held = a.win().await;
     assert_eq!([a.read("file"), b.read("file")], ["stored", "stored"]);
@@ -317,6 +340,7 @@ async fn only_changes_are_stored_and_a_full_state_keeps_the_last_copy_and_room_f
     );
     assert_eq!(chunks().await.pairs.len(), after.len());
     held.release().await.unwrap();
+    b.accept_copy().await;
     let _held = b.win().await;
     assert!(fs::read(b.path("file")).unwrap() == bytes);
 }
@@ -329,9 +353,12 @@ async fn a_damaged_copy_is_named_and_changes_no_file() {
         a.cluster.kv(),
         FileKeys::of("door").chunk(service::files::ChunkId::of(b"stored")),
     );
-    kv.act([], [Action::put(key, super::chunks::compress(b"forged"))])
-        .await
-        .unwrap();
+    kv.act(
+        [],
+        [Action::put(key, super::chunks::compress(b"forged", 1))],
+    )
+    .await
+    .unwrap();
     b.write("file", "own");
     let held = Session::begin(&kv, TTL)
         .await
@@ -349,7 +376,7 @@ async fn a_damaged_copy_is_named_and_changes_no_file() {
 }
 
 #[tokio::test]
-async fn files_that_were_too_large_or_left_out_are_set_aside_for_good() {
+async fn files_that_were_too_large_are_set_aside_for_good_and_those_that_were_left_out_stay() {
     let (mut a, mut b, _cluster) = pair().await;
     a.turn(|a| {
         ["file", "old.log"]
@@ -370,10 +397,10 @@ async fn files_that_were_too_large_or_left_out_are_set_aside_for_good() {
             .contains("32 MiB")
     );
     held.release().await.unwrap();
+    a.accept_copy().await;
     drop(a.files);
     a.files = SyncedDir::open(SyncSettings::new(a.dir.path()), "door", "a", TTL).unwrap();
-    a.turn(|a| assert_eq!(a.read(".mqraft/set-aside/1/old.log"), "a"))
-        .await;
+    a.turn(|a| assert_eq!(a.read("old.log"), "a")).await;
     b.turn(|b| assert!(b.path(".mqraft/set-aside/1/large").exists()))
         .await;
 }

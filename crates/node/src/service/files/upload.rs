@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use replica::{Action, Condition, KeyRange, MAX_ACTIONS, MAX_VALUE, RangeRequest, Target};
-use service::files::{ChunkId, FileKeys, Window};
+use service::files::{ChunkId, FileKeys, Head, Window, Writer};
 use tokio::task::JoinSet;
 
 use super::download::{Download, Outline};
@@ -24,7 +24,9 @@ pub(super) struct Upload {
     conditions: [Condition; 2],
     window: Window,
     pub(super) current: Option<Outline>,
-    /// The chunks in the state: those of `current`, and those that an interrupted upload has left.
+    /// The chunks of the copy that the last takeover found.
+    previous: BTreeSet<ChunkId>,
+    /// The chunks in the state: those of these two, and those that an interrupted upload has left.
     pub(super) stored: BTreeSet<ChunkId>,
 }
 
@@ -52,33 +54,84 @@ impl Upload {
             count_only: true,
             ..RangeRequest::keys(keys.chunks())
         };
-        let (current, counted) =
-            tokio::try_join!(download.fetch(cluster, |_| false), kv.range(count))?;
+        let mut earlier = download.of_previous();
+        let previous = async {
+            match earlier.fetch(cluster, |_| false).await {
+                // Its damage stops nothing.
+                Err(Error::Refused(_)) => Ok(None),
+                other => other,
+            }
+        };
+        let (current, previous, counted) = tokio::try_join!(
+            download.fetch(cluster, |_| false),
+            previous,
+            kv.range(count)
+        )?;
+        let is_by_earlier_version = current
+            .as_ref()
+            .is_some_and(|it| it.head.writer.digest.is_none());
         let mut upload = Upload {
-            stored: current.iter().flat_map(Outline::chunks).collect(),
+            stored: current
+                .iter()
+                .chain(&previous)
+                .flat_map(Outline::chunks)
+                .collect(),
+            previous: previous.iter().flat_map(Outline::chunks).collect(),
             kv,
             keys,
             conditions,
             window,
             current,
         };
-        if counted.count != Some(upload.stored.len() as u64) {
+        if counted.count != Some(upload.stored.len() as u64)
+            || is_by_earlier_version && previous.is_some()
+        {
             upload.list().await?;
         }
         Ok(upload)
     }
 
+    pub(super) fn is_under(&self, fence: &Fence) -> bool {
+        self.conditions[0] == fence.condition()
+    }
+
+    pub(super) fn has_previous(&self) -> bool {
+        !self.previous.is_empty()
+    }
+
+    /// At a takeover: keeps the current copy within reach, and with a `writer` names that directory as its source.
+    pub(super) async fn keep_as_previous(&mut self, writer: Option<Writer>) -> Result<()> {
+        let Some(current) = &mut self.current else {
+            return Ok(());
+        };
+        let mut puts = vec![Action::put(self.keys.previous(), current.head.encode())];
+        self.previous = current.chunks();
+        if let Some(writer) = writer {
+            current.head = Head::after(Some(&current.head), current.head.manifest.clone(), writer);
+            puts.push(Action::put(self.keys.head(), current.head.encode()));
+        }
+        self.send(puts).await
+    }
+
+    /// Its chunks go with the next leftovers.
+    pub(super) async fn drop_previous(&mut self) -> Result<()> {
+        self.previous.clear();
+        self.send(vec![Action::Delete(KeyRange::Key(self.keys.previous()))])
+            .await
+    }
+
     /// Makes `next` the stored copy. `new` has the values of its chunks that are not stored.
     pub(super) async fn replace(
         &mut self,
-        next: Outline,
-        new: BTreeMap<ChunkId, Bytes>,
+        next: &Outline,
+        new: &BTreeMap<ChunkId, Bytes>,
     ) -> Result<()> {
         let needed = next.chunks();
         self.remove_leftovers(&needed).await?;
         let puts = new
-            .into_iter()
-            .map(|(id, value)| Action::put(self.keys.chunk(id), value));
+            .iter()
+            .filter(|(id, _)| !self.stored.contains(id))
+            .map(|(id, value)| Action::put(self.keys.chunk(*id), value.clone()));
         let head = Action::put(self.keys.head(), next.head.encode());
         let steps = [puts.collect(), vec![head], self.removals(&needed)];
         let all = steps.iter().flatten();
@@ -92,25 +145,30 @@ impl Upload {
                 self.send(step).await?;
             }
         }
-        (self.current, self.stored) = (Some(next), needed);
+        self.stored.retain(|id| self.previous.contains(id));
+        self.stored.extend(needed);
+        self.current = Some(next.clone());
         Ok(())
     }
 
-    /// Removes the chunks that the current copy does not need, but for those to `keep`.
+    /// Removes the chunks that neither copy needs, but for those to `keep`.
     pub(super) async fn remove_leftovers(&mut self, keep: &BTreeSet<ChunkId>) -> Result<()> {
         let mut needed = self
             .current
             .as_ref()
             .map(Outline::chunks)
             .unwrap_or_default();
-        needed.extend(keep);
+        needed.extend(keep.iter().chain(&self.previous));
         self.send(self.removals(&needed)).await?;
         self.stored.retain(|id| needed.contains(id));
         Ok(())
     }
 
     fn removals(&self, needed: &BTreeSet<ChunkId>) -> Vec<Action> {
-        let unneeded = self.stored.difference(needed);
+        let unneeded = self
+            .stored
+            .difference(needed)
+            .filter(|id| !self.previous.contains(id));
         unneeded
             .map(|id| Action::Delete(KeyRange::Key(self.keys.chunk(*id))))
             .collect()

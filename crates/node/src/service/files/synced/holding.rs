@@ -1,0 +1,172 @@
+//! The holder: it stores each change in time, or else records that the copy is behind.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::Time;
+use service::files::Takeover;
+
+use super::SyncedDir;
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::recipes::lock::Fence;
+use crate::service::files::shadow::Program;
+use crate::service::files::survey::Survey;
+
+/// The pause before a record that could not be written is written again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// How often the files of a program that runs without a claim are put on the disk.
+const UNCLAIMED_SYNC: Duration = Duration::from_secs(30);
+
+/// The result of one try to store the directory.
+pub(super) struct Tried {
+    result: Result<()>,
+    /// When to try again.
+    next: Time,
+}
+
+impl SyncedDir {
+    /// While the program runs: stores each change in time. `report` is told why the copy is older than it may be, and
+    /// `None` when it is current.
+    pub async fn keep_copying(
+        &mut self,
+        cluster: &Cluster,
+        fence: &Fence,
+        program: Arc<dyn Program>,
+        mut report: impl FnMut(Option<String>),
+    ) -> Infallible {
+        loop {
+            let fault = self.fault_in_words();
+            let copying = self.copy_once(cluster, fence, Some(Arc::clone(&program)), || {
+                report(Some(fault))
+            });
+            let Tried { next, .. } = copying.await;
+            let is_current = self.custodian.as_ref().is_some_and(|it| {
+                !it.is_behind() && (self.fault.is_none() || next < it.pace.due())
+            });
+            report((!is_current).then(|| self.fault_in_words()));
+            let near_limit = self.copier.near_limit.clone().filter(|_| is_current);
+            self.update_report(|report| report.record.near_limit = near_limit);
+            let due = self
+                .custodian
+                .as_ref()
+                .map(|it| it.pace.due())
+                .filter(|due| clock::now() < *due);
+            let next = due.map_or(next, |due| due.min(next));
+            tokio::select! {
+            () = async { self.report_set_aside().await; std::future::pending().await } => {}
+            () = clock::sleep_until(next) => {}
+            }
+        }
+    }
+
+    /// While the program runs on after its claim has ended: notes in the directory that the copy falls behind, so that these
+    /// files count also after a power cut.
+    pub async fn outlast_claim(&mut self) -> Infallible {
+        let Some(custodian) = &mut self.custodian else {
+            return std::future::pending().await;
+        };
+        clock::sleep_until(custodian.pace.due()).await;
+        loop {
+            custodian.note_unsaved().await;
+            tokio::time::sleep(UNCLAIMED_SYNC).await;
+        }
+    }
+
+    /// After the program has ended, and before the claim is released: reads every file, and stores the last changes. If they
+    /// cannot be stored, the service waits for this machine.
+    ///
+    /// # Errors
+    /// [`Error::File`]; [`Error::Refused`] for a directory that is too large or has been emptied; as [`Fence::write`].
+    pub async fn hand_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
+        self.copy_once(cluster, fence, None, || {}).await.result
+    }
+
+    /// Stores the directory, and records whether the copy is current. `program` is `None` once it has ended. `on_late` is called
+    /// if the stored copy becomes too old meanwhile.
+    pub(super) async fn copy_once(
+        &mut self,
+        cluster: &Cluster,
+        fence: &Fence,
+        program: Option<Arc<dyn Program>>,
+        on_late: impl FnOnce(),
+    ) -> Tried {
+        if self.custodian.is_none()
+            && let Err(error) = self.resume_custody(cluster, fence).await
+        {
+            self.fault = Some(error.to_string());
+            return Tried {
+                result: Err(error),
+                next: clock::now() + RETRY,
+            };
+        }
+        let (begun, is_open, why) = (clock::now(), program.is_some(), self.fault_in_words());
+        let custodian = self.custodian.as_mut().expect("it was just resumed");
+        let anchor = custodian.anchor.clone();
+        let record_lateness = async {
+            clock::sleep_until(custodian.pace.due()).await;
+            on_late();
+            loop {
+                let _ = custodian.record_behind(fence, is_open, &why).await;
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        let stored = tokio::select! {
+        stored = self.copier.store(cluster, fence, &anchor, program) => stored,
+        never = record_lateness => never,
+        };
+        let now = clock::now();
+        let (next, due) = (
+            custodian.pace.tried(begun, now, stored.is_ok()),
+            custodian.pace.due(),
+        );
+        self.fault = stored.as_ref().err().map(Error::to_string);
+        if let Ok(Some(taken_ns)) = stored {
+            custodian.note_copy(taken_ns);
+        }
+        let recorded = match &stored {
+            Ok(_) if now < due || !is_open => custodian.record_current(fence, is_open).await,
+            Err(error)
+                if next >= due || custodian.is_behind() || !(is_open || error.is_transient()) =>
+            {
+                custodian
+                    .record_behind(fence, is_open, &error.to_string())
+                    .await
+            }
+            _ => Ok(()),
+        };
+        let next = if recorded.is_ok() {
+            next
+        } else {
+            next.min(now + RETRY)
+        };
+        Tried {
+            result: recorded.and(stored.map(drop)),
+            next,
+        }
+    }
+
+    /// For a program that goes on under a new claim without a takeover: its files are stored only if they count.
+    async fn resume_custody(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
+        let copy = self.copier.download.fetch(cluster, |_| false).await?;
+        let records = self.read_records(cluster, copy).await?;
+        let survey = self
+            .copier
+            .shadow
+            .run(move |shadow| Survey::of(shadow, records, None))
+            .await?;
+        if survey.takeover != Ok(Takeover::Keep) {
+            return Err(Error::Refused("the directory does not have the service's newest files: end the program, and take over first".to_owned()));
+        }
+        self.take_custody(fence, &survey).await.map(drop)
+    }
+
+    /// Why the copy is behind, if it is.
+    fn fault_in_words(&self) -> String {
+        let age = self.settings.age;
+        self.fault.clone().unwrap_or_else(|| format!("the copy is more than {age:?} behind; if that lasts while the cluster answers, the link or the disk is too slow for the changes (--sync-exclude, --sync-age)"))
+    }
+}

@@ -1,0 +1,214 @@
+//! The handle of a directory that follows its service.
+
+mod holding;
+mod standby;
+mod take_over;
+
+use std::fmt;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica::Queue;
+use service::ServiceKey;
+use service::files::{Excludes, FilesReport};
+
+use super::copier::Copier;
+use super::custodian::{Custodian, Versioned};
+use super::download::{Download, Outline};
+use super::exclude::{ExcludePattern, texts};
+use super::restore::{lock, set_aside};
+use super::shadow::Shadow;
+use super::survey::Records;
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::service::candidate::Candidate;
+use crate::service::replace_record;
+
+/// The settings of a [`SyncedDir`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SyncSettings {
+    /// The directory. It is made if it is missing.
+    pub path: PathBuf,
+    /// The files that stay on their machine. All machines of a service use the patterns of the first copy, until this
+    /// setting is changed on one of them.
+    pub exclude: Vec<ExcludePattern>,
+    /// How old the stored copy may be; default 5 s.
+    pub age: Duration,
+    /// The program may start on a copy of any age, as suits a cache. By default it waits for the newest files.
+    pub accepts_stale: bool,
+    /// The program also runs on a standby, and may keep its files open. They are then restored in place.
+    pub is_warm: bool,
+}
+
+impl SyncSettings {
+    /// The default settings for this directory.
+    pub fn new(path: impl Into<PathBuf>) -> SyncSettings {
+        SyncSettings {
+            path: path.into(),
+            exclude: Vec::new(),
+            age: Duration::from_secs(5),
+            accepts_stale: false,
+            is_warm: false,
+        }
+    }
+}
+
+/// A directory of at most 32 MiB and 10,000 entries, of which the holder of a claim keeps a copy in the replicated state.
+/// All its futures are safe to cancel.
+///
+/// ```no_run
+/// use std::{sync::Arc, time::Duration};
+/// use raft_over_mqtt::{Claim, Cluster, SyncSettings, SyncedDir};
+///
+/// # async fn work() {}
+/// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
+/// let ttl = Duration::from_secs(10);
+/// let mut files = SyncedDir::open(SyncSettings::new("/var/lib/collector"), "collector", "gw-1", ttl)?;
+/// let mut contender = cluster.contend(Claim::Election { name: "collector".into(), value: "gw-1".into() }, ttl);
+/// let held = contender.next().await?;
+/// let fence = held.fence();
+/// files.take_over(&cluster, &fence).await?;
+/// tokio::select! {
+///     () = work() => {}
+///     () = held.lost() => {}
+///     never = files.keep_copying(&cluster, &fence, Arc::new(()), |fault| println!("{fault:?}")) => match never {},
+/// }
+/// files.hand_over(&cluster, &fence).await?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct SyncedDir {
+    settings: SyncSettings,
+    service: String,
+    copier: Copier,
+    /// From a takeover until this machine is a standby again.
+    custodian: Option<Custodian>,
+    /// Why the last try to store the directory has failed.
+    fault: Option<String>,
+    candidate: Option<Candidate>,
+    report: FilesReport,
+    /// Locked, so that no other process uses the directory.
+    own_folder: Arc<File>,
+}
+
+impl Drop for SyncedDir {
+    fn drop(&mut self) {
+        // A child that is being started shares the descriptor for a moment, and would keep the lock.
+        let _ = self.own_folder.unlock();
+    }
+}
+
+impl fmt::Debug for SyncedDir {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SyncedDir").field(&self.settings).finish()
+    }
+}
+
+impl SyncedDir {
+    /// Opens the directory of a service on this machine. `ttl` is the time to live of the service's claim.
+    ///
+    /// # Errors
+    /// [`Error::File`] if the directory cannot be written; [`Error::Refused`] if another process has opened it.
+    pub fn open(
+        settings: SyncSettings,
+        service: &str,
+        machine: &str,
+        ttl: Duration,
+    ) -> Result<SyncedDir> {
+        Queue::check_name(service).map_err(Error::Refused)?;
+        let own_folder = Arc::new(lock(&settings.path)?);
+        let mut shadow = Shadow::new(settings.path.clone(), settings.exclude.clone());
+        shadow.is_warm = settings.is_warm;
+        Ok(SyncedDir {
+            copier: Copier::new(machine, settings.age, shadow, Download::new(service, ttl)),
+            report: FilesReport {
+                accepts_stale: settings.accepts_stale,
+                ..FilesReport::default()
+            },
+            settings,
+            service: service.to_owned(),
+            custodian: None,
+            fault: None,
+            candidate: None,
+            own_folder,
+        })
+    }
+
+    /// Keeps this candidate out of the election while it could not start with the right files, and lets operators see the
+    /// directory's state. Without it, [`SyncedDir::take_over`] fails in such a case.
+    pub fn report_to(&mut self, candidate: &Candidate) {
+        candidate.set_files(self.report.clone());
+        self.candidate = Some(candidate.clone());
+    }
+
+    fn update_report(&mut self, change: impl FnOnce(&mut FilesReport)) {
+        let before = self.report.clone();
+        change(&mut self.report);
+        if let Some(why) = &self.report.obstacle
+            && before.obstacle.as_ref() != Some(why)
+        {
+            tracing::warn!("this machine cannot take the service: {why}");
+        }
+        if let (None, Some(warning)) = (&before.record.near_limit, &self.report.record.near_limit) {
+            tracing::warn!("--sync-dir: {warning}");
+        }
+        if let Some(candidate) = self.candidate.as_ref().filter(|_| self.report != before) {
+            candidate.set_files(self.report.clone());
+        }
+    }
+
+    async fn report_set_aside(&mut self) {
+        let found = self
+            .copier
+            .shadow
+            .run(|shadow| Ok(set_aside(&shadow.path)))
+            .await;
+        self.update_report(|report| report.record.set_aside = found.ok().flatten());
+    }
+
+    /// Reads the records that go with this copy, and registers this machine's patterns.
+    async fn read_records(
+        &mut self,
+        cluster: &Cluster,
+        copy: Option<Outline>,
+    ) -> Result<Arc<Records>> {
+        let (kv, machine, own) = (
+            cluster.kv(),
+            self.copier.machine.clone(),
+            texts(&self.settings.exclude),
+        );
+        let [custody_key, key] =
+            [ServiceKey::Custody, ServiceKey::Excludes].map(|key| key.of(&self.service));
+        loop {
+            let (custody, read) = tokio::try_join!(
+                Versioned::read(&kv, &custody_key),
+                Versioned::<Excludes>::read(&kv, &key)
+            )?;
+            let mut excludes = read.record.clone().unwrap_or_default();
+            let exclude = excludes.register(&machine, &own, copy.as_ref().map(|it| &it.head));
+            if read.record.as_ref() != Some(&excludes)
+                && !replace_record(&kv, key.clone(), read.modified, &excludes).await?
+            {
+                continue;
+            }
+            if exclude != own && !self.report.record.has_other_excludes {
+                tracing::warn!(
+                    "the service leaves out {exclude:?}, so --sync-exclude {own:?} is ignored here: give all machines the same"
+                );
+            }
+            self.update_report(|report| report.record.has_other_excludes = exclude != own);
+            let revision = custody.revision.min(read.revision);
+            return Ok(Arc::new(Records {
+                machine,
+                accepts_stale: self.settings.accepts_stale,
+                copy,
+                custody,
+                exclude,
+                revision,
+            }));
+        }
+    }
+}

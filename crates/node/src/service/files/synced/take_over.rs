@@ -1,0 +1,163 @@
+//! A takeover: the directory first, then its proof, then the cluster's record, then the head.
+//!
+//! The program starts after all four, so a crash between two of them loses nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use service::ServiceKey;
+use service::files::{Takeover, Writer};
+
+use super::SyncedDir;
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::recipes::lock::Fence;
+use crate::service::files::anchor::Anchor;
+use crate::service::files::blocking::Blocking;
+use crate::service::files::custodian::Custodian;
+use crate::service::files::listing::{Root, wall_ns};
+use crate::service::files::restore::{Moved, relock, restore};
+use crate::service::files::survey::Survey;
+use crate::service::files::upload::Upload;
+
+/// How long a start waits for the copy of files that only this machine has. Until that is stored, no other can take over.
+const FIRST_COPY: Duration = Duration::from_millis(500);
+
+impl SyncedDir {
+    /// Before the program starts: puts the copy into the directory, unless the files there are newer. Files that differ
+    /// are moved into its folder `.mqraft`.
+    ///
+    /// # Errors
+    /// [`Error::File`]; [`Error::Refused`] for a damaged copy, and for one that is known to be too old, until
+    /// [`Kv::accept_copy`](crate::Kv::accept_copy); as [`Fence::write`]. The program must not start then: release the claim.
+    pub async fn take_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
+        (self.custodian, self.fault) = (None, None);
+        // The directory may have been removed, and the lock with it.
+        let held = Arc::clone(&self.own_folder);
+        self.own_folder = self
+            .copier
+            .shadow
+            .run(move |shadow| relock(&shadow.path, held))
+            .await?;
+        self.copier.resume(None);
+        let mut upload = Upload::begin(cluster, fence, &mut self.copier.download).await?;
+        let records = self.read_records(cluster, upload.current.clone()).await?;
+        let survey = self.copier.shadow.run(move |shadow| {
+            shadow.distrust_stamps();
+            Survey::of(shadow, records, None)
+        });
+        let survey = Arc::new(survey.await?);
+        let takeover = survey
+            .takeover
+            .clone()
+            .map_err(|wait| Error::Refused(wait.to_string()));
+        let takeover = takeover.inspect_err(|error| self.report_obstacle(error))?;
+        if takeover != Takeover::Keep {
+            self.fetch_missing(cluster, &survey).await?;
+            self.restore(Arc::clone(&survey), takeover).await?;
+        }
+        let marker_ns = self.take_custody(fence, &survey).await?;
+        // From now on the last holder's directory is not the newest any more.
+        let restored = survey
+            .records
+            .copy
+            .as_ref()
+            .filter(|_| takeover != Takeover::Keep);
+        let writer = restored.map(|copy| Writer {
+            taken_ns: wall_ns(),
+            digest: Some(survey.wanted.digest()),
+            ..self
+                .copier
+                .writer(marker_ns, copy.head.writer.exclude.clone(), Some(fence))
+        });
+        match upload.keep_as_previous(writer).await {
+            Ok(()) => self.copier.resume(Some(upload)),
+            // A full state stops the copies, not the service.
+            Err(Error::Full(_)) => {}
+            Err(error) => return Err(error),
+        }
+        self.update_report(|report| {
+            (report.obstacle, report.lacks_copy, report.record.is_ahead) = (None, false, false)
+        });
+        self.report_set_aside().await;
+        if survey.is_ahead {
+            let _ = tokio::time::timeout(
+                FIRST_COPY,
+                self.copy_once(cluster, fence, Some(Arc::new(())), || {}),
+            )
+            .await;
+        }
+        Ok(())
+    }
+
+    /// Makes the directory the service's, on the disk and in the cluster. Returns the time of its marker.
+    pub(super) async fn take_custody(&mut self, fence: &Fence, survey: &Survey) -> Result<u64> {
+        let (mut custody, is_ahead) = (survey.next_custody.clone(), survey.is_ahead);
+        let (floor, is_restored) = (custody.generation, survey.takeover != Ok(Takeover::Keep));
+        let (generation, anchor) = self
+            .copier
+            .shadow
+            .run(move |shadow| {
+                let mut anchor =
+                    Anchor::establish(&shadow.path, shadow.exclude.clone(), shadow.id)?;
+                if is_restored {
+                    anchor.proof.synced_ns = wall_ns();
+                }
+                Ok((anchor.advance(floor, false, is_ahead)?, anchor))
+            })
+            .await?;
+        (custody.token, custody.directory, custody.generation) =
+            (fence.token(), anchor.proof.directory, generation);
+        let (marker_ns, key) = (anchor.marker_ns, ServiceKey::Custody.of(&self.service));
+        let mut custodian = Custodian::new(
+            Blocking::new(anchor),
+            key,
+            custody,
+            survey.copied_ms.is_some(),
+            self.settings.age,
+            self.settings.accepts_stale,
+        );
+        custodian.replace(fence, &survey.records.custody).await?;
+        self.custodian = Some(custodian);
+        Ok(marker_ns)
+    }
+
+    async fn restore(&mut self, survey: Arc<Survey>, takeover: Takeover) -> Result<()> {
+        let head = survey
+            .records
+            .copy
+            .as_ref()
+            .ok_or(Error::Unexpected)?
+            .head
+            .clone();
+        let fetched = self.copier.download.chunks.clone();
+        let restoring = self.copier.shadow.run(move |shadow| {
+            let chunks = shadow
+                .chunks()
+                .chain(fetched.iter().map(|(id, chunk)| (*id, &chunk[..])));
+            let root = Root::open(&shadow.path)?;
+            let plan = survey.plan(&root, shadow, takeover)?;
+            plan.needs().check(&root)?;
+            restore(&root, &plan, &chunks.collect())
+        });
+        let Moved { count, folder } = restoring.await?;
+        self.copier
+            .download
+            .chunks
+            .retain(|id, _| head.manifest.contains(id));
+        let (path, folder, from) = (
+            self.settings.path.display(),
+            folder.display(),
+            &head.writer.machine,
+        );
+        tracing::info!("restored {path} from the copy of {from:?}");
+        match takeover {
+            _ if count == 0 => {}
+            Takeover::SetAside => tracing::warn!(
+                "the directory as it was is set aside in {folder}; files that differed from the copy: {count}"
+            ),
+            _ => tracing::info!("this machine's earlier files are in {folder}, {count} in all"),
+        }
+        Ok(())
+    }
+}

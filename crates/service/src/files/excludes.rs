@@ -1,0 +1,42 @@
+//! The patterns of the files that a service leaves out. All machines use the same ones, whatever their own settings are.
+//!
+//! They are those of the machine that stored the first copy, until an operator changes the setting on any machine.
+
+use serde::{Deserialize, Serialize};
+
+use super::head::Head;
+
+/// How many machines' settings are remembered.
+const MAX_MACHINES: usize = 16;
+
+/// A service's patterns, and the setting with which each machine was last seen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Excludes {
+    /// The setting that was changed last. `None`: the patterns of the stored copy count.
+    changed: Option<Vec<String>>,
+    machines: Vec<(String, Vec<String>)>,
+}
+
+impl Excludes {
+    /// Notes a machine's setting, and returns the service's patterns.
+    pub fn register(&mut self, machine: &str, own: &[String], head: Option<&Head>) -> Vec<String> {
+        let known = self
+            .machines
+            .iter()
+            .find(|(name, _)| name == machine)
+            .map(|(_, known)| known);
+        if known.is_none_or(|known| known != own) {
+            // An earlier version has left its setting only in the head.
+            let writer = head.and_then(|head| head.writers().find(|it| it.machine == machine));
+            if known.is_some() || writer.is_some_and(|writer| writer.exclude != own) {
+                self.changed = Some(own.to_vec());
+            }
+            self.machines.retain(|(name, _)| name != machine);
+            self.machines.insert(0, (machine.to_owned(), own.to_vec()));
+            self.machines.truncate(MAX_MACHINES);
+        }
+        let stored = head.map(|head| &head.writer.exclude[..]);
+        self.changed.as_deref().or(stored).unwrap_or(own).to_vec()
+    }
+}

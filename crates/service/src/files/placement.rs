@@ -1,0 +1,101 @@
+//! How files bear on placement: who may stand in the queue, and who comes first.
+//!
+//! These rules act on news that may be late, so they only spare claims that would be in vain. [`super::Takeover`] decides
+//! again under the claim.
+
+use super::custody::{Behind, Custody};
+use crate::record::{CandidateRecord, FilesRecord, Health, one_line};
+use crate::view::ServiceView;
+
+/// A candidate's knowledge of its own directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FilesReport {
+    /// The part that the other machines and operators see.
+    pub record: FilesRecord,
+    /// Why it could not start the program with the right files now.
+    pub obstacle: Option<String>,
+    /// It has found that no copy is stored.
+    pub lacks_copy: bool,
+    /// When the stored copy was taken, in milliseconds since 1970.
+    pub copied_ms: Option<u64>,
+    /// Its setting accepts a copy of any age.
+    pub accepts_stale: bool,
+}
+
+impl FilesReport {
+    /// Why this machine may not get the service now.
+    pub(crate) fn bar(&self, machine: &str, view: &ServiceView) -> Option<String> {
+        let is_accepted = self.accepts_stale || view.behind().is_some_and(|it| it.accepted);
+        let has_files =
+            |other: &&CandidateRecord| other.files.as_ref().is_some_and(|it| it.is_ahead);
+        let would_start_empty = self.lacks_copy && !self.record.is_ahead;
+        let first_files = view
+            .candidates
+            .values()
+            .find(has_files)
+            .filter(|_| would_start_empty);
+        let owner = view.pinned().or(first_files.map(|other| &*other.machine));
+        match owner.filter(|owner| *owner != machine && !is_accepted) {
+            Some(owner) => Some(format!("only {owner} has the newest files")),
+            None => self.obstacle.as_deref().map(one_line),
+        }
+    }
+
+    /// The record that a standby writes for a holder that writes none: an earlier version, or one without a directory.
+    pub(crate) fn custody_for_holder(&self, view: &ServiceView) -> Option<Custody> {
+        let holder = view.queue.first()?;
+        let CandidateRecord {
+            machine,
+            files,
+            files_fault,
+            health,
+            ..
+        } = &holder.record;
+        let before = view.custody.as_ref();
+        let is_recorded = before.is_some_and(|it| it.directory != 0 && it.token >= holder.token);
+        if files.is_some() || is_recorded || !health.is_some_and(Health::works) {
+            return None;
+        }
+        let why = files_fault
+            .as_deref()
+            .or(self.lacks_copy.then_some("it has stored no copy"));
+        let ahead = before
+            .filter(|it| it.behind.is_some())
+            .map(|it| &it.machine);
+        (ahead != why.map(|_| machine)).then(|| Custody {
+            machine: machine.clone(),
+            token: holder.token,
+            behind: why.map(|why| Behind::new(why, self.copied_ms)),
+            ..Custody::default()
+        })
+    }
+}
+
+impl ServiceView {
+    /// The record of the newest files, and the revision at which it was written; 0 if there is none.
+    pub fn custody(&self) -> (Option<&Custody>, u64) {
+        (self.custody.as_ref(), self.custody_revision)
+    }
+
+    pub(crate) fn behind(&self) -> Option<&Behind> {
+        self.custody.as_ref()?.behind.as_ref()
+    }
+
+    /// The machine that alone may have the service.
+    pub(crate) fn pinned(&self) -> Option<&str> {
+        self.custody.as_ref()?.pins()
+    }
+
+    /// Whether this machine ran the service last, and did not hand its files over.
+    pub(crate) fn was_interrupted(&self, machine: &str) -> bool {
+        self.custody
+            .as_ref()
+            .is_some_and(|it| it.is_open && it.machine == machine)
+    }
+
+    /// Whether a candidate may have writes that the copy lacks. It comes first, so that an outage loses none.
+    pub(crate) fn has_last_writes(&self, record: &CandidateRecord) -> bool {
+        let files = record.files.as_ref();
+        files.is_some_and(|files| files.is_ahead || self.was_interrupted(&record.machine))
+    }
+}

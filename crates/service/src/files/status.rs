@@ -1,0 +1,85 @@
+//! A service's files as operators see them.
+
+use serde::Serialize;
+
+use crate::record::FilesRecord;
+use crate::view::ServiceView;
+
+/// The stored copy of a service's files is missing, or older than it may be.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct FilesBehind {
+    /// The machine that has the newest files. The service stays with it, or waits for it.
+    pub machine: String,
+    /// The cause.
+    pub why: String,
+    /// When the copy was last current, in milliseconds since 1970; `None` if there is none.
+    pub copied_ms: Option<u64>,
+    /// An operator lets other machines start on the copy all the same.
+    pub accepted: bool,
+}
+
+/// Directories that a machine has set aside, because they had files that the copy lacked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct FilesSetAside {
+    /// The machine.
+    pub machine: String,
+    /// The folder that holds them.
+    pub path: String,
+    /// Their number.
+    pub count: usize,
+}
+
+impl ServiceView {
+    pub(crate) fn files_behind(&self) -> Option<FilesBehind> {
+        let (custody, behind) = (self.custody.as_ref()?, self.behind()?);
+        // The service has been started without a directory since.
+        let is_obsolete = self.files_records().next().is_none()
+            && self
+                .queue
+                .first()
+                .is_some_and(|holder| holder.token > custody.token);
+        (!is_obsolete).then(|| FilesBehind {
+            machine: custody.machine.clone(),
+            why: behind.why.clone(),
+            copied_ms: behind.copied_ms,
+            accepted: behind.accepted,
+        })
+    }
+
+    pub(crate) fn files_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (machine, files) in self.files_records() {
+            warnings.extend(
+                files
+                    .near_limit
+                    .iter()
+                    .map(|text| format!("on {machine}, {text}")),
+            );
+            if files.has_other_excludes {
+                warnings.push(format!(
+                    "--sync-exclude on {machine} differs from the service's and is ignored: give all machines the same"
+                ));
+            }
+        }
+        warnings
+    }
+
+    pub(crate) fn files_set_aside(&self) -> Vec<FilesSetAside> {
+        let of = |(machine, files): (&str, &FilesRecord)| {
+            let (path, count) = files.set_aside.clone()?;
+            Some(FilesSetAside {
+                machine: machine.to_owned(),
+                path,
+                count,
+            })
+        };
+        self.files_records().filter_map(of).collect()
+    }
+
+    fn files_records(&self) -> impl Iterator<Item = (&str, &FilesRecord)> {
+        let records = self.candidates.values();
+        records.filter_map(|record| Some((&*record.machine, record.files.as_ref()?)))
+    }
+}

@@ -1,0 +1,345 @@
+//! Whether a machine that gets the service keeps its files, takes the copy, or has to wait; and what becomes of files
+//! that differ.
+//!
+//! While the copy is current, a directory counts only if it proves that it has all that the copy has: a doubt costs at most
+//! the allowed age. While the copy is behind, the directory that [`Custody`] names counts, and a doubt is the operator's.
+//!
+//! Only times of one machine's clock are compared. After another boot or mount they can speak against a directory, but not
+//! for it: ext4 can keep a file's new time and lose its data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::custody::{Behind, Custody, Proof};
+use super::head::{Head, Writer};
+use super::manifest::{Content, Manifest, parent};
+
+/// How much earlier than a change its time on a file system may be.
+const COARSE_NS: u64 = 2_000_000_000;
+
+/// The directory of the machine that gets the service.
+#[derive(Clone, Debug, Default)]
+pub struct Local {
+    /// Its entries. A file that was too large to be read has no chunks.
+    pub manifest: Manifest,
+    /// When each entry was last changed in any way (`ctime`), in nanoseconds since 1970.
+    pub changed_ns: BTreeMap<Vec<u8>, u64>,
+    /// When its marker was made, if it has one.
+    pub marker_ns: Option<u64>,
+    /// It has had changes that were not stored in time. All that the copy has of it is on its disk.
+    pub is_unsaved: bool,
+    /// An operator has said that its files count as they are.
+    pub is_vouched_for: bool,
+    /// `None` unless this version has run the service in it.
+    pub proof: Option<Proof>,
+    /// The present boot and mount, as in [`Proof::mount`].
+    pub mount: String,
+    /// The files that begin with all that the copy has of them.
+    pub extended: BTreeSet<Vec<u8>>,
+    /// The files that have content in the copy, and here nothing or only zeros.
+    pub emptied: BTreeSet<Vec<u8>>,
+}
+
+/// The change to the directory before the program starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Takeover {
+    /// Its files count.
+    Keep,
+    /// The copy counts. The directory is an earlier state of it.
+    Replace,
+    /// The copy counts. The directory may have files that exist nowhere else, so it is kept for good.
+    SetAside,
+}
+
+/// Why a machine may not start the program while the copy is behind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// This other machine has the newest files.
+    Elsewhere(String),
+    /// It had the newest files, and its directory is another one now, or an earlier state.
+    Unproven,
+    /// It has the newest files, but a power cut seems to have emptied this one.
+    Emptied(Vec<u8>),
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wait::Elsewhere(machine) => write!(f, "only {machine} has the newest files"),
+            Wait::Unproven => f.write_str(
+                "its directory is not the one that had the newest files: mount or put back that one, or create .mqraft/keep in this one to use it as it is",
+            ),
+            Wait::Emptied(path) => write!(
+                f,
+                "a power cut has emptied {:?}: repair that file, or create .mqraft/keep in the directory to use it as it is",
+                String::from_utf8_lossy(path)
+            ),
+        }
+    }
+}
+
+/// All that decides a takeover.
+#[derive(Clone, Copy, Debug)]
+pub struct Evidence<'a> {
+    /// The machine that gets the service.
+    pub machine: &'a str,
+    /// Its directory.
+    pub local: &'a Local,
+    /// The stored copy.
+    pub copy: Option<(&'a Head, &'a Manifest)>,
+    /// The cluster's record of the newest files.
+    pub custody: Option<&'a Custody>,
+    /// The machine's setting accepts a copy of any age.
+    pub accepts_stale: bool,
+}
+
+impl Evidence<'_> {
+    /// Decides which files count.
+    ///
+    /// # Errors
+    /// If the program would start on files that are known to be too old, and no operator has accepted that.
+    pub fn takeover(&self) -> Result<Takeover, Wait> {
+        if self.local.is_vouched_for && self.own_custody().is_some() {
+            return Ok(Takeover::Keep);
+        }
+        let custody = self.valid_custody();
+        let Some(custody) = custody.filter(|it| it.behind.is_some() || self.is_unreported()) else {
+            return Ok(self.against_copy());
+        };
+        let is_accepted =
+            self.accepts_stale || custody.behind.as_ref().is_some_and(|it| it.accepted);
+        match self.prove_newest(custody) {
+            Ok(()) => Ok(Takeover::Keep),
+            Err(_) if is_accepted => Ok(self.against_copy()),
+            Err(wait) => Err(wait),
+        }
+    }
+
+    /// Whether the directory has files, and other ones than the copy.
+    pub fn differs(&self) -> bool {
+        let differs = |(_, copy)| self.local.differences(copy).next().is_some();
+        self.local.manifest.has_files() && self.copy.is_none_or(differs)
+    }
+
+    /// When the copy was taken, in milliseconds since 1970.
+    pub fn copied_ms(&self) -> Option<u64> {
+        self.copy.map(|(head, _)| head.writer.taken_ns / 1_000_000)
+    }
+
+    /// The record to write before the program starts. The caller adds its token and its directory, and raises the generation.
+    pub fn next_custody(&self) -> Custody {
+        let earlier = self.own_custody().and_then(|it| it.behind.as_ref());
+        let behind = Behind {
+            accepted: self.accepts_stale,
+            is_replaced: false,
+            ..earlier.cloned().unwrap_or_else(|| {
+                Behind::new(
+                    "the files that it started with are still being copied",
+                    self.copied_ms(),
+                )
+            })
+        };
+        Custody {
+            machine: self.machine.to_owned(),
+            generation: self.custody.map_or(0, |it| it.generation),
+            base_ns: self.copy.map_or(0, |(head, _)| head.writer.taken_ns),
+            is_open: true,
+            behind: (self.takeover() == Ok(Takeover::Keep) && self.differs()).then_some(behind),
+            ..Custody::default()
+        }
+    }
+
+    /// The record to write for a standby whose copy fell behind while it could not tell the cluster.
+    pub fn late_report(&self) -> Option<Custody> {
+        let custody = match self.valid_custody() {
+            Some(custody) if custody.behind.is_none() && self.is_unreported() => custody.clone(),
+            // An earlier version has run the service here.
+            None if self.local.is_unsaved && self.against_copy() == Takeover::Keep => Custody {
+                machine: self.machine.to_owned(),
+                ..Custody::default()
+            },
+            _ => return None,
+        };
+        let mut behind = Behind::new("its last changes could not be stored", self.copied_ms());
+        behind.accepted = self.accepts_stale;
+        self.differs().then_some(Custody {
+            behind: Some(behind),
+            ..custody
+        })
+    }
+
+    fn valid_custody(&self) -> Option<&Custody> {
+        self.custody
+            .filter(|it| !self.copy.is_some_and(|(head, _)| it.is_overtaken_by(head)))
+    }
+
+    fn own_custody(&self) -> Option<&Custody> {
+        self.valid_custody().filter(|it| it.machine == self.machine)
+    }
+
+    /// Whether the directory itself knows that the copy is behind.
+    fn is_unreported(&self) -> bool {
+        self.local.is_unsaved
+            && self.differs()
+            && self.own_custody().is_some_and(|it| self.is_named_by(it))
+    }
+
+    /// Whether this is the record's directory, and no earlier state of it.
+    fn is_named_by(&self, custody: &Custody) -> bool {
+        match &self.local.proof {
+            _ if custody.directory == 0 => self.copy.is_none() || self.own_writer().is_some(),
+            Some(proof) => {
+                proof.directory == custody.directory && proof.generation >= custody.generation
+            }
+            None => custody.generation == 0 && self.local.marker_ns == Some(custody.directory),
+        }
+    }
+
+    /// The last copy of this very directory.
+    fn own_writer(&self) -> Option<&Writer> {
+        let mut writers = self.copy?.0.writers();
+        writers.find(|it| it.machine == self.machine && Some(it.marker_ns) == self.local.marker_ns)
+    }
+
+    fn prove_newest(&self, custody: &Custody) -> Result<(), Wait> {
+        let local = self.local;
+        if custody.machine != self.machine {
+            return Err(Wait::Elsewhere(custody.machine.clone()));
+        }
+        let may_be_empty = custody.directory == 0 && self.copy.is_none();
+        if !self.is_named_by(custody) || !(local.manifest.has_files() || may_be_empty) {
+            return Err(Wait::Unproven);
+        }
+        if let Some(path) = local.emptied_by_power_cut() {
+            return Err(Wait::Emptied(path.to_vec()));
+        }
+        let has_the_copy = local.is_unsaved || self.against_copy() == Takeover::Keep;
+        has_the_copy.then_some(()).ok_or(Wait::Unproven)
+    }
+
+    /// Decides where the copy is good enough.
+    fn against_copy(&self) -> Takeover {
+        let (local, Some((head, copy))) = (self.local, self.copy) else {
+            return Takeover::Keep;
+        };
+        if !local.manifest.has_files() {
+            return Takeover::Replace;
+        }
+        let has_gone_back = self.own_custody().is_some_and(|it| !self.is_named_by(it));
+        let is_newer = |own| {
+            !has_gone_back && local.is_ahead_of(copy, own) && local.has_lost_nothing(copy, own)
+        };
+        match self.own_writer() {
+            _ if !copy.has_files() => Takeover::Keep,
+            Some(own) if *own == head.writer && is_newer(own) => Takeover::Keep,
+            Some(own) if *own != head.writer && local.was_stored(copy, own) => Takeover::Replace,
+            _ => Takeover::SetAside,
+        }
+    }
+}
+
+impl Local {
+    /// The paths at which the copy has something else. A file that was too large to be read goes by its size and time.
+    fn differences<'a>(&'a self, copy: &'a Manifest) -> impl Iterator<Item = &'a Vec<u8>> {
+        let seems_same = |path: &[u8]| {
+            let (own, stored) = (self.manifest.entries.get(path)?, copy.entries.get(path)?);
+            let (
+                Content::File { size, chunks },
+                Content::File {
+                    size: stored_size, ..
+                },
+            ) = (&own.content, &stored.content)
+            else {
+                return None;
+            };
+            Some(chunks.is_empty() && size == stored_size && own.modified_ns == stored.modified_ns)
+        };
+        let paths = self.manifest.entries.keys().chain(copy.entries.keys());
+        paths.filter(move |path| {
+            !self.manifest.agrees_with(copy, path) && seems_same(path) != Some(true)
+        })
+    }
+
+    fn is_on_same_mount(&self) -> bool {
+        self.proof
+            .as_ref()
+            .is_some_and(|proof| proof.mount == self.mount)
+    }
+
+    /// Whether no power cut can have taken anything away that the copy has.
+    fn has_lost_nothing(&self, copy: &Manifest, own: &Writer) -> bool {
+        let has_ended = match &self.proof {
+            Some(proof) if own.digest.is_some() => proof.is_sealed,
+            _ => own.unsaved_ns == 0 || self.is_unsaved,
+        };
+        // SQLite rebuilds its `-shm`.
+        let is_addition = |path: &Vec<u8>| {
+            copy.content(path).is_none() || self.extended.contains(path) || path.ends_with(b"-shm")
+        };
+        self.is_on_same_mount()
+            || has_ended && self.emptied_by_power_cut().is_none()
+            || self.differences(copy).all(is_addition)
+    }
+
+    /// A file that has lost its content since the last sync. SQLite empties its journals by itself.
+    fn emptied_by_power_cut(&self) -> Option<&[u8]> {
+        let synced_ns = self.proof.as_ref().map_or(0, |proof| proof.synced_ns);
+        let is_journal = |path: &[u8]| {
+            ["-wal", "-shm", "-journal"]
+                .iter()
+                .any(|end| path.ends_with(end.as_bytes()))
+        };
+        let mut emptied = self.emptied.iter().map(Vec::as_slice);
+        emptied
+            .find(|path| self.changed_at(path) > synced_ns && !is_journal(path))
+            .filter(|_| !self.is_on_same_mount())
+    }
+
+    /// Whether every difference came about after the copy was taken. Otherwise the disk has gone back: it is an old
+    /// image, or a power cut has undone writes.
+    fn is_ahead_of(&self, copy: &Manifest, own: &Writer) -> bool {
+        self.differences(copy).all(|path| {
+            // Files that came in a renamed folder keep their own times.
+            let folders = upwards(path).filter(|it| !it.is_empty());
+            let changed = folders.map(|it| self.changed_at(it)).max().unwrap_or(0);
+            latest_change(changed) >= own.taken_ns
+        })
+    }
+
+    /// Whether the directory is as it was in its last copy. For a copy of an earlier version, only times can tell.
+    fn was_stored(&self, copy: &Manifest, own: &Writer) -> bool {
+        if let Some(digest) = own.digest {
+            return digest == self.manifest.digest();
+        }
+        !self.is_unsaved
+            && self.manifest.entries.iter().all(|(path, entry)| {
+                entry.content == Content::Folder
+                    || self.manifest.agrees_with(copy, path)
+                    || self.changed_at(path) <= own.taken_ns
+            })
+    }
+
+    /// A removal shows in the time of the nearest folder that is left.
+    fn changed_at(&self, path: &[u8]) -> u64 {
+        upwards(path)
+            .find_map(|path| self.changed_ns.get(path).copied())
+            .unwrap_or(0)
+    }
+}
+
+/// The latest moment at which a file with this time can have been changed.
+pub fn latest_change(changed_ns: u64) -> u64 {
+    changed_ns.saturating_add(match changed_ns.is_multiple_of(1_000_000) {
+        true => COARSE_NS,
+        // One tick of the kernel's clock, at most.
+        false => COARSE_NS / 100,
+    })
+}
+
+/// A path, and the folders above it.
+fn upwards(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(Some(path), |path| parent(path))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,106 @@
+//! Candidates whose directories differ.
+
+use super::*;
+use crate::StandbyState;
+use crate::files::Behind;
+
+impl Plant {
+    /// `a` holds the service, and has written this record.
+    fn with_custody(behind: Option<Behind>) -> Plant {
+        let mut plant = Plant::of(&["a", "b"]);
+        ["a", "b"]
+            .iter()
+            .for_each(|name| plant.report(name, |_| {}));
+        plant.record_custody(behind);
+        plant
+    }
+
+    fn record_custody(&mut self, behind: Option<Behind>) {
+        let custody = Custody {
+            machine: "a".into(),
+            is_open: true,
+            behind,
+            ..Custody::default()
+        };
+        self.put(ServiceKey::Custody.of(NAME), &custody, LeaseId::NONE);
+        self.run(SETTLE);
+        self.settle();
+    }
+
+    fn report(&mut self, name: &str, set: impl FnOnce(&mut FilesReport)) {
+        let mut report = FilesReport::default();
+        set(&mut report);
+        self.tell(name, |placement, _| placement.set_files(report));
+    }
+
+    fn holder_after_stop(&mut self, meanwhile: impl FnOnce(&mut Plant)) -> Option<String> {
+        self.order(true, None);
+        meanwhile(self);
+        self.order(false, Some("b"));
+        self.run(SETTLE);
+        self.status().machine
+    }
+}
+
+#[test]
+fn a_service_whose_copy_is_behind_outstays_a_drain_and_waits_for_its_machine() {
+    let mut plant = Plant::with_custody(Some(Behind::default()));
+    plant.put(ServiceKey::drain("a"), &"", LeaseId::NONE);
+    plant.settle();
+    assert_eq!(plant.status().state, ServiceState::Running);
+    plant.power_off("a");
+    plant.run(60 * SECOND);
+    assert_eq!(plant.status().state, ServiceState::Down);
+    plant.record_custody(Some(Behind {
+        accepted: true,
+        ..Behind::default()
+    }));
+    assert_eq!(plant.status().machine.unwrap(), "b");
+}
+
+#[test]
+fn the_machine_that_may_have_the_last_writes_comes_first() {
+    let mut plant = Plant::with_custody(None);
+    plant.holder_after_stop(|_| {});
+    assert!(
+        plant.starts.replace(' ', "").starts_with("aa"),
+        "{}",
+        plant.starts
+    );
+}
+
+#[test]
+fn without_a_copy_no_empty_machine_starts_while_another_has_files() {
+    let holder = Plant::of(&["a", "b"]).holder_after_stop(|plant| {
+        plant.report("a", |it| {
+            (it.record.is_ahead, it.obstacle) = (true, Some("read-only".into()))
+        });
+        plant.report("b", |it| it.lacks_copy = true);
+    });
+    assert_eq!(holder, None);
+}
+
+#[test]
+fn a_standby_that_could_not_restore_the_files_is_unfit() {
+    let mut plant = Plant::with_custody(None);
+    plant.report("b", |it| it.obstacle = Some("no space".into()));
+    assert_eq!(plant.status().standbys[0].state, StandbyState::Unfit);
+}
+
+#[test]
+fn a_standby_records_the_fault_of_a_holder_of_an_earlier_version_and_its_end() {
+    let mut plant = Plant::of(&["a", "b"]);
+    plant.report("b", |_| {});
+    let owed = |plant: &Plant| {
+        plant.machines["b"]
+            .placement
+            .custody_for_holder(&plant.keys.view(NAME))
+    };
+    for (fault, pinned) in [(Some("too large"), Some("a")), (None, None)] {
+        assert_eq!(owed(&plant), None);
+        plant.tell("a", |placement, _| placement.set_files_fault(fault));
+        let custody = owed(&plant).unwrap();
+        assert_eq!(custody.pins(), pinned);
+        plant.put(ServiceKey::Custody.of(NAME), &custody, LeaseId::NONE);
+    }
+}
