@@ -147,6 +147,8 @@ impl Counter {
             ])
             .arg(format!("--child-of={}", std::process::id()))
             .args(["--sync-dir", &files, "--sync-age=1s"])
+            // The service is to move also if its machine is killed while an election has delayed the copy.
+            .arg("--sync-stale=accept")
             .args(["--", "sh", &format!("{files}/count.sh"), &files])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
