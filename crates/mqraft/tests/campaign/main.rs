@@ -2,4 +2,5 @@
 
 mod dashboard;
 mod flood;
+mod power_cuts;
 mod upgrade;
