@@ -6,12 +6,15 @@
 //!  gw-2 ──┘
 //! ```
 //!
-//! The ignored tests need `MQRAFT_RECIPES`, a directory that `install.sh` has filled: `.ci/campaign recipes`.
+//! The ignored tests need `MQRAFT_RECIPES`, a directory that `install.sh` or `install-home-assistant.sh` has filled:
+//! `.ci/campaign recipes homeassistant`.
 
 #![cfg(target_os = "linux")]
 
 mod addresses;
 mod faults;
+mod home_assistant;
+mod litestream;
 mod modbus;
 mod mosquitto;
 mod node_red;

@@ -39,11 +39,17 @@ pub(crate) fn other(machine: usize) -> usize {
 
 /// Waits for a condition that starts a process each time.
 #[must_use]
-pub(crate) fn poll(mut condition: impl FnMut() -> bool) -> bool {
-    wait_for(3 * PATIENCE, || {
+pub(crate) fn poll(condition: impl FnMut() -> bool) -> bool {
+    poll_for(3 * PATIENCE, condition)
+}
+
+/// [`poll`] with another deadline. A longer one has longer pauses.
+#[must_use]
+pub(crate) fn poll_for(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    wait_for(deadline, || {
         let holds = condition();
         if !holds {
-            std::thread::sleep(Duration::from_millis(250));
+            std::thread::sleep(deadline / 360);
         }
         holds
     })
@@ -171,8 +177,8 @@ impl Site {
         broker
     }
 
-    /// Connects both machines, starts what does not run, and returns the active one once either may fail.
-    pub(crate) fn boot(&mut self) -> usize {
+    /// Connects both machines, and starts what does not run.
+    pub(crate) fn power_on(&mut self) {
         for machine in MACHINES {
             self.lan.mend(machine);
             self.must(machine, &format!("ip address replace 192.0.2.1{machine}/24 dev eth0; ip address replace 2001:db8::1{machine}/64 dev eth0 nodad"));
@@ -194,6 +200,11 @@ impl Site {
                     .extend(replaced.map(|node| labelled(machine, &node)));
             }
         }
+    }
+
+    /// [`Site::power_on`], and returns the active machine once either may fail.
+    pub(crate) fn boot(&mut self) -> usize {
+        self.power_on();
         self.await_healthy(|status| {
             let standby = &status["services"][0]["standbys"][0]["state"];
             status["survives"]["loss_of"][2].is_string()
@@ -213,7 +224,7 @@ impl Site {
         Process::start(command, &self.path(machine, ""))
     }
 
-    fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> Value {
         serde_json::from_str(&self.must(0, "mqraft status -o json || true")).unwrap_or_default()
     }
 
