@@ -205,10 +205,13 @@ fn a_lost_replica_or_a_damaged_database_is_rebuilt_from_the_other() {
     assert_eq!(rows(&site, 1), "first,second");
 
     // Litestream dies, and is started again with the program.
+    const RUNS: &str = "select count(*) from _mqraft_stamps";
+    assert!(poll(|| sql(&site, 1, RUNS) == "3"));
     let namespace = site.lan.namespace(1);
     site.must(0, &format!("for pid in $(ip netns pids {namespace}); do ! grep -qx litestream /proc/$pid/comm || kill -KILL $pid; done"));
     sql(&site, 1, "insert into rows values ('third')");
     site.nodes[&1].expect_log("Litestream no longer replicates");
+    assert!(poll(|| sql(&site, 1, RUNS) == "4"));
     site.must(0, "mqraft service undrain gw-2");
     await_recorded(&site, 1);
     site.boot();
