@@ -153,6 +153,10 @@ service/candidate.rs prepared     - for `mqraft run --sync-dir` and `--address`
 service/candidate.rs set_files_fault - as `prepared`
 service/candidate.rs set_kept     - for `mqraft run --on-outage keep`
 service/candidate.rs superseded   - as `set_kept`
+service/candidate.rs of           - for `mqraft run`, which supervises a process
+service/candidate.rs state        - as `of`
+service/candidate.rs step         - as `of`
+service/candidate.rs tick_due     - as `of`
 service/operator.rs  services     request
 service/operator.rs  service      request
 service/operator.rs  list         request

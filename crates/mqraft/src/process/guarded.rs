@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::attachment::Attachment;
 use super::descendants;
-use super::protocol::{Order, RECORD, Report};
+use super::protocol::{Instruction, RECORD, Report};
 use crate::process::reexec::{OWN_PROGRAM, WATCHDOG};
 use crate::systemd::VARIABLES;
 
@@ -72,7 +72,7 @@ pub(crate) struct Guarded {
 }
 
 impl Guarded {
-    /// Starts a watchdog, which waits for [`Order::Start`]. The command gets `env` beside our own
+    /// Starts a watchdog, which waits for [`Instruction::Start`]. The command gets `env` beside our own
     /// environment, and ends as the limits say, whatever becomes of this process.
     ///
     /// # Errors
@@ -130,7 +130,7 @@ impl Guarded {
     }
 
     /// Tells the watchdog. A kill is carried out here as well.
-    pub(crate) fn order(&mut self, order: Order) {
+    pub(crate) fn order(&mut self, order: Instruction) {
         let record = order.to_record();
         // Past the runtime, which would first want to have been told that there is room.
         let control = self.control.as_ref();
@@ -140,16 +140,16 @@ impl Guarded {
             self.control = None;
         }
         match order {
-            Order::Start => self.wake_watchdog(),
-            Order::Demote { kill_at } => {
+            Instruction::Start => self.wake_watchdog(),
+            Instruction::Demote { kill_at } => {
                 self.wake_watchdog();
                 self.expect_report_within(kill_at.since(raft_over_mqtt::now()));
             }
-            Order::Kill => {
+            Instruction::Kill => {
                 self.kill_group();
                 self.expect_report_within(Duration::ZERO);
             }
-            Order::KillDemotion => self.expect_report_within(Duration::ZERO),
+            Instruction::KillDemotion => self.expect_report_within(Duration::ZERO),
             _ => {}
         }
     }
@@ -176,7 +176,7 @@ impl Guarded {
 
     /// Ends a watchdog that has nothing left to do.
     pub(crate) async fn close(mut self) {
-        self.order(Order::Dismiss);
+        self.order(Instruction::Dismiss);
         self.control = None;
         let ended = tokio::time::timeout(PATIENCE, self.watchdog.wait()).await;
         if ended.is_err() {
@@ -298,7 +298,7 @@ fn send_first_limits(control: impl AsFd, limits: Limits, with_stdin: bool) -> io
         let fits = attached.push(SendAncillaryMessage::ScmRights(&descriptors));
         assert!(fits, "the buffer was made for one descriptor");
     }
-    let record = Order::Limits(limits).to_record();
+    let record = Instruction::Limits(limits).to_record();
     sendmsg(
         control,
         &[IoSlice::new(&record)],

@@ -30,7 +30,7 @@ pub(crate) const RECORD: usize = 17;
 
 /// An order from mqraft to the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Instruction {
     /// When the group has to end, as far as the claim goes. Always the first order.
     Limits(Limits),
     /// Starts the command, unless the demotion has begun.
@@ -71,43 +71,43 @@ pub(crate) enum Report {
     Demoted(u8),
 }
 
-impl Order {
+impl Instruction {
     pub(crate) fn to_record(self) -> [u8; RECORD] {
         match self {
-            Order::Limits(Limits { term_at, kill_at }) => record(1, term_at.0, kill_at.0),
-            Order::Signal(signal) => record(2, number(signal), 0),
-            Order::Stop { signal, kill_at } => record(3, number(signal), kill_at.0),
-            Order::Kill => record(4, 0, 0),
-            Order::Start => record(5, 0, 0),
-            Order::Demote { kill_at } => record(6, kill_at.0, 0),
-            Order::KillDemotion => record(7, 0, 0),
-            Order::Interrupted { signal, kill_at } => record(8, number(signal), kill_at.0),
-            Order::Dismiss => record(9, 0, 0),
+            Instruction::Limits(Limits { term_at, kill_at }) => record(1, term_at.0, kill_at.0),
+            Instruction::Signal(signal) => record(2, number(signal), 0),
+            Instruction::Stop { signal, kill_at } => record(3, number(signal), kill_at.0),
+            Instruction::Kill => record(4, 0, 0),
+            Instruction::Start => record(5, 0, 0),
+            Instruction::Demote { kill_at } => record(6, kill_at.0, 0),
+            Instruction::KillDemotion => record(7, 0, 0),
+            Instruction::Interrupted { signal, kill_at } => record(8, number(signal), kill_at.0),
+            Instruction::Dismiss => record(9, 0, 0),
         }
     }
 
     /// `None` if the other side is not the one that we know.
-    pub(crate) fn from_record(record: &[u8; RECORD]) -> Option<Order> {
+    pub(crate) fn from_record(record: &[u8; RECORD]) -> Option<Instruction> {
         let (kind, a, b) = parts(record);
         Some(match kind {
-            1 => Order::Limits(Limits {
+            1 => Instruction::Limits(Limits {
                 term_at: Time(a),
                 kill_at: Time(b),
             }),
-            2 => Order::Signal(signal(a)?),
-            3 => Order::Stop {
+            2 => Instruction::Signal(signal(a)?),
+            3 => Instruction::Stop {
                 signal: signal(a)?,
                 kill_at: Time(b),
             },
-            4 => Order::Kill,
-            5 => Order::Start,
-            6 => Order::Demote { kill_at: Time(a) },
-            7 => Order::KillDemotion,
-            8 => Order::Interrupted {
+            4 => Instruction::Kill,
+            5 => Instruction::Start,
+            6 => Instruction::Demote { kill_at: Time(a) },
+            7 => Instruction::KillDemotion,
+            8 => Instruction::Interrupted {
                 signal: signal(a)?,
                 kill_at: Time(b),
             },
-            9 => Order::Dismiss,
+            9 => Instruction::Dismiss,
             _ => return None,
         })
     }
@@ -189,25 +189,25 @@ mod tests {
             term_at: Time(7),
             kill_at: Time(u64::MAX),
         };
-        let stop = Order::Stop {
+        let stop = Instruction::Stop {
             signal: Signal::INT,
             kill_at: Time(9),
         };
         for order in [
-            Order::Limits(limits),
-            Order::Signal(Signal::HUP),
+            Instruction::Limits(limits),
+            Instruction::Signal(Signal::HUP),
             stop,
-            Order::Interrupted {
+            Instruction::Interrupted {
                 signal: Signal::QUIT,
                 kill_at: Time(9),
             },
-            Order::Kill,
-            Order::Start,
-            Order::Demote { kill_at: Time(9) },
-            Order::KillDemotion,
-            Order::Dismiss,
+            Instruction::Kill,
+            Instruction::Start,
+            Instruction::Demote { kill_at: Time(9) },
+            Instruction::KillDemotion,
+            Instruction::Dismiss,
         ] {
-            assert_eq!(Order::from_record(&order.to_record()), Some(order));
+            assert_eq!(Instruction::from_record(&order.to_record()), Some(order));
         }
         let pid = Pid::from_raw(4_194_304).unwrap();
         for report in [
@@ -228,9 +228,9 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_nothing() {
-        assert_eq!(Order::from_record(&record(0, 0, 0)), None);
-        assert_eq!(Order::from_record(&record(2, 0, 0)), None);
-        assert_eq!(Order::from_record(&record(2, u64::MAX, 0)), None);
+        assert_eq!(Instruction::from_record(&record(0, 0, 0)), None);
+        assert_eq!(Instruction::from_record(&record(2, 0, 0)), None);
+        assert_eq!(Instruction::from_record(&record(2, u64::MAX, 0)), None);
         assert_eq!(Report::from_record(&record(1, 0, 0)), None);
         assert_eq!(Report::from_record(&record(2, 256, 0)), None);
     }

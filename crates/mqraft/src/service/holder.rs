@@ -126,7 +126,7 @@ impl Winners<'_> {
         let (mut queue, mut changes) = self.session.kv().list_and_watch(range).await?;
         loop {
             if let Some(winner) = queue.iter().min_by_key(|entry| entry.created) {
-                self.tell(winner);
+                self.log_winner(winner);
             }
             let change = changes.next().await?;
             queue.retain(|entry| entry.key != change.key());
@@ -136,7 +136,7 @@ impl Winners<'_> {
         }
     }
 
-    fn tell(&mut self, winner: &KeyValue) {
+    fn log_winner(&mut self, winner: &KeyValue) {
         let token = winner.created;
         if winner.lease == self.session.lease() || self.named.replace(token) == Some(token) {
             return;

@@ -14,7 +14,7 @@ use super::settings::Settings;
 use crate::process::attachment::Attachment;
 use crate::process::guarded::{Event, Guarded};
 use crate::process::program::must_exist;
-use crate::process::protocol::{Order, Report};
+use crate::process::protocol::{Instruction, Report};
 use crate::procfs;
 
 pub(super) struct Promotion {
@@ -84,7 +84,7 @@ impl Promotion {
         self.stage = Stage::Starting;
         self.may_replace = true;
         let error = self.ensure_watchdog().err();
-        self.order(Order::Start);
+        self.order(Instruction::Start);
         error.and_then(|error| {
             tracing::error!("cannot start the watchdog: {error}");
             self.program_gone()
@@ -95,7 +95,7 @@ impl Promotion {
     pub(super) fn demote(&mut self) -> Option<Input> {
         let kill_at = self.enter_demotion(raft_over_mqtt::now() + self.settings.grace());
         let error = self.ensure_watchdog().err();
-        self.order(Order::Demote { kill_at });
+        self.order(Instruction::Demote { kill_at });
         error.map(|error| {
             tracing::error!("cannot run the --on-demote command: {error}");
             self.demotion_over()
@@ -103,10 +103,10 @@ impl Promotion {
     }
 
     /// Tells the watchdog, if there is one.
-    pub(super) fn order(&mut self, order: Order) {
+    pub(super) fn order(&mut self, order: Instruction) {
         match order {
-            Order::Limits(limits) => self.limits = limits,
-            Order::KillDemotion => self.may_replace = false,
+            Instruction::Limits(limits) => self.limits = limits,
+            Instruction::KillDemotion => self.may_replace = false,
             _ => {}
         }
         if let Some(watchdog) = &mut self.watchdog {

@@ -9,7 +9,7 @@ use rustix::process::{Signal, kill_current_process_group};
 use service::{Grant, Input, Limits, Machine, Output, Repeat, Rules};
 
 use super::check::Monitor;
-use super::claim::{Claim, Farewell};
+use super::claim::{ClaimHandle, Farewell};
 use super::contact::Contact;
 use super::kind;
 use super::promotion::Promotion;
@@ -23,7 +23,7 @@ use crate::process::attachment::Attachment;
 use crate::process::descendants;
 use crate::process::guarded::Event;
 use crate::process::program::must_exist;
-use crate::process::protocol::{Order, Report};
+use crate::process::protocol::{Instruction, Report};
 use crate::process::signals::{Arrival, Signals, from_rules, to_rules};
 use crate::settings::{Connection, NodeSettings};
 use crate::systemd;
@@ -146,7 +146,7 @@ async fn run_in_cluster(
                 activity.subscribe(),
             )
         });
-    let claim = Claim::contend(
+    let claim = ClaimHandle::contend(
         Arc::clone(&contact),
         &settings,
         timing,
@@ -190,7 +190,7 @@ struct Runner {
     delivered: Option<service::Signal>,
     attachment: Attachment,
     terminal: Terminal,
-    claim: Option<Claim>,
+    claim: Option<ClaimHandle>,
     monitor: Monitor,
     farewell: Farewell,
     promotion: Option<Promotion>,
@@ -368,22 +368,22 @@ impl Runner {
     async fn carry_out(&mut self, output: Output) {
         match output {
             Output::Spawn { grant, limits } => self.spawn(grant, limits),
-            Output::Limits(limits) => self.order(Order::Limits(limits)),
+            Output::Limits(limits) => self.order(Instruction::Limits(limits)),
             Output::Signal(signal) if self.delivered == Some(signal) => {}
             Output::Stop { signal, kill_at } if self.delivered == Some(signal) => {
-                self.order(Order::Interrupted {
+                self.order(Instruction::Interrupted {
                     signal: from_rules(signal),
                     kill_at,
                 });
             }
-            Output::Signal(signal) => self.order(Order::Signal(from_rules(signal))),
-            Output::Stop { signal, kill_at } => self.order(Order::Stop {
+            Output::Signal(signal) => self.order(Instruction::Signal(from_rules(signal))),
+            Output::Stop { signal, kill_at } => self.order(Instruction::Stop {
                 signal: from_rules(signal),
                 kill_at,
             }),
-            Output::Kill => self.order(Order::Kill),
+            Output::Kill => self.order(Instruction::Kill),
             Output::Demote => self.demote(),
-            Output::KillDemotion => self.order(Order::KillDemotion),
+            Output::KillDemotion => self.order(Instruction::KillDemotion),
             Output::Vacate(token) => {
                 let block = self.farewell.block.take();
                 self.claim
@@ -420,14 +420,14 @@ impl Runner {
         self.pending.extend(promotion.demote());
     }
 
-    fn order(&mut self, order: Order) {
+    fn order(&mut self, order: Instruction) {
         if let Some(promotion) = &mut self.promotion {
             promotion.order(order);
         }
     }
 }
 
-async fn next_of_claim(claim: &mut Option<Claim>) -> Result<Input, Failure> {
+async fn next_of_claim(claim: &mut Option<ClaimHandle>) -> Result<Input, Failure> {
     match claim {
         Some(claim) => claim.next().await,
         None => std::future::pending().await,

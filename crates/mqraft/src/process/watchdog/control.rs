@@ -9,7 +9,7 @@ use rustix::io::retry_on_intr;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use service::Limits;
 
-use crate::process::protocol::{Order, RECORD, Report};
+use crate::process::protocol::{Instruction, RECORD, Report};
 
 pub(super) struct Control {
     socket: UnixStream,
@@ -34,7 +34,7 @@ impl Control {
             RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
             _ => None,
         });
-        let Some(Order::Limits(limits)) = Order::from_record(&record) else {
+        let Some(Instruction::Limits(limits)) = Instruction::from_record(&record) else {
             return Err(ErrorKind::InvalidData.into());
         };
         socket.set_nonblocking(true)?;
@@ -57,7 +57,7 @@ impl Control {
     }
 
     /// The orders that have arrived. Never blocks.
-    pub(super) fn orders(&mut self) -> Vec<Order> {
+    pub(super) fn orders(&mut self) -> Vec<Instruction> {
         let mut buffer = [0; 64 * RECORD];
         while !self.closed {
             match (&self.socket).read(&mut buffer) {
@@ -69,7 +69,7 @@ impl Control {
             }
         }
         let (records, rest) = self.received.as_chunks::<RECORD>();
-        let orders: Vec<Order> = records.iter().map_while(Order::from_record).collect();
+        let orders: Vec<Instruction> = records.iter().map_while(Instruction::from_record).collect();
         self.closed |= orders.len() < records.len();
         self.received = rest.to_vec();
         orders

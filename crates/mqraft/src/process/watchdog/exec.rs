@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
 
 use super::args::ExecArgs;
-use super::stderr::say;
+use super::stderr::log_line;
 use crate::process::reexec::{EXEC, OWN_PROGRAM};
 
 /// A shell's exit codes for a command that cannot be run, and for one that does not exist.
@@ -37,7 +37,7 @@ pub(crate) fn exec(ExecArgs { parent, command }: ExecArgs) -> ExitCode {
         return ExitCode::from(NOT_FOUND);
     };
     let error = Command::new(program).args(arguments).exec();
-    say(&format!("cannot run {}: {error}", program.display()));
+    log_line(&format!("cannot run {}: {error}", program.display()));
     ExitCode::from(match error.kind() {
         ErrorKind::NotFound => NOT_FOUND,
         _ => CANNOT_RUN,

@@ -42,13 +42,13 @@ use rustix::process::{Pid, Signal};
 use service::Limits;
 
 use super::descendants;
-use super::protocol::{Order, Report};
+use super::protocol::{Instruction, Report};
 use alarm::Alarm;
 use control::Control;
 use exec::CANNOT_RUN;
 use job::{Job, Setup};
 use releaser::Releaser;
-use stderr::say;
+use stderr::log_line;
 
 pub(crate) use args::{ExecArgs, WatchdogArgs};
 pub(crate) use exec::exec;
@@ -65,7 +65,7 @@ pub(crate) fn run(args: WatchdogArgs) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            say(&format!("cannot watch over the command: {error}"));
+            log_line(&format!("cannot watch over the command: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -128,8 +128,9 @@ impl Watchdog {
             let mut orders = self.control.orders().into_iter().peekable();
             while let Some(order) = orders.next() {
                 // Also for a start: on a slow machine the first limits are over before this process is up.
-                let is_renewal =
-                    |next: &Order| matches!((order, next), (Order::Start, Order::Limits(_)));
+                let is_renewal = |next: &Instruction| {
+                    matches!((order, next), (Instruction::Start, Instruction::Limits(_)))
+                };
                 while let Some(renewal) = orders.next_if(is_renewal) {
                     self.obey(renewal);
                 }
@@ -146,29 +147,31 @@ impl Watchdog {
             self.wait();
         }
         self.release_pid();
-        self.last_words.iter().for_each(|words| say(words));
+        self.last_words.iter().for_each(|words| log_line(words));
         if let Some(releaser) = self.releaser {
             releaser.release(self.demotion_code);
         }
     }
 
     /// An order for another phase has crossed the report of its end, and is ignored.
-    fn obey(&mut self, order: Order) {
+    fn obey(&mut self, order: Instruction) {
         match (order, &mut self.phase) {
-            (Order::Limits(limits), _) => self.limits = limits,
-            (Order::Dismiss, _) => self.releaser = None,
-            (Order::Start, Phase::Idle) => self.start(),
-            (Order::Signal(signal), Phase::Program(job)) => job.signal(signal),
-            (Order::Stop { signal, kill_at }, Phase::Program(job)) => job.stop(signal, kill_at),
-            (Order::Interrupted { signal, kill_at }, Phase::Program(job)) => {
+            (Instruction::Limits(limits), _) => self.limits = limits,
+            (Instruction::Dismiss, _) => self.releaser = None,
+            (Instruction::Start, Phase::Idle) => self.start(),
+            (Instruction::Signal(signal), Phase::Program(job)) => job.signal(signal),
+            (Instruction::Stop { signal, kill_at }, Phase::Program(job)) => {
+                job.stop(signal, kill_at)
+            }
+            (Instruction::Interrupted { signal, kill_at }, Phase::Program(job)) => {
                 job.interrupted(signal, kill_at)
             }
-            (Order::Kill, Phase::Program(job)) => job.kill(),
-            (Order::Demote { kill_at }, Phase::Demotion(demotion)) => {
+            (Instruction::Kill, Phase::Program(job)) => job.kill(),
+            (Instruction::Demote { kill_at }, Phase::Demotion(demotion)) => {
                 demotion.kill_at = demotion.kill_at.min(kill_at);
             }
-            (Order::Demote { kill_at }, _) => self.demote(kill_at),
-            (Order::KillDemotion, Phase::Demotion(demotion)) => demotion.job.kill(),
+            (Instruction::Demote { kill_at }, _) => self.demote(kill_at),
+            (Instruction::KillDemotion, Phase::Demotion(demotion)) => demotion.job.kill(),
             _ => {}
         }
     }

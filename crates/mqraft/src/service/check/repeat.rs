@@ -47,7 +47,7 @@ impl Repeated {
                 rules: check.rules,
                 tally,
                 place,
-                told: Finding::Pending,
+                published: Finding::Pending,
                 outage: None,
                 sender: sender.clone(),
             };
@@ -80,7 +80,7 @@ struct Counter {
     rules: CheckRules,
     tally: Tally,
     place: usize,
-    told: Finding,
+    published: Finding,
     /// While the check cannot be made.
     outage: Option<Outage>,
     sender: mpsc::Sender<(usize, Finding)>,
@@ -134,7 +134,7 @@ impl Counter {
                     // Not logged: a program that publishes a little less often than once an interval is in order.
                     let why = format!("{}: no message for {silent_for:?}", self.name);
                     self.tally.failed(&why, now());
-                    self.tell().await;
+                    self.publish().await;
                 }
                 Heard::Refused(why) => {
                     let why = format!("the broker refuses the subscription: {why}");
@@ -157,7 +157,7 @@ impl Counter {
 
     async fn passed(&mut self, took: Duration) {
         self.tally.passed(took);
-        self.tell().await;
+        self.publish().await;
     }
 
     /// Of the failures that do not decide yet, one is logged: the verdict is logged by its receiver.
@@ -169,14 +169,14 @@ impl Counter {
             true => tracing::info!("{name} failed, 1 of {limit} times: {why}"),
             false => tracing::debug!("{name} failed: {why}"),
         }
-        self.tell().await;
+        self.publish().await;
     }
 
-    async fn tell(&mut self) {
-        if self.tally.finding() != &self.told {
-            self.told = self.tally.finding().clone();
+    async fn publish(&mut self) {
+        if self.tally.finding() != &self.published {
+            self.published = self.tally.finding().clone();
             // The receiver goes only with this task.
-            let _ = self.sender.send((self.place, self.told.clone())).await;
+            let _ = self.sender.send((self.place, self.published.clone())).await;
         }
     }
 }

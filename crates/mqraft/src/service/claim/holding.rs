@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use raft_over_mqtt::{Candidate, Error, Held, Kv, LockToken, MoveReason, Time};
 use service::{Grant, Input, Timing};
 
-use super::{Task, Unheard};
+use super::{ReceiverGone, Task};
 use crate::service::contact::AGAIN;
 use crate::service::holder::sign_lock;
 use crate::service::release::block_until_started;
@@ -15,7 +15,7 @@ use crate::service::settings::{Settings, Wanted};
 
 impl Task {
     /// Tells the supervisor how long the claim lasts, until it is lost.
-    pub(super) async fn hold(&self, held: &Held) -> Result<(), Unheard> {
+    pub(super) async fn hold(&self, held: &Held) -> Result<(), ReceiverGone> {
         let mut changes = held.session().watch_until();
         let taken_away = async {
             match self.settings.claim {
@@ -30,11 +30,11 @@ impl Task {
         let given_way = self.give_way(held, &is_leaving);
         tokio::pin!(taken_away, given_way);
         // A program that was left running goes on under the new claim.
-        let mut told = self
+        let mut is_granted = self
             .candidate
             .as_ref()
             .is_some_and(|it| it.state().resumes());
-        if told {
+        if is_granted {
             tracing::info!(
                 "won {} again: the program runs on",
                 self.settings.claim_in_words()
@@ -43,7 +43,7 @@ impl Task {
         let mut attached = self
             .resources
             .as_ref()
-            .map(|resources| resources.attach(held.fence(), told));
+            .map(|resources| resources.attach(held.fence(), is_granted));
         let mut is_ready = attached.is_none();
         let (mut before, mut has_expired) = (None, true);
         while let Some(until) = held.until() {
@@ -52,11 +52,11 @@ impl Task {
                 .is_some_and(|before| self.is_outgrown(held, before))
             {
                 // The program has been told to stop already. The session stays until it has.
-                self.tell(Input::Lost).await?;
+                self.send(Input::Lost).await?;
                 tokio::time::sleep(self.timing.stopping_time()).await;
                 return Ok(());
             }
-            let input = match told {
+            let input = match is_granted {
                 true => Input::Renewed { until },
                 false => Input::Granted(Grant {
                     token: held.token().value(),
@@ -65,9 +65,9 @@ impl Task {
                 }),
             };
             // A grant would make the supervisor forget that it is to give way.
-            if told || is_ready && !is_leaving.load(Ordering::Relaxed) {
-                told = true;
-                self.tell(input).await?;
+            if is_granted || is_ready && !is_leaving.load(Ordering::Relaxed) {
+                is_granted = true;
+                self.send(input).await?;
             }
             self.check_ttl();
             tokio::select! {
@@ -88,7 +88,7 @@ impl Task {
         }
         let is_outage = has_expired && !held.session().is_alive();
         match &self.candidate {
-            _ if !told => Ok(()),
+            _ if !is_granted => Ok(()),
             Some(candidate)
                 if is_outage && candidate.state().outlasts_claim(held.token().value()) =>
             {
@@ -96,14 +96,14 @@ impl Task {
                     "lost {}, and left the program running (--on-outage keep): it may now run twice",
                     self.settings.claim_in_words()
                 );
-                self.tell(Input::Tick).await
+                self.send(Input::Tick).await
             }
-            _ => self.tell(Input::Lost).await,
+            _ => self.send(Input::Lost).await,
         }
     }
 
     /// Returns when the holder of a service was asked to give way, and the supervisor has ended its program.
-    async fn give_way(&self, held: &Held, is_leaving: &AtomicBool) -> Result<(), Unheard> {
+    async fn give_way(&self, held: &Held, is_leaving: &AtomicBool) -> Result<(), ReceiverGone> {
         let mut vacated = self.vacated.clone();
         let reason = held.dismissed().await;
         is_leaving.store(true, Ordering::Relaxed);
@@ -115,9 +115,9 @@ impl Task {
         tracing::info!("giving up service {name:?}: {}", reason.in_words(node));
         let token = held.token().value();
         vacated.mark_unchanged();
-        self.tell(Input::GiveWay(token)).await?;
+        self.send(Input::GiveWay(token)).await?;
         let block = loop {
-            vacated.changed().await.map_err(|_| Unheard)?;
+            vacated.changed().await.map_err(|_| ReceiverGone)?;
             match vacated.borrow().clone() {
                 (vacated, block) if vacated == token => break block,
                 _ => {}
@@ -144,8 +144,8 @@ impl Task {
             && !timing.allows(self.kv.commit_time(), self.contact.drift_ppm)
     }
 
-    async fn tell(&self, input: Input) -> Result<(), Unheard> {
-        self.events.send(input).await.map_err(|_| Unheard)
+    async fn send(&self, input: Input) -> Result<(), ReceiverGone> {
+        self.events.send(input).await.map_err(|_| ReceiverGone)
     }
 }
 

@@ -41,7 +41,7 @@ const NOTICE: Duration = Duration::from_millis(300);
 const SESSION_ENDED: &str = "the claim's session expired while the cluster did not answer, so the program does not run here";
 
 /// A claim that is contended for, held and contended for again until it is given up.
-pub(crate) struct Claim {
+pub(crate) struct ClaimHandle {
     events: mpsc::Receiver<Input>,
     /// The token of a claim to vacate, and the fault for which to block the service first.
     vacate: watch::Sender<(u64, Option<String>)>,
@@ -58,7 +58,7 @@ pub(super) struct Farewell {
     pub(super) forget: bool,
 }
 
-impl Claim {
+impl ClaimHandle {
     /// Begins to contend for the claim.
     pub(super) fn contend(
         contact: Arc<Contact>,
@@ -66,7 +66,7 @@ impl Claim {
         timing: Timing,
         candidate: Option<Candidate>,
         resources: Option<Arc<Resources>>,
-    ) -> Claim {
+    ) -> ClaimHandle {
         let (vacate, vacated) = watch::channel((0, None));
         let (sender, events) = mpsc::channel(16);
         let (release, released) = oneshot::channel();
@@ -86,7 +86,7 @@ impl Claim {
             resources,
         };
         let task = tokio::spawn(task.run(released));
-        Claim {
+        ClaimHandle {
             events,
             vacate,
             release,
@@ -121,7 +121,7 @@ impl Claim {
     }
 }
 
-/// The task behind a [`Claim`].
+/// The task behind a [`ClaimHandle`].
 struct Task {
     contact: Arc<Contact>,
     kv: Kv,
@@ -146,7 +146,7 @@ struct Task {
 }
 
 /// The receiver of the events is gone.
-struct Unheard;
+struct ReceiverGone;
 
 impl Task {
     async fn run(mut self, released: oneshot::Receiver<Farewell>) -> Result<(), Failure> {
@@ -226,7 +226,7 @@ impl Task {
                 Ok(Some(held)) => {
                     (self.patience, self.silent_since) = (None, None);
                     self.outage.end();
-                    if let Err(Unheard) = self.hold(&held).await {
+                    if let Err(ReceiverGone) = self.hold(&held).await {
                         return Ok(());
                     }
                     _expired = self.is_kept().then_some(held);

@@ -58,7 +58,7 @@ pub(crate) fn stop(args: StageArgs) -> ExitCode {
             None => Ok(()),
         };
         if let Err(why) = &killed {
-            say(&format!(
+            log_line(&format!(
                 "it may still run on this machine, end it by hand: {why}"
             ));
         }
@@ -122,7 +122,7 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
         if let Some(outside) = &outside
             && let Err(why) = outside.signal(passed_on).await
         {
-            say(&why);
+            log_line(&why);
         }
     }
     Ok(match &outside {
@@ -161,13 +161,13 @@ fn finish(stage: impl Future<Output = Result<u8, String>>) -> ExitCode {
     match ended {
         Ok(code) => ExitCode::from(code),
         Err(why) => {
-            say(&why);
+            log_line(&why);
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(words: &str) {
+fn log_line(words: &str) {
     let name = std::env::var("MQRAFT_NAME").unwrap_or_default();
     let line = format!("mqraft: service {name}: {words}\n");
     let _ = io::stderr().write_all(crate::escape::lines(&line).as_bytes());
