@@ -17,10 +17,7 @@ mod mirror;
 mod rate_limit;
 mod service_topics;
 #[cfg(test)]
-mod tests {
-    mod homeassistant;
-    mod legacy;
-}
+mod tests;
 
 pub use api_server::{
     ApiCall, ApiEffect, ApiInput, ApiMessage, ApiServer, ApiWatch, LIFETIME as REQUEST_LIFETIME,

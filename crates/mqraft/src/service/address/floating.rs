@@ -79,7 +79,7 @@ impl Floating {
                 .min(gone_after(LONGEST));
         if raft_over_mqtt::now() < won_at + theirs {
             tracing::info!("waiting {theirs:?} for the address to expire on the last machine");
-            sleep_until((won_at + theirs).into()).await;
+            sleep_until(won_at + theirs).await;
         }
         if theirs.as_micros() != own {
             self.fence
@@ -159,7 +159,7 @@ impl Kernel {
             .iter()
             .map(|it| Interface::of(it).map_err(|why| failed(it, why)));
         let interfaces = interfaces.collect::<Result<Vec<_>, _>>()?;
-        let allowed = || lifetimes.allowed(raft_over_mqtt::now(), session.until()?.into());
+        let allowed = || lifetimes.allowed(raft_over_mqtt::now(), session.until()?);
         let Some(seconds) = allowed() else {
             return Ok(None);
         };

@@ -1,0 +1,4 @@
+//! Tests of the integrations through their public interface.
+
+mod homeassistant;
+mod legacy;
