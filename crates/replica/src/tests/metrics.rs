@@ -10,6 +10,7 @@ use super::world::name;
 use crate::Plan;
 use crate::channel::keys::Nonces;
 use crate::replica::{Config, Event, Input};
+use crate::wire::{Operation, Transfer};
 
 #[test]
 fn each_lasting_change_is_followed_within_five_seconds() {
@@ -175,6 +176,23 @@ fn the_best_node_does_not_get_the_lead_back_while_it_stops() {
     let b = fleet.world.node("b");
     assert_eq!(b.replica.term().0, term.0 + 1);
     assert!(!b.events.contains(&Event::Relinquish));
+}
+
+#[test]
+fn the_best_node_waits_a_hold_time_after_it_has_handed_over() {
+    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    fleet.set_metric("a", 1.0);
+    fleet.run(10);
+    let (to, from) = (Some("b".to_owned()), None);
+    let transfer = Operation::Transfer(Transfer { to, from });
+    fleet
+        .world
+        .ask("a", transfer, 5 * SECOND)
+        .expect("a transfer");
+    fleet.run(2);
+    assert_eq!(fleet.leaders(), ["b"]);
+    fleet.run(3);
+    assert_eq!(fleet.leaders(), ["a"]);
 }
 
 #[test]
