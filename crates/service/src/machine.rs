@@ -86,7 +86,10 @@ impl Machine {
     /// caller steps with [`Input::Lost`].
     pub fn outlasts_claim(&mut self, token: u64) -> bool {
         self.is_kept = self.placement.candidacy().keeps_running
-            && self.supervisor.as_ref().is_some_and(|it| !it.is_leaving());
+            && self
+                .supervisor
+                .as_ref()
+                .is_some_and(Supervisor::may_be_kept);
         if self.is_kept {
             self.placement.set_kept(Some(token));
         }

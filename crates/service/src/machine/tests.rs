@@ -126,9 +126,20 @@ fn a_kept_program_runs_until_it_is_superseded() {
 }
 
 #[test]
+fn an_outage_does_not_cut_the_grace_of_a_kept_program_short() {
+    let mut machine = holder(true);
+    machine.step(Input::Signal(Signal::TERM), UNTIL);
+    assert!(machine.outlasts_claim(TOKEN));
+    assert_eq!(machine.step(Input::Tick, UNTIL), []);
+}
+
+#[test]
 fn a_program_that_gives_way_is_not_kept() {
     let mut machine = holder(true);
     machine.step(Input::GiveWay(TOKEN), UNTIL);
+    assert!(!machine.outlasts_claim(TOKEN));
+    // The claim outlasts the program while the last files are stored.
+    machine.step(Input::Gone, UNTIL);
     assert!(!machine.outlasts_claim(TOKEN));
 
     let mut machine = holder(true);

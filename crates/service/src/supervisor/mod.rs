@@ -126,9 +126,9 @@ impl Supervisor {
         self.ending.is_some()
     }
 
-    /// Whether the claim is about to be given up, for a move or for good.
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.is_ending() || self.gives_way.is_some()
+    /// Whether there is a claim that is not being vacated for another machine.
+    pub(crate) fn may_be_kept(&self) -> bool {
+        self.claim.is_some() && self.gives_way.is_none()
     }
 
     /// Forgets the claim. The next step kills the program.
