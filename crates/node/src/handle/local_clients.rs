@@ -25,6 +25,8 @@ use crate::state::renewals::MAX_ADVANCE;
 /// How many calls of one client may be under way. Further ones are refused, so the node keeps room for others.
 const MAX_CALLS: usize = 1_024;
 
+const DISK_HANGS: &str = "this node's disk hangs, so its state may be old: check the disk";
+
 impl RaftNode {
     /// Serves one [`Client::through_node`](crate::Client::through_node), until it or this node ends.
     ///
@@ -146,7 +148,13 @@ async fn reply_to(call: Call, node: &RaftNode) -> Option<Reply> {
                 answer,
             };
             node.kv().forward(ask).await.ok()?;
-            Reply::Watched(answered.await.ok()?)
+            // Such a node stops applying entries. A service whose watch is refused asks the leader instead.
+            let mut disk_hangs = node.shared().disk_hangs.subscribe();
+            Reply::Watched(tokio::select! {
+                biased;
+                _ = disk_hangs.wait_for(|hangs| *hangs) => Watched::Refused(DISK_HANGS.to_owned()),
+                watched = answered => watched.ok()?,
+            })
         }
         Call::GetStale(key) => Reply::Stale(node.get_stale(key).await.unwrap_or_default()),
     })
@@ -171,5 +179,21 @@ fn state_of(node: &RaftNode) -> NodeState {
         commit_time: shared.commit_time.get(),
         gatherings: schedule.gatherings,
         fastest: schedule.fastest,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::{Cursor, KeyRange};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_waiting_watch_is_refused_when_the_disk_hangs() {
+        let (node, _broker, _dir) = crate::testing::lone_node().await;
+        let watch = Call::Watch(KeyRange::Prefix("door/".into()), Cursor::from(1));
+        let hang = async { node.shared().disk_hangs.send_replace(true) };
+        let (reply, _) = tokio::join!(biased; reply_to(watch, &node), hang);
+        assert!(matches!(reply, Some(Reply::Watched(Watched::Refused(why))) if why == DISK_HANGS));
     }
 }

@@ -38,6 +38,7 @@ pub(crate) struct Shared {
     pub(crate) counters: Arc<Counters>,
     pub(crate) commit_time: CommitTime,
     pub(crate) renewals: Renewals,
+    pub(crate) disk_hangs: watch::Sender<bool>,
     pub(crate) failover: std::sync::OnceLock<replica::Failover>,
     /// How many clusters the node has left, each of which had ended, for another one.
     pub(crate) clusters_left: Arc<AtomicU64>,
@@ -74,6 +75,7 @@ pub(crate) struct Changed {
 impl Shared {
     pub(crate) fn new() -> Arc<Shared> {
         Arc::new(Shared {
+            disk_hangs: watch::Sender::new(false),
             presence: Mutex::new(Some(broadcast::Sender::new(PRESENCE_BACKLOG))),
             ..Shared::default()
         })

@@ -18,7 +18,7 @@ use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
     Done, Effect, Event, Input, LeaderTask, Link, Metric, Name, Publish, Replica, RequestError,
-    Session, SessionPlan, StopReason, Token,
+    Session, SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -661,6 +661,11 @@ impl Driver {
     }
 
     fn on_event(&mut self, event: Event) -> Result<()> {
+        if let Event::Trouble(Trouble::HungDisk) | Event::TroubleEnded(Trouble::HungDisk) = event {
+            self.shared
+                .disk_hangs
+                .send_replace(matches!(event, Event::Trouble(_)));
+        }
         match event {
             Event::StatusChanged => {
                 self.state.changed = true;
