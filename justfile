@@ -131,8 +131,8 @@ bench-files rounds="3":
     @just _bench dev files --rounds {{rounds}}
 
 # Daily traffic and writes of `--sync-dir` for SQLite, and processor time for 9,000 unchanged files (root).
-bench-upkeep:
-    @just _bench dev upkeep
+bench-upkeep profile="release":
+    @just _bench {{profile}} upkeep
 
 # So many observers on one Mosquitto: their arrival, a quiet minute, kills, a restart of the broker.
 bench-presence observers="10000":
