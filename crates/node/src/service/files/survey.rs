@@ -25,12 +25,24 @@ pub(super) struct Records {
     pub(super) revision: u64,
 }
 
+impl Records {
+    /// Another machine's copy is restored whole, so that a new pattern leaves no old file in place of a stored one.
+    fn exclude_at_takeover(&self) -> &[String] {
+        let custody = self.custody.record.as_ref();
+        let ran_here = custody.is_some_and(|it| it.machine == self.machine);
+        match self.copy.as_ref().map(|it| &it.head.writer) {
+            Some(writer) if writer.machine != self.machine && !ran_here => &writer.exclude,
+            _ => &self.exclude,
+        }
+    }
+}
+
 /// A directory beside the cluster's records, and the decision.
 pub(super) struct Survey {
     pub(super) records: Arc<Records>,
     /// Without the files that the copy has left out: it says nothing of them, so they stay as they are.
     pub(super) local: Manifest,
-    /// The copy, without the files that the service leaves out now.
+    /// The copy, without the files that this takeover leaves out.
     pub(super) wanted: Manifest,
     pub(super) takeover: std::result::Result<Takeover, Wait>,
     /// The directory counts, and differs from the copy.
@@ -58,7 +70,7 @@ impl Survey {
         records: Arc<Records>,
         before: Option<Survey>,
     ) -> Result<Survey> {
-        shadow.exclude = parse_all(&records.exclude);
+        shadow.exclude = parse_all(records.exclude_at_takeover());
         let root = Root::create(&shadow.path)?;
         let marks = Marks {
             marker_ns: root.marker_ns(),

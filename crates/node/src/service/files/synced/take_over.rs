@@ -15,6 +15,7 @@ use crate::recipes::lock::Fence;
 use crate::service::files::anchor::Anchor;
 use crate::service::files::blocking::Blocking;
 use crate::service::files::custodian::Custodian;
+use crate::service::files::exclude::parse_all;
 use crate::service::files::listing::{Root, wall_ns};
 use crate::service::files::restore::{Moved, relock, restore};
 use crate::service::files::survey::Survey;
@@ -94,10 +95,12 @@ impl SyncedDir {
     pub(super) async fn take_custody(&mut self, fence: &Fence, survey: &Survey) -> Result<u64> {
         let (mut custody, is_ahead) = (survey.next_custody.clone(), survey.is_ahead);
         let (floor, is_restored) = (custody.generation, survey.takeover != Ok(Takeover::Keep));
+        let exclude = parse_all(&survey.records.exclude);
         let (generation, anchor) = self
             .copier
             .shadow
             .run(move |shadow| {
+                shadow.exclude = exclude;
                 let mut anchor =
                     Anchor::establish(&shadow.path, shadow.exclude.clone(), shadow.id)?;
                 if is_restored {

@@ -217,3 +217,13 @@ async fn a_warm_standby_keeps_its_open_files_or_is_refused() {
     a.turn(|a| assert_eq!(a.read("file"), "stored and more"))
         .await;
 }
+
+#[tokio::test]
+async fn a_new_pattern_on_a_standby_sets_no_stored_file_back() {
+    let (mut a, mut b, _cluster) = pair().await;
+    b.turn(|b| ["db", "file"].iter().for_each(|name| b.write(name, "old")))
+        .await;
+    a.turn(|a| a.write("db", "new")).await;
+    let mut b = b.reopen("b", |it| it.exclude = vec!["db".parse().unwrap()]);
+    b.turn(|b| assert_eq!(b.read("db"), "new")).await;
+}
