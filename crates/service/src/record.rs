@@ -203,6 +203,8 @@ impl Default for CandidateRecord {
 pub struct FilesRecord {
     /// A standby whose files would count, and differ from the copy.
     pub is_ahead: bool,
+    /// A standby with changes that were not stored in time, and that the service has gone on without.
+    pub has_unsaved: bool,
     /// The directory has reached three quarters of a limit, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub near_limit: Option<String>,

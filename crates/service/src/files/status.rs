@@ -57,6 +57,9 @@ impl ServiceView {
                     .iter()
                     .map(|text| format!("on {machine}, {text}")),
             );
+            if files.has_unsaved {
+                warnings.push(format!("the service went on without changes that only {machine} has: they are in its --sync-dir, and are set aside when it takes over"));
+            }
             if files.has_other_excludes {
                 warnings.push(format!(
                     "--sync-exclude on {machine} differs from the service's and is ignored: give all machines the same"

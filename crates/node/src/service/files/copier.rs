@@ -187,9 +187,12 @@ impl Copier {
     ) -> Result<(Outline, BTreeMap<ChunkId, Bytes>)> {
         let upload = self.upload.as_ref().ok_or(Error::Unexpected)?;
         // After an outage this copy may replace another machine's. Forgotten here, that machine sets its files aside.
+        // After a change of the patterns, too, only another machine may have some files.
         let before = upload.current.as_ref().map(|copy| copy.head.clone());
         let (before, stored) = (
-            before.filter(|head| head.writer.machine == self.machine),
+            before.filter(|head| {
+                head.writer.machine == self.machine && head.writer.exclude == writer.exclude
+            }),
             upload.stored.clone(),
         );
         self.shadow

@@ -244,7 +244,13 @@ impl<'a> Restore<'a> {
             self.root.sync(parent(&self.attic).unwrap_or_default())?;
         }
         self.open_folders();
-        self.clear()?;
+        let moved_before = self.moved;
+        self.clear().inspect_err(|_| {
+            // The folder has only duplicates so far, and each further try would add as many.
+            if self.moved == moved_before {
+                let _ = remove_all(self.root, &self.attic);
+            }
+        })?;
         for (number, (path, entry)) in self.missing() {
             let staged = numbered(STAGED, number);
             match self.plan.in_place.get(path) {
@@ -295,8 +301,9 @@ impl<'a> Restore<'a> {
     }
 
     fn move_to(&mut self, path: &[u8], to: &[u8]) -> Result<()> {
+        self.rename(path, to)?;
         self.moved += 1;
-        self.rename(path, to)
+        Ok(())
     }
 
     fn rename(&self, path: &[u8], to: &[u8]) -> Result<()> {

@@ -47,6 +47,8 @@ pub(super) struct Survey {
     pub(super) takeover: std::result::Result<Takeover, Wait>,
     /// The directory counts, and differs from the copy.
     pub(super) is_ahead: bool,
+    /// The copy counts, although it had fallen behind this directory.
+    pub(super) has_unsaved: bool,
     pub(super) copied_ms: Option<u64>,
     pub(super) late_report: Option<Custody>,
     pub(super) next_custody: Custody,
@@ -126,6 +128,9 @@ impl Survey {
                 Ok(takeover) => Plan::new(&root, &local.manifest, &wanted, takeover, None)?.needs(),
             },
             is_ahead: takeover == Ok(Takeover::Keep) && evidence.differs(),
+            has_unsaved: marks.is_unsaved
+                && takeover == Ok(Takeover::SetAside)
+                && evidence.differs(),
             copied_ms: evidence.copied_ms(),
             late_report: evidence.late_report(),
             next_custody: evidence.next_custody(),

@@ -149,10 +149,19 @@ impl Evidence<'_> {
         }
     }
 
-    /// The record to write for a standby whose copy fell behind while it could not tell the cluster.
+    /// The record to write for a standby whose copy fell behind while it could not tell the cluster, or that finds the
+    /// record outdated.
     pub fn late_report(&self) -> Option<Custody> {
         let custody = match self.valid_custody() {
             Some(custody) if custody.behind.is_none() && self.is_unreported() => custody.clone(),
+            // A machine of an earlier version has gone on with the copy, so the record must pin the service no longer.
+            None if self.custody.is_some_and(|it| it.behind.is_some()) => {
+                return self.custody.map(|it| Custody {
+                    behind: None,
+                    is_open: false,
+                    ..it.clone()
+                });
+            }
             // An earlier version has run the service here.
             None if self.local.is_unsaved && self.against_copy() == Takeover::Keep => Custody {
                 machine: self.machine.to_owned(),

@@ -291,3 +291,26 @@ fn files_without_a_copy_are_recorded_before_the_program_starts() {
     };
     assert_eq!(evidence.next_custody().pins(), Some("gw-1"));
 }
+
+#[test]
+fn a_copy_by_an_earlier_version_ends_the_wait_for_another_machine() {
+    let files = [("a", file("stored"))];
+    for (base, is_outdated) in [(100, true), (200, false)] {
+        let custody = Custody {
+            machine: "gw-1".into(),
+            directory: 7,
+            base_ns: base * SECOND,
+            behind: Some(Behind::default()),
+            ..Custody::default()
+        };
+        let evidence = Evidence {
+            machine: "gw-2",
+            local: &local(&files, 200, MARKER),
+            copy: Some((&head(), &manifest(&files))),
+            custody: Some(&custody),
+            accepts_stale: false,
+        };
+        let record = evidence.late_report().unwrap_or(custody.clone());
+        assert_eq!(record.pins().is_none(), is_outdated);
+    }
+}

@@ -151,6 +151,7 @@ impl SyncedDir {
 
     /// For a program that goes on under a new claim without a takeover: its files are stored only if they count.
     async fn resume_custody(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
+        self.await_last_seal().await?;
         let copy = self.copier.download.fetch(cluster, |_| false).await?;
         let records = self.read_records(cluster, copy).await?;
         let survey = self

@@ -14,6 +14,8 @@ use replica::Queue;
 use service::ServiceKey;
 use service::files::{Excludes, FilesReport};
 
+use super::anchor::Anchor;
+use super::blocking::Blocking;
 use super::copier::Copier;
 use super::custodian::{Custodian, Versioned};
 use super::download::{Download, Outline};
@@ -86,6 +88,7 @@ pub struct SyncedDir {
     copier: Copier,
     /// From a takeover until this machine is a standby again.
     custodian: Option<Custodian>,
+    last_anchor: Option<Blocking<Anchor>>,
     /// Why the last try to store the directory has failed.
     fault: Option<String>,
     candidate: Option<Candidate>,
@@ -131,6 +134,7 @@ impl SyncedDir {
             settings,
             service: service.to_owned(),
             custodian: None,
+            last_anchor: None,
             fault: None,
             candidate: None,
             own_folder,

@@ -171,6 +171,7 @@ impl SyncedDir {
         self.update_report(|report| {
             report.obstacle = obstacle.map(|error| error.to_string());
             report.record.is_ahead = survey.is_ahead;
+            report.record.has_unsaved = survey.has_unsaved;
             (report.lacks_copy, report.copied_ms) = (survey.copied_ms.is_none(), survey.copied_ms);
         });
         self.report_set_aside().await;

@@ -33,6 +33,7 @@ impl SyncedDir {
     /// [`Kv::accept_copy`](crate::Kv::accept_copy); as [`Fence::write`]. The program must not start then: release the claim.
     pub async fn take_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
         (self.custodian, self.fault) = (None, None);
+        self.await_last_seal().await?;
         // The directory may have been removed, and the lock with it.
         let held = Arc::clone(&self.own_folder);
         self.own_folder = self
@@ -78,7 +79,8 @@ impl SyncedDir {
             Err(error) => return Err(error),
         }
         self.update_report(|report| {
-            (report.obstacle, report.lacks_copy, report.record.is_ahead) = (None, false, false)
+            (report.obstacle, report.lacks_copy, report.record.is_ahead) = (None, false, false);
+            report.record.has_unsaved = false;
         });
         self.report_set_aside().await;
         if survey.is_ahead {
@@ -89,6 +91,14 @@ impl SyncedDir {
             .await;
         }
         Ok(())
+    }
+
+    /// On a slow disk the last claim's thread may still be syncing. Its proof must not overwrite the next one.
+    pub(super) async fn await_last_seal(&self) -> Result<()> {
+        match &self.last_anchor {
+            Some(anchor) => anchor.run(|_| Ok(())).await,
+            None => Ok(()),
+        }
     }
 
     /// Makes the directory the service's, on the disk and in the cluster. Returns the time of its marker.
@@ -120,6 +130,7 @@ impl SyncedDir {
             self.settings.age,
             self.settings.accepts_stale,
         );
+        self.last_anchor = Some(custodian.anchor.clone());
         custodian.replace(fence, &survey.records.custody).await?;
         self.custodian = Some(custodian);
         Ok(marker_ns)

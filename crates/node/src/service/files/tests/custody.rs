@@ -227,3 +227,18 @@ async fn a_new_pattern_on_a_standby_sets_no_stored_file_back() {
     let mut b = b.reopen("b", |it| it.exclude = vec!["db".parse().unwrap()]);
     b.turn(|b| assert_eq!(b.read("db"), "new")).await;
 }
+
+#[tokio::test]
+async fn a_file_that_was_left_out_for_a_while_is_kept_for_good() {
+    let (mut a, mut b, _cluster) = pair().await;
+    b.turn(|b| b.write("file", "b")).await;
+    a.turn(|a| a.write("archive", "a")).await;
+    let mut b = b.reopen("b", |it| it.exclude = vec!["archive".parse().unwrap()]);
+    b.turn(|b| fs::remove_file(b.path("archive")).unwrap())
+        .await;
+    b.reopen("b", |_| {})
+        .turn(|b| b.write("file", "later"))
+        .await;
+    a.turn(|a| assert_eq!(a.read(".mqraft/set-aside/1/archive"), "a"))
+        .await;
+}
