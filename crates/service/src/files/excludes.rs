@@ -19,6 +19,16 @@ pub struct Excludes {
 }
 
 impl Excludes {
+    /// The changed patterns, if they only copy more than those `in_force`. A holder adopts such a change at once; any other
+    /// waits for the next start.
+    pub fn narrower_than(&self, in_force: &[String]) -> Option<&[String]> {
+        let changed = self.changed.as_deref().filter(|it| *it != in_force)?;
+        let kept = in_force
+            .iter()
+            .filter(|it| it.starts_with('!') || changed.contains(it));
+        kept.eq(changed).then_some(changed)
+    }
+
     /// Notes a machine's setting, and returns the service's patterns.
     pub fn register(&mut self, machine: &str, own: &[String], head: Option<&Head>) -> Vec<String> {
         let known = self
@@ -38,5 +48,27 @@ impl Excludes {
         }
         let stored = head.map(|head| &head.writer.exclude[..]);
         self.changed.as_deref().or(stored).unwrap_or(own).to_vec()
+    }
+}
+
+#[test]
+fn only_the_removal_of_a_pattern_is_adopted_at_once() {
+    let texts = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    for (changed, is_adopted) in [
+        ("*.log !a.log", true),
+        ("*.log *.db", false),
+        ("*.log !a.log *.db cache", false),
+    ] {
+        let excludes = Excludes {
+            changed: Some(texts(changed)),
+            ..Excludes::default()
+        };
+        assert_eq!(
+            excludes
+                .narrower_than(&texts("*.log !a.log *.db"))
+                .is_some(),
+            is_adopted,
+            "{changed}"
+        );
     }
 }

@@ -66,6 +66,12 @@ impl ServiceView {
                 ));
             }
         }
+        // An earlier version, which counts no crashes either, does not say whether it has a directory.
+        let records = self.candidates.values();
+        let lacking = records.filter(|it| it.files.is_none() && it.streaks.is_some());
+        if self.files_records().next().is_some() {
+            warnings.extend(lacking.map(|it| format!("{} has no --sync-dir, so the service would run there without the stored files: give all machines one", it.machine)));
+        }
         warnings
     }
 

@@ -77,6 +77,11 @@ impl Anchor {
         })
     }
 
+    /// Other patterns may bring other mounts into view.
+    pub(super) fn set_exclude(&mut self, exclude: Vec<ExcludePattern>) {
+        (self.exclude, self.mounts) = (exclude, None);
+    }
+
     /// Fails unless `now`, which has this listing, is still the directory, or an operator has said that it counts.
     pub(super) fn verify(&mut self, now: &Root, listing: &Listing) -> Result<()> {
         let (proof, mounts) = (read_proof(now), mounts_in(listing));

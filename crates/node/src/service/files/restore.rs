@@ -91,7 +91,7 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     let own_folder = make_own_folder(&Root::create(path)?)?;
     match own_folder.try_lock() {
         Err(TryLockError::WouldBlock) => Err(Error::Refused(format!(
-            "another process copies {} already: give each service a directory of its own",
+            "another process copies {} already: give each service a directory of its own, or wait for an earlier run of this one to end",
             path.display()
         ))),
         _ => Ok(own_folder),

@@ -104,3 +104,13 @@ fn a_standby_records_the_fault_of_a_holder_of_an_earlier_version_and_its_end() {
         plant.put(ServiceKey::Custody.of(NAME), &custody, LeaseId::NONE);
     }
 }
+
+#[test]
+fn the_status_names_a_machine_without_a_directory_and_one_with_unsaved_changes() {
+    let mut plant = Plant::of(&["a", "b"]);
+    assert!(plant.status().files_warnings.is_empty());
+    plant.report("a", |_| {});
+    assert!(plant.status().files_warnings[0].starts_with("b has no --sync-dir"));
+    plant.report("b", |it| it.record.has_unsaved = true);
+    assert!(plant.status().files_warnings[0].contains("changes that only b has"));
+}

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::Time;
+use service::ServiceKey;
 use service::files::Takeover;
 
 use super::SyncedDir;
+use super::patterns::next_record;
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -38,6 +40,8 @@ impl SyncedDir {
         program: Arc<dyn Program>,
         mut report: impl FnMut(Option<String>),
     ) -> Infallible {
+        let key = ServiceKey::Excludes.of(&self.service);
+        let mut patterns = Box::pin(next_record(cluster, &key, 0));
         loop {
             let fault = self.fault_in_words();
             let copying = self.copy_once(cluster, fence, Some(Arc::clone(&program)), || {
@@ -57,8 +61,14 @@ impl SyncedDir {
                 .filter(|due| clock::now() < *due);
             let next = due.map_or(next, |due| due.min(next));
             tokio::select! {
-            () = async { self.report_set_aside().await; std::future::pending().await } => {}
-            () = clock::sleep_until(next) => {}
+                read = &mut patterns => {
+                    patterns.set(next_record(cluster, &key, read.modified));
+                    // It fails only when the runtime shuts down.
+                    let _ = self.adopt_patterns(read.record.unwrap_or_default()).await;
+                    clock::sleep_until(next).await;
+                }
+                () = async { self.report_set_aside().await; std::future::pending().await } => {}
+                () = clock::sleep_until(next) => {}
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The handle of a directory that follows its service.
 
 mod holding;
+mod patterns;
 mod standby;
 mod take_over;
 

@@ -242,3 +242,32 @@ async fn a_file_that_was_left_out_for_a_while_is_kept_for_good() {
     a.turn(|a| assert_eq!(a.read(".mqraft/set-aside/1/archive"), "a"))
         .await;
 }
+
+#[tokio::test]
+async fn the_holder_copies_a_file_as_soon_as_a_standby_removes_its_pattern() {
+    let (a, mut b, _cluster) = pair().await;
+    b.turn(|b| b.write("file", "b")).await;
+    let mut a = a.reopen("a", |it| it.age = Duration::from_secs(1));
+    let (held, cluster) = (a.win().await, a.cluster.clone());
+    a.write("a.log", "a");
+    let (mut b, fence) = (b.reopen("b", |_| {}), held.fence());
+    let stored = async {
+        let head = crate::KeyRange::Key(FileKeys::of("door").head());
+        let mut heads = cluster.kv().watch(head, fence.token());
+        while StoredFiles::list(&cluster, "door")
+            .await
+            .unwrap()
+            .unwrap()
+            .files
+            .len()
+            < 2
+        {
+            heads.next_batch().await.unwrap();
+        }
+    };
+    tokio::select! {
+        never = a.files.keep_copying(&cluster, &fence, std::sync::Arc::new(()), drop) => match never {},
+        Err(error) = b.files.follow(&cluster) => panic!("{error}"),
+        stored = tokio::time::timeout(Duration::from_secs(60), stored) => stored.unwrap(),
+    }
+}
