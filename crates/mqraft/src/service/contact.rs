@@ -117,6 +117,11 @@ impl Contact {
                     Wanted::Election if may_need_node && !settings.is_child_of_node => {
                         "; with --node this process is also one of its nodes"
                     }
+                    Wanted::Election
+                        if may_need_node && connection.is_some_and(|it| it.node.is_none()) =>
+                    {
+                        "; this service has a session of its own, so the broker's access list must give its login a client's rights"
+                    }
                     _ => "",
                 };
                 tracing::warn!("waiting for the cluster: {why}{hint}");

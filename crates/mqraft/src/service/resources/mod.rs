@@ -253,7 +253,7 @@ impl Resources {
                 );
             }
             tracing::warn!(
-                "cannot store the last changes of the files: {error}; retrying while the claim lasts"
+                "cannot store the last changes of the files: {error}; retrying while the claim lasts. Without its node, a service needs a client's rights on the broker"
             );
             sleep(AGAIN).await;
         }
