@@ -60,6 +60,8 @@ fn files(path: &Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = entries
         .map(|entry| entry.expect("an entry").path())
         .collect();
+    // These messages are no frames: they pass between two processes of the same build.
+    files.retain(|file| !file.ends_with("local.rs"));
     files.sort_by_key(|file| (!file.ends_with("mod.rs"), file.clone()));
     files
 }
