@@ -138,7 +138,7 @@ pub use recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME};
 pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::Queue;
-pub use replica::reserved::{self, LOCK_HOLDERS};
+pub use replica::reserved;
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
     ClusterKey, Comparison, Condition, Failover, FailoverError, Formation, FoundError, HandOver,
@@ -166,6 +166,9 @@ pub use mqtt::broker;
 #[cfg(all(doctest, feature = "broker"))]
 #[doc = include_str!("../../../docs/library.md")]
 struct LibraryPage;
+
+/// Another name for [`reserved::LOCK_HOLDERS`].
+pub const LOCK_HOLDERS: &str = reserved::LOCK_HOLDERS;
 
 /// A new cluster key from the system's random source.
 ///

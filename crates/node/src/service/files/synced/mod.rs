@@ -98,6 +98,10 @@ pub struct SyncedDir {
     own_folder: Arc<File>,
 }
 
+// Part of the released interface, which tokio's locks would take away. A panic leaves it as a cancelled call does.
+impl std::panic::UnwindSafe for SyncedDir {}
+impl std::panic::RefUnwindSafe for SyncedDir {}
+
 impl Drop for SyncedDir {
     fn drop(&mut self) {
         // A child that is being started shares the descriptor for a moment, and would keep the lock.
