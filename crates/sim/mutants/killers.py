@@ -82,7 +82,7 @@ def likelihood(scratch: Scratch, mutant: Mutant, name: str) -> tuple[bool, bool,
 
 
 def test(executable: Executable, crate: str, name: str) -> Verdict:
-    words = ["--exact", name, "--nocapture"]
+    words = ["--exact", name, "--include-ignored", "--nocapture"]
     status, output = executable.run(words, SHORT)
     if status == 0:
         return Verdict()
