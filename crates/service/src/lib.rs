@@ -48,8 +48,11 @@ pub use record::{
     CandidateRecord, DEFAULT_PRIORITY, FilesRecord, Fitness, Health, MoveReason, ServiceKey,
     ServiceOrder, StartRecord,
 };
-pub use replica::{DRAINS, SERVICES};
+pub use replica::DRAINS;
 pub use signal::Signal;
 pub use status::{Move, ServiceState, ServiceStatus, Standby, StandbyState, count_services};
 pub use timing::{GRACE, Limits, Timing};
 pub use view::{ServiceKeys, ServiceView};
+
+/// The prefix of the keys of all services.
+pub const SERVICES: &str = replica::reserved::SERVICES;
