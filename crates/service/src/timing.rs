@@ -188,7 +188,7 @@ impl Timing {
     }
 
     /// As [`Timing::new`], with a second grace for `--on-demote`. A time to live that is too short for
-    /// both leaves the program its grace and [`SPARE`] for outages, and the demotion the rest.
+    /// both leaves the program its grace and the usual reserve for outages, and the demotion the rest.
     pub fn with_demotion(
         grace: Duration,
         ttl: Option<Duration>,
