@@ -168,7 +168,7 @@ def move_database(database: Path, directory: Path) -> None:
 def replace_database(database: Path, restored: Path) -> None:
     own = read_stamps(database)
     if own and contains(read_stamps(restored), own, slack=1):
-        # It has no more than the seconds that a crash loses.
+        # The database is ahead only by the seconds that a crash loses.
         remove_directory(WORK / "replaced")
         move_database(database, WORK / "replaced")
     else:

@@ -68,7 +68,7 @@ function drawService(service, view) {
 }
 
 /**
- * What an operator has to know about a service's files.
+ * The warnings about a service's files.
  * @param {{ name: string, files_behind?: { machine: string, copied_ms: number | null, accepted: boolean },
  *   files_warnings?: string[], files_set_aside?: { machine: string, path: string }[] }} service
  * @returns {string[]}

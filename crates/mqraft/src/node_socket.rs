@@ -1,6 +1,6 @@
 //! The Unix socket through which the `mqraft run` of a section `[service.NAME]` reaches its node.
 //!
-//! It has a name, and is no inherited pair, because the watchdog of a killed `mqraft run` connects anew to release the
+//! The socket is named rather than inherited, because the watchdog of a killed `mqraft run` connects anew to release the
 //! claim. The name is abstract, so it needs no directory and ends with the node. Any local process can see such a name.
 //! So the node admits only processes of its own user that know a secret from their environment, and those talk only
 //! to the node's process.

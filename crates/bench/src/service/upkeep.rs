@@ -1,4 +1,4 @@
-//! What `--sync-dir` costs day after day, on two machines and a witness: traffic, writes and processor time.
+//! The daily cost of `--sync-dir` on two machines and a witness: traffic, writes and processor time.
 
 use std::fs;
 use std::path::Path;

@@ -127,7 +127,7 @@ pub(crate) fn old_files(behind: &FilesBehind) -> String {
     }
 }
 
-/// What follows from a copy that is behind, and the way out.
+/// The consequence of a copy that is behind, and the remedy.
 fn files_remedy(service: &ServiceStatus) -> Option<String> {
     let behind = service.files_behind.as_ref()?;
     let (machine, old, name) = (&behind.machine, old_files(behind), for_shell(&service.name));

@@ -1,6 +1,6 @@
 //! The task behind the handles of a [`Client`](super::Client): it runs the engine and hands out the answers.
 //!
-//! It lets other callers run before it sends, so that their requests share a frame.
+//! The task lets other callers run before it sends, so that their requests share a frame.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! A process that is there and nothing more: the task around `replica::Observer`.
 //!
-//! It exists for large fleets: nodes that all hold the state receive messages in the order of the square of their
+//! Observers are for large fleets: nodes that all hold the state receive messages in the order of the square of their
 //! number.
 
 use std::time::Duration;
