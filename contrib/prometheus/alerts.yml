@@ -26,6 +26,17 @@ groups:
           summary: "The files of service {{ $labels.name }} are no longer copied"
           description: "Another machine would start with an old copy. `mqraft service list` shows the cause."
 
+      - alert: MqraftServiceNotOk
+        # An average, so that a program which works for a moment between its failures does not reset the alert.
+        expr: >-
+          max by (job, name) (avg_over_time(mqraft_service_ok[5m])) < 0.5
+          unless on (job, name) ALERTS{alertname=~"MqraftService(Down|WithoutStandby|FilesStale)", alertstate="firing"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Service {{ $labels.name }} is not ok"
+          description: "It does not work steadily, or a failover might not work. `mqraft service list` says why."
+
       - alert: MqraftServicesUnknown
         expr: max by (job) (mqraft_services_known) == 0 and on (job) max by (job) (mqraft_server_has_leader) == 1
         for: 2m

@@ -28,6 +28,16 @@ tests:
         eval_time: 6m
         exp_samples: [{ labels: '{alertname="MqraftServiceWithoutStandby",name="alone",severity="warning"}', value: 1 }]
 
+  - name: a service that is mostly not ok, and one that only moves
+    interval: 1m
+    input_series:
+      - { series: 'mqraft_service_ok{job="mqraft",instance="a",name="flaps"}', values: "0 0 0 1 0 0 0 1 0 0 0" }
+      - { series: 'mqraft_service_ok{job="mqraft",instance="a",name="moves"}', values: "1 1 1 0 1x6" }
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{ labels: '{alertname="MqraftServiceNotOk",name="flaps"}', value: 1 }]
+
   - name: a voter is offline only if no node sees it
     interval: 15s
     input_series:

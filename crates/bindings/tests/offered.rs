@@ -155,6 +155,7 @@ service/candidate.rs set_kept     - for `mqraft run --on-outage keep`
 service/candidate.rs superseded   - as `set_kept`
 service/candidate.rs of           - for `mqraft run`, which supervises a process
 service/candidate.rs state        - as `of`
+service/candidate.rs set_trouble  - as `of`
 service/candidate.rs step         - as `of`
 service/candidate.rs tick_due     - as `of`
 service/operator.rs  services     request
@@ -166,6 +167,7 @@ service/operator.rs  clear_move   request
 service/operator.rs  stop_service request
 service/operator.rs  start_service request
 service/operator.rs  remove_service request
+service/operator.rs  forget_machine - for operators: `mqraft service remove --machine`
 service/operator.rs  drain        request
 service/operator.rs  undrain      request
 service/operator.rs  accept_copy  - for `mqraft run --sync-dir`

@@ -41,7 +41,7 @@ export function drawServices(view) {
 function drawService(service, view) {
   const { name, machine, unknown } = service;
   const state = unknown ? "unknown" : service.state;
-  const level = unknown ? "unknown" : service.fault ? "down" : service.works && !service.files_fault ? "ok" : state === "stopped" ? "unknown" : "degraded";
+  const level = unknown ? "unknown" : service.fault ? "down" : service.problems.length > 0 ? "degraded" : service.works ? "ok" : "unknown";
   const tile = make("article", { class: "card service", "data-level": level },
     make("div", { class: "title" }, make("h2", {}, name), make("p", { class: "badge" }, state)));
   if (unknown) {
@@ -60,7 +60,9 @@ function drawService(service, view) {
   if (service.since_ms !== null) tile.append(make("p", { class: "since quiet" }));
   tile.append(make("p", { class: "outcome", role: "status" }));
   if (service.why) tile.append(make("p", { class: "why" }, service.why));
-  if (service.files_fault) tile.append(make("p", { class: "why" }, `Its files are no longer copied: ${service.files_fault}`));
+  // The first problem of a service that should work and does not is its state, which the badge shows.
+  const problems = service.problems.slice(service.works || state === "stopped" ? 0 : 1);
+  for (const problem of problems) tile.append(make("p", { class: "why" }, `It ${problem}`));
   for (const note of fileNotes(service)) tile.append(make("p", { class: "advice" }, note));
   if (ADVICE[state]) tile.append(make("p", { class: "advice" }, ADVICE[state]));
   tile.append(drawFacts(service));

@@ -266,6 +266,15 @@ fn services(page: &mut Page, known: Option<&[ServiceStatus]>) {
         let works = u8::from(service.state.works());
         page.sample(name, &[("name", &service.name)], works);
     }
+    let name = "mqraft_service_ok";
+    page.head(
+        name,
+        "Whether `mqraft status` finds no problem with the service.",
+        "gauge",
+    );
+    for service in services {
+        page.sample(name, &[("name", &service.name)], u8::from(service.is_ok()));
+    }
     let name = "mqraft_service_state";
     page.head(name, "1, with the present state of the service.", "gauge");
     for service in services {

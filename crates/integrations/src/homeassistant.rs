@@ -435,6 +435,15 @@ fn health(view: &HomeView) -> Bytes {
         (Some(trouble), None) => Some(format!("no leader; also, {trouble}")),
         (None, None) => Some("no leader".to_owned()),
     };
+    // Only the leader knows the services.
+    let known = view
+        .services
+        .as_deref()
+        .filter(|_| view.leads)
+        .unwrap_or_default();
+    let problem =
+        |it: &ServiceStatus| Some(format!("service {:?} {}", it.name, it.problems.first()?));
+    let trouble = trouble.or_else(|| known.iter().find_map(problem));
     let mut health = json!({
         "v": 1,
         "leader": leader,
@@ -445,12 +454,7 @@ fn health(view: &HomeView) -> Bytes {
         "problem": missing > 0 || trouble.is_some(),
         "trouble": trouble,
     });
-    // Only the leader knows them.
-    if let Some(known) = view
-        .services
-        .as_ref()
-        .filter(|it| view.leads && !it.is_empty())
-    {
+    if !known.is_empty() {
         health["services"] = services::health(known);
     }
     health.to_string().into_bytes().into()

@@ -35,7 +35,7 @@ pub(super) fn health(services: &[ServiceStatus]) -> Value {
             "name": service.name,
             "state": service.state,
             "machine": service.machine,
-            "problem": service.state.is_fault(),
+            "problem": !service.is_ok(),
         });
         (id_of(&service.name), fields)
     };

@@ -3,10 +3,9 @@
 //! A program that ends is restarted in place, after a delay that doubles. After three crashes in a row, or a failed
 //! check, the machine has failed and gives way to a standby. A repair or an operator's order ends all waits.
 //!
-//! A machine on which the program kept failing cannot know that it has been repaired, short of running the program. So
-//! it becomes worth a try in two ways: once the program has worked elsewhere, which shows that the fault was the
-//! machine's; and after a pause that doubles with each failed try, so that a program that fails everywhere stays put.
-//! Failures of earlier outages delay only its failback, not its help for a service that is down.
+//! A machine on which the program kept failing cannot know that it has been repaired, short of running the program. While
+//! the service works nowhere a try costs nothing, so the failed machines take turns, at most half a minute apart. While
+//! it works elsewhere a try interrupts it, so the pause before a failback doubles with each one that fails.
 
 use std::time::Duration;
 
@@ -15,10 +14,10 @@ use raft::Time;
 use super::record::{Fitness, one_line};
 
 /// After so many crashes in a row a machine has failed.
-const CRASHES: u32 = 3;
+pub(super) const CRASHES: u32 = 3;
 
 /// A program that has run for so long has started well.
-const STARTED_WELL: Duration = Duration::from_secs(60);
+pub(super) const STARTED_WELL: Duration = Duration::from_secs(60);
 
 /// The shortest run that counts as proof that the program works.
 pub(super) const LEAST_PROOF: Duration = Duration::from_secs(5);
@@ -28,14 +27,17 @@ const PROOF_FACTOR: u32 = 3;
 
 /// The first pause before a machine that gave way is fit again.
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
-const LONGEST_PAUSE: Duration = Duration::from_secs(32 * 60);
+const LONGEST_PAUSE: Duration = Duration::from_secs(24 * 3600);
+
+/// A run of this length shows that a failback has succeeded, and ends a streak of crashes.
+pub(super) const STABLE: Duration = Duration::from_secs(10 * 60);
+
+/// The first pause before a failed machine takes over from one that fails too. It grows to [`LONGEST_RESTART`].
+const FIRST_RETRY: Duration = Duration::from_secs(15);
 
 /// The first delay before a program is restarted in place.
 const FIRST_RESTART: Duration = Duration::from_millis(100);
 const LONGEST_RESTART: Duration = Duration::from_secs(30);
-
-/// After so many tries in vain an outage is a long one, which only a program that has started well ends.
-const LONG_OUTAGE: u32 = 4;
 
 /// One machine's record of failures.
 #[derive(Clone, Debug, Default)]
@@ -53,7 +55,11 @@ pub(super) struct BackOff {
     in_a_row: u32,
     /// The longest of those runs, among the ones that had not started well.
     longest_run: Duration,
-    /// How often the machine has given way without a good run in between.
+    /// The longest time that one of them took to get ready.
+    longest_start: Duration,
+    /// The claim under which the machine failed. Only a good run here or a repair clears it; time does not.
+    pub(super) failed_token: Option<u64>,
+    /// How often the machine has given way without a stable run in between. One outage counts once.
     gave_way: u32,
     fit_at: Option<Time>,
     /// How often it has given way since the program last worked on any machine.
@@ -77,8 +83,9 @@ impl BackOff {
         (self.restarts, self.restart_at) = (0, Time(0));
     }
 
-    /// Counts a crash after a run of this length.
-    pub(super) fn crashed(&mut self, why: &str, run: Duration) {
+    /// Counts a crash after a run of this length, of which the program took `start` to get ready.
+    pub(super) fn crashed(&mut self, why: &str, run: Duration, start: Duration) {
+        self.longest_start = self.longest_start.max(start);
         self.total += 1;
         self.in_a_row = self.in_a_row.saturating_add(1);
         self.why = Some(one_line(why));
@@ -93,24 +100,25 @@ impl BackOff {
     }
 
     /// Counts a failed check. That is final at once: the check has had several tries.
-    pub(super) fn unhealthy(&mut self, why: &str, run: Duration) {
-        self.crashed(why, run);
+    pub(super) fn unhealthy(&mut self, why: &str, run: Duration, start: Duration) {
+        self.crashed(why, run, start);
         self.fitness = Fitness::Failed;
     }
 
-    /// The machine no longer holds the claim. Begins the pause after which it is fit again.
-    pub(super) fn left(&mut self, now: Time) {
+    /// The machine no longer holds the claim with this token. Begins the pause after which it is fit again.
+    pub(super) fn left(&mut self, token: Option<u64>, now: Time) {
         self.in_a_row = 0;
         match self.fitness {
             Fitness::Fit => self.forgive(),
             _ if self.fit_at.is_some() => {}
             _ => {
-                self.fit_at = Some(now + pause(self.gave_way));
-                self.gave_way = self.gave_way.saturating_add(1);
+                self.gave_way = self.gave_way.saturating_add(u32::from(self.in_vain == 0));
+                self.fit_at = Some(now + pause(self.gave_way.saturating_sub(1)));
             }
         }
         if self.fitness == Fitness::Failed && self.retry_at.is_none() {
-            self.retry_at = Some(now + pause(self.in_vain));
+            self.failed_token = token;
+            self.retry_at = Some(now + doubled(FIRST_RETRY, self.in_vain).min(LONGEST_RESTART));
             self.in_vain = self.in_vain.saturating_add(1);
         }
     }
@@ -124,50 +132,45 @@ impl BackOff {
     /// The program has worked on this machine since then. Returns when to call again.
     pub(super) fn works_here(&mut self, since: Time, now: Time) -> Option<Time> {
         if now >= since + self.proof() {
-            self.in_vain = 0;
+            (self.in_vain, self.failed_token) = (0, None);
             self.forgive();
         }
-        if now >= since + STARTED_WELL {
+        if now >= since + STABLE {
             self.gave_way = 0;
         }
         let proved = self.why.is_some().then(|| since + self.proof());
-        proved.or((self.gave_way > 0).then(|| since + STARTED_WELL))
+        proved.or((self.gave_way > 0).then(|| since + STABLE))
     }
 
-    /// This machine is a standby, and the program has worked on another one since then, if at all. Returns when to
-    /// call again.
-    pub(super) fn waits(&mut self, works_since: Option<Time>, now: Time) -> Option<Time> {
-        if self.fit_at.is_some_and(|at| now >= at) {
+    /// This machine is a standby, and the program has worked on another one since then, if at all. `is_its_turn`: no
+    /// other standby has waited longer since it failed. Returns when to call again.
+    pub(super) fn waits(
+        &mut self,
+        works_since: Option<Time>,
+        is_its_turn: bool,
+        now: Time,
+    ) -> Option<Time> {
+        let is_due = |at: Option<Time>| at.is_some_and(|at| now >= at);
+        let proved = works_since.map(|since| since + self.proof());
+        if is_due(proved) || is_its_turn && is_due(self.retry_at) {
+            self.fitness = self.fitness.max(Fitness::Doubtful);
+        }
+        // During an outage, a machine that became fit would jump the turns.
+        if is_due(self.fit_at) && (is_due(proved) || self.failed_token.is_none()) {
+            self.in_vain = 0;
             self.forgive();
         }
-        let started_well = works_since.map(|since| since + STARTED_WELL);
-        if started_well.is_some_and(|at| now >= at) {
-            self.in_vain = 0;
-        }
-        let retry_at = self.retry_at.filter(|_| self.fitness == Fitness::Failed);
-        if retry_at.is_some_and(|at| now >= at) {
-            self.fitness = Fitness::Doubtful;
-        }
-        let proved = works_since.map(|since| since + self.proof());
-        if self.why.is_some() && proved.is_some_and(|at| now >= at) {
-            self.in_vain = 0;
-        }
-        if self.fitness == Fitness::Failed && proved.is_some_and(|at| now >= at) {
-            self.fitness = Fitness::Doubtful;
-        }
-        let proved = proved.filter(|_| self.fitness == Fitness::Failed);
-        let retry_at = retry_at.filter(|_| self.fitness == Fitness::Failed);
-        let started_well = started_well.filter(|_| self.in_vain > 0);
-        [proved, started_well, self.fit_at, retry_at]
-            .into_iter()
-            .flatten()
-            .min()
+        let proved = proved.filter(|_| self.fitness != Fitness::Fit);
+        let times = [proved, self.fit_at, self.retry_at].into_iter().flatten();
+        times.filter(|at| *at > now).min()
     }
 
-    /// Makes the machine fit. The length of its next pause stays.
-    pub(super) fn forgive(&mut self) {
+    /// Makes the machine fit. The length of its next pause stays, and so does the record of a failed try.
+    fn forgive(&mut self) {
         *self = BackOff {
             total: self.total,
+            why: self.failed_token.and(self.why.take()),
+            failed_token: self.failed_token,
             restart_at: self.restart_at,
             restarts: self.restarts,
             gave_way: self.gave_way,
@@ -176,18 +179,18 @@ impl BackOff {
         };
     }
 
-    /// Makes the machine fit after a repair: its next failure is the first of a new outage.
+    /// Forgets all failures after a repair.
     pub(super) fn repaired(&mut self) {
-        self.clear_restart_delay();
-        self.in_vain = 0;
-        self.forgive();
+        *self = BackOff {
+            total: self.total,
+            ..BackOff::default()
+        };
     }
 
+    /// How long the program must work to outweigh its failures. A slow start is time without work, too.
     fn proof(&self) -> Duration {
-        if self.in_vain >= LONG_OUTAGE {
-            return STARTED_WELL;
-        }
-        (self.longest_run * PROOF_FACTOR).clamp(LEAST_PROOF, STARTED_WELL)
+        let by_runs = (self.longest_run * PROOF_FACTOR).clamp(LEAST_PROOF, STARTED_WELL);
+        by_runs.max(self.longest_start.saturating_mul(PROOF_FACTOR).min(STABLE))
     }
 }
 
@@ -196,6 +199,6 @@ pub(super) fn pause(earlier: u32) -> Duration {
     doubled(FIRST_PAUSE, earlier).min(LONGEST_PAUSE)
 }
 
-fn doubled(first: Duration, times: u32) -> Duration {
+pub(super) fn doubled(first: Duration, times: u32) -> Duration {
     first.saturating_mul(2_u32.saturating_pow(times))
 }

@@ -13,15 +13,15 @@ use std::time::Duration;
 use raft::Time;
 use replica::LeaseId;
 
-use super::back_off::pause;
+use super::back_off::{STABLE, pause};
 use super::record::{Streak, Streaks};
 use super::view::{Queued, ServiceView};
 
 /// So many crashes in a row are a loop. A single one may be a reboot or a power cut.
 const LOOP: u32 = 2;
 
-/// A run of this length ends a streak of crashes.
-const STABLE: Duration = Duration::from_secs(10 * 60);
+/// The longest pause. A power cut counts as a crash, so it is shorter than that after failed failbacks.
+const LONGEST_PAUSE: Duration = Duration::from_secs(32 * 60);
 
 /// How many machines are remembered. Beyond it, the one with the oldest claim is forgotten.
 const MAX_MACHINES: usize = 16;
@@ -85,7 +85,9 @@ impl CrashLoops {
     pub(super) fn waits(&mut self, now: Time) -> Option<Time> {
         let crashes = self.streaks.get(&self.machine).map_or(0, |own| own.crashes);
         if std::mem::replace(&mut self.paused_for, crashes) != crashes {
-            self.paused_until = crashes.checked_sub(LOOP).map(|more| now + pause(more));
+            self.paused_until = crashes
+                .checked_sub(LOOP)
+                .map(|more| now + pause(more).min(LONGEST_PAUSE));
         }
         self.paused_until.take_if(|until| now >= *until);
         self.paused_until

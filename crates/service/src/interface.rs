@@ -3,6 +3,7 @@
 use raft::Time;
 
 use crate::health::Verdict;
+use crate::placement::Obstacle;
 use crate::signal::Signal;
 use crate::timing::{Limits, Timing};
 
@@ -31,6 +32,14 @@ pub enum Input {
     GiveWay(u64),
     /// The checks of the program or of the machine have a new result.
     Checked(Verdict),
+    /// The examination of the program, its hooks and its unit or container has a new result.
+    Examined(Option<Obstacle>),
+    /// The file of the program or of a hook has been replaced.
+    ProgramChanged,
+    /// The steps before the program have succeeded.
+    Promoted,
+    /// A step has failed, with this message. The end of the program follows.
+    StepFailed(String),
     /// The program itself has ended; others of its group may be left.
     Exited(u8),
     /// The watchdog has begun to end the program by its own clock.
@@ -57,6 +66,8 @@ pub enum Input {
 pub enum Output {
     /// Start the program under these limits.
     Spawn { grant: Grant, limits: Limits },
+    /// Begin the program's checks anew, with a start period.
+    RestartChecks,
     /// Tell the watchdog the new limits.
     Limits(Limits),
     /// Pass a signal on.

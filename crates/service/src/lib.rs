@@ -15,40 +15,47 @@
 //!
 //! - `placement`: which machine is to have the claim;
 //! - `supervisor`, `timing`: when its program is started and ended;
-//! - `health`: when the results of checks make a program unhealthy;
+//! - `health`: when the results of checks make a program unhealthy; `lifespan`: when exit code 0 is a failure;
+//! - `definition`, `reservation`: machines that define a service differently, and services that name one resource;
 //! - `back_off`: how failures delay a restart and count against a machine. `crash_loop` counts the failures of
 //!   candidates that die with their program;
 //! - `files`: whose files count at a takeover, and the formats of the copy;
 //! - `record`, `view`: the keys that candidates and operators write and read;
 //! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
-//! - `status`, `fault`: a service as operators see it.
+//! - `status`, `fault`, `verdict`: a service as operators see it.
 
 mod back_off;
 mod crash_loop;
+mod definition;
 mod fault;
 pub mod files;
 mod health;
 mod interface;
+mod lifespan;
 mod machine;
 mod order;
 mod placement;
 mod record;
+mod reservation;
 mod signal;
 mod status;
 mod supervisor;
 mod timing;
+mod verdict;
 mod view;
 
+pub use definition::Definition;
 pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};
 pub use interface::{Grant, Input, Output, Repeat, Rules};
 pub use machine::Machine;
 pub use order::{FollowUp, Order, OrderReport, Outcome};
-pub use placement::{Candidacy, Decision, Placement, Seat};
+pub use placement::{Candidacy, DEMOTION, Decision, Obstacle, Placement, Seat};
 pub use record::{
     CandidateRecord, DEFAULT_PRIORITY, FilesRecord, Fitness, Health, MoveReason, ServiceKey,
     ServiceOrder, StartRecord,
 };
 pub use replica::DRAINS;
+pub use reservation::Reservation;
 pub use signal::Signal;
 pub use status::{Move, ServiceState, ServiceStatus, Standby, StandbyState, count_services};
 pub use timing::{GRACE, Limits, Timing};

@@ -119,6 +119,13 @@ impl Machine {
             .is_some_and(Supervisor::stops_program)
     }
 
+    /// Whether the program has ended with exit code 0 and is repeated. Its checks then go on from run to run.
+    pub fn keeps_checking(&self) -> bool {
+        self.supervisor
+            .as_ref()
+            .is_some_and(Supervisor::keeps_checking)
+    }
+
     /// The state of the program in words; `claim` is the claim's name in messages.
     pub fn in_words(&self, claim: &str) -> String {
         let supervisor = self.supervisor.as_ref();

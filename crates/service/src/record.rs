@@ -6,11 +6,13 @@ use bytes::Bytes;
 use replica::{DRAINS, LeaseId, SERVICES};
 use serde::{Deserialize, Serialize};
 
+use crate::definition::Definition;
+
 /// The priority of a candidate that names none.
 pub const DEFAULT_PRIORITY: u32 = 100;
 
 /// The longest explanation in a record, in characters.
-const MAX_WHY: usize = 200;
+const MAX_WHY: usize = 300;
 
 /// A key below `_/service/NAME/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,6 +161,24 @@ pub struct CandidateRecord {
     pub(super) fitness: Fitness,
     /// The cause of the latest failure, or of unfitness.
     pub(super) why: Option<String>,
+    /// The claim under which the program failed here, if it has not worked here since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failed_token: Option<u64>,
+    /// How long the program last took to get ready here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ready_ms: Option<u64>,
+    /// Why a start would fail here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) obstacle: Option<String>,
+    /// Faults that stop nothing, such as another device with the service's address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) troubles: Vec<String>,
+    /// The program has no check, and is taken for a job that ends and is repeated.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_job: bool,
+    /// `None` from a program that takes part through the library, and from an earlier version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) definition: Option<Definition>,
     /// `None` on a standby.
     pub(super) health: Option<Health>,
     /// The number of failures so far, by which a standby sees that the program has not worked without a break.
@@ -186,6 +206,12 @@ impl Default for CandidateRecord {
             failback_ms: None,
             fitness: Fitness::Fit,
             why: None,
+            failed_token: None,
+            ready_ms: None,
+            obstacle: None,
+            troubles: Vec::new(),
+            is_job: false,
+            definition: None,
             health: None,
             failures: 0,
             leaving: None,

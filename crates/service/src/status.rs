@@ -18,6 +18,13 @@ pub struct ServiceStatus {
     pub name: String,
     /// Its health.
     pub state: ServiceState,
+    /// Why it is not ok, as clauses that follow its name, the gravest first.
+    pub problems: Vec<String>,
+    /// How many of its machines may fail, the holder included, as far as can be known without trying.
+    pub survives: usize,
+    /// The program has no check, and ends with exit code 0 again and again. That is taken for its work.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
     /// The cause of [`ServiceState::Failing`] or [`ServiceState::Blocked`].
     pub why: Option<String>,
     /// The machine that holds the claim.
@@ -107,7 +114,7 @@ pub struct Standby {
 pub enum StandbyState {
     /// It can.
     Ready,
-    /// The program kept failing there, so it comes last.
+    /// The program kept failing there, and has not worked there since.
     Failed,
     /// It lacks something that the service needs.
     Unfit,
@@ -143,8 +150,18 @@ impl ServiceKeys {
     /// All services, in the order of their names.
     pub fn statuses(&self) -> Vec<ServiceStatus> {
         let views = self.names().into_iter().map(|name| (name, self.view(name)));
-        let views = views.filter(|(_, view)| view.exists());
-        views.map(|(name, view)| view.status(name)).collect()
+        let views: Vec<_> = views.filter(|(_, view)| view.exists()).collect();
+        let status = |(name, view): &(&str, ServiceView)| {
+            let mut status = view.status(name);
+            if !view.offline().is_empty() {
+                let twins = views
+                    .iter()
+                    .filter_map(|(name, other)| view.twin(name, other));
+                status.problems.extend(twins);
+            }
+            status
+        };
+        views.iter().map(status).collect()
     }
 }
 
@@ -155,8 +172,11 @@ impl ServiceView {
         let state = self.state();
         let start = self.start.as_ref();
         let own_start = start.filter(|start| holder.is_some_and(|it| it.token == start.token));
-        ServiceStatus {
+        let mut status = ServiceStatus {
             name: name.to_owned(),
+            problems: Vec::new(),
+            survives: 0,
+            is_job: holder.is_some_and(|holder| holder.record.is_job),
             state,
             why: match state {
                 ServiceState::Failing => holder.and_then(|holder| holder.record.why.clone()),
@@ -178,7 +198,9 @@ impl ServiceView {
             last_move: self
                 .last_move()
                 .filter(|_| holder.is_none() || own_start.is_some()),
-        }
+        };
+        self.judge(&mut status);
+        status
     }
 
     fn state(&self) -> ServiceState {
@@ -204,11 +226,16 @@ impl ServiceView {
     }
 
     fn standbys(&self) -> Vec<Standby> {
-        let is_queued = |lease| self.queue.iter().any(|queued| queued.lease == lease);
+        // The record of a process that was killed lasts for a moment beside that of its successor.
+        let is_queued = |machine: &str| {
+            self.queue
+                .iter()
+                .any(|queued| queued.record.machine == machine)
+        };
         let outside = self
             .candidates
             .iter()
-            .filter(|(lease, _)| !is_queued(**lease));
+            .filter(|(_, record)| !is_queued(&record.machine));
         let waiting = self.queue.iter().skip(1).map(|queued| &queued.record);
         let mut records: Vec<_> = waiting.chain(outside.map(|(_, record)| record)).collect();
         records.sort_by_key(|record| Reverse(rank(self, record)));
@@ -226,6 +253,8 @@ impl ServiceView {
         let state = match record.fitness {
             _ if self.drained.contains(&record.machine) => StandbyState::Drained,
             Fitness::Unfit => StandbyState::Unfit,
+            _ if record.obstacle.is_some() => StandbyState::Unfit,
+            _ if record.failed_token.is_some() => StandbyState::Failed,
             Fitness::Failed => StandbyState::Failed,
             Fitness::Doubtful | Fitness::Fit => StandbyState::Ready,
         };
@@ -233,7 +262,7 @@ impl ServiceView {
             machine: record.machine.clone(),
             priority: record.priority,
             state,
-            why: record.why.clone(),
+            why: record.obstacle.clone().or(record.why.clone()),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The services on the dashboard, and what they add to its verdict.
 
-use raft_over_mqtt::{ServiceStatus, StandbyState};
+use raft_over_mqtt::ServiceStatus;
 use serde_json::{Value, json};
 
 /// How many services the verdict names.
@@ -42,28 +42,21 @@ impl Services {
         }
         let faults = self.list.iter().filter(|it| it.state.is_fault());
         let faults = faults.map(|it| format!("service {} is {}", it.name, it.state));
-        let alone = self.list.iter().filter(|it| has_lost_its_standbys(it));
-        let alone = alone.map(|it| format!("service {} has no ready standby", it.name));
-        let uncopied = self.list.iter().filter(|it| it.files_fault.is_some());
-        let uncopied =
-            uncopied.map(|it| format!("the files of service {} are no longer copied", it.name));
-        match (
-            named(faults.collect()),
-            named(alone.chain(uncopied).collect()),
-        ) {
+        // The tile has the cause.
+        let risk = |it: &ServiceStatus| {
+            Some(format!(
+                "service {} {}",
+                it.name,
+                it.problems.first()?.split(": ").next()?
+            ))
+        };
+        let risks = self.list.iter().filter_map(risk);
+        match (named(faults.collect()), named(risks.collect())) {
             (Some(faults), _) => ("down", format!("{faults}; {text}")),
             (None, Some(risks)) => ("degraded", format!("{risks}; {text}")),
             (None, None) => (level, text),
         }
     }
-}
-
-/// A service that only ever had one machine is as its operator made it.
-fn has_lost_its_standbys(service: &ServiceStatus) -> bool {
-    let mut standbys = service.standbys.iter();
-    service.state.works()
-        && !service.standbys.is_empty()
-        && standbys.all(|standby| standby.state != StandbyState::Ready)
 }
 
 fn named(mut findings: Vec<String>) -> Option<String> {

@@ -34,7 +34,7 @@ use crate::settings::{
 ///
 /// With --data-dir, or any other flag of a node but --id, this process is a node of the cluster
 /// as well.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Program")]
 pub(crate) struct RunArgs {
     /// Name of the election; machines with the same name exclude each other.
@@ -79,6 +79,9 @@ pub(crate) struct RunArgs {
     /// The process of the node that runs this service for a section of its configuration.
     #[arg(long, hide = true)]
     child_of: Option<i32>,
+    /// Why that node does not let the section run. It is only listed.
+    #[arg(long, hide = true, requires = "child_of")]
+    barred: Option<String>,
 }
 
 /// Runs a program once while holding a lock; the lock is released when all its processes have
@@ -132,13 +135,20 @@ impl RunArgs {
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
             );
         }
-        if orphaned.is_none() {
-            self.resources.find_interfaces()?;
-        }
         let node = self
             .child_of
             .and_then(crate::node_socket::NodeSocket::from_env);
         let connection = |layer| Connection::resolve(layer).map(|own| Connection { node, ..own });
+        if orphaned.is_none() {
+            if self.child_of.is_some() {
+                let settings = self.clone().settings(&layer)?;
+                service::await_usable(&settings, &connection(&layer)?, async || {
+                    self.find_program().await
+                })
+                .await?;
+            }
+            self.resources.find_interfaces()?;
+        }
         let settings = self.settings(&layer)?;
         if let Some(claim) = orphaned {
             claim.release(&settings, &connection(&layer)?).await?;
@@ -153,16 +163,20 @@ impl RunArgs {
 
     /// Fails if the program, unit, container or an address cannot be used on this machine.
     pub(crate) async fn find_program(&self) -> Result<(), Failure> {
+        if let Some(why) = &self.barred {
+            return Err(Failure::usage(why));
+        }
         crate::process::program::must_exist(&self.command)?;
         self.resources.clone().find_interfaces()?;
         service::kind::find(&self.kind).await
     }
 
-    /// How long the program and its demotion may take to end, beside a node with these settings. Fails for times
-    /// that do not fit together.
-    pub(crate) fn stopping_time(mut self, node: &Layer) -> Result<Duration, Failure> {
+    /// How long the program and its demotion may take to end beside a node with these settings, and the resources that
+    /// the service uses. Fails for times that do not fit together.
+    pub(crate) fn demands(mut self, node: &Layer) -> Result<(Duration, Vec<String>), Failure> {
         let layer = std::mem::take(&mut self.flags).layer().over(node.clone());
-        self.settings(&layer)?.stopping_time()
+        let settings = self.settings(&layer)?;
+        Ok((settings.stopping_time()?, settings.used_resources()))
     }
 
     fn settings(self, layer: &Layer) -> Result<Settings, Failure> {
@@ -174,11 +188,12 @@ impl RunArgs {
             .as_ref()
             .map(|time| raft_over_mqtt::Failover::new(time.0));
         candidacy.has_check = self.checks.checks_program();
+        candidacy.has_trial = !self.checks.sets_start() && self.kind.promote_timeout.is_none();
         candidacy.prepares = !self.resources.is_empty();
         self.resources.check(layer, candidacy.keeps_running)?;
         let mut checks = self.checks.resolve(layer, self.kind.is_outside())?;
         checks.require_links(self.resources.addresses(), layer);
-        Ok(Settings {
+        let settings = Settings {
             claim: Wanted::Election,
             name: self.name,
             node: machine,
@@ -204,7 +219,8 @@ impl RunArgs {
             key_file: layer.cluster_key_file.clone(),
             until_stdin_closes: self.until_stdin_closes,
             is_child_of_node: self.child_of.is_some(),
-        })
+        };
+        Ok(settings.described(&self.service.may_differ))
     }
 }
 
@@ -214,7 +230,7 @@ impl RunArgs {
         Ok(())
     }
 
-    pub(crate) fn stopping_time(self, _: &Layer) -> Result<Duration, Failure> {
+    pub(crate) fn demands(self, _: &Layer) -> Result<(Duration, Vec<String>), Failure> {
         Err(Failure::usage("services run on Linux only"))
     }
 }

@@ -46,7 +46,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         giving: Giving,
     },
-    /// Starts a stopped or blocked service, and lets machines on which it has failed try again.
+    /// Starts a stopped or blocked service, and declares the machines on which it has failed repaired.
     Start {
         /// The service.
         name: String,
@@ -66,6 +66,9 @@ pub(crate) enum ServiceCommand {
     Remove {
         /// The service.
         name: String,
+        /// Forgets only this machine, which no longer offers the service.
+        #[arg(long, value_name = "MACHINE")]
+        machine: Option<String>,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -107,7 +110,22 @@ impl ServiceCommand {
             ServiceCommand::AcceptCopy { name, connection } => {
                 return accept_copy(context, &name, connection).await;
             }
-            ServiceCommand::Remove { name, connection } => {
+            ServiceCommand::Remove {
+                name,
+                machine: Some(machine),
+                connection,
+            } => {
+                context
+                    .kv(connection)
+                    .await?
+                    .forget_machine(&name, &machine)
+                    .await?;
+                let text = || printable(&format!("service {name:?} no longer lists {machine}"));
+                return output::answer(context.format, text, || json!({ "removed": machine }));
+            }
+            ServiceCommand::Remove {
+                name, connection, ..
+            } => {
                 return give(context, Order::Remove(name), connection, None).await;
             }
             ServiceCommand::Move {

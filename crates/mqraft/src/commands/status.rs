@@ -20,7 +20,7 @@ use crate::status::survival::Survival;
 pub(crate) struct Status {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Ends with exit code 1 if the cluster is degraded or down, or a service is down, failing or blocked.
+    /// Ends with exit code 1 if the cluster is degraded or down, or a service does not work or has lost its last ready standby.
     #[arg(long)]
     check: bool,
 }
@@ -59,7 +59,8 @@ impl Status {
             Some(listed) => listed.iter().filter_map(service_table::problem).collect(),
             None => vec!["the services are unknown, since the leader did not answer".to_owned()],
         };
-        answers.service_problems = &problems;
+        let survival = survival.clone().with_services(listed.as_deref());
+        (answers.survival, answers.service_problems) = (&survival, &problems);
         let is_formed = statuses.iter().any(|status| !status.voters.is_empty());
         let verdict = answers.verdict();
         output::answer(

@@ -1,10 +1,11 @@
-//! Whether the system can start a program, and the command for the demotion.
+//! Whether the system can start a program, and whether the shell can read a line.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use crate::exit::Failure;
 
@@ -29,22 +30,18 @@ pub(crate) fn must_exist(command: &[OsString]) -> Result<(), Failure> {
     })
 }
 
-/// Why `sh -c` cannot run a line, as far as that shows without running it: no shell, a syntax error, or a
-/// first word that is no command.
-pub(crate) fn shell_line_fault(line: &OsStr) -> Option<String> {
-    let missing = |program: &str| Some(must_exist(&[program.into()]).err()?.message);
-    if let Some(why) = missing("sh") {
-        return Some(why);
-    }
-    if let Some(why) = shell_syntax_fault(line) {
-        return Some(why);
-    }
-    let word = first_word(line.to_str()?)?;
-    let is_builtin = || {
-        let found = shell(&["-c", "command -v -- \"$0\"", word].map(OsStr::new));
-        found.is_none_or(|found| found.status.success())
-    };
-    missing(word).filter(|_| word.contains('/') || !is_builtin())
+/// The file that the system would start.
+pub(crate) fn locate(program: &OsStr) -> Option<PathBuf> {
+    candidates(program)
+        .into_iter()
+        .find(|path| is_executable(path))
+}
+
+/// Fails unless this process has such access, by its rights and the options of the mount.
+pub(crate) fn may(path: &Path, access: Access) -> std::io::Result<()> {
+    // Old kernels and container engines lack the call that heeds capabilities.
+    let effective = accessat(CWD, path, access, AtFlags::EACCESS);
+    Ok(effective.or_else(|_| rustix::fs::access(path, access))?)
 }
 
 /// The shell's message, if it cannot read the line.
@@ -60,18 +57,6 @@ fn shell(arguments: &[&OsStr]) -> Option<Output> {
         .stdin(Stdio::null())
         .output()
         .ok()
-}
-
-/// The first word of a shell line, if the shell would take it literally.
-fn first_word(line: &str) -> Option<&str> {
-    let word = line
-        .split([' ', '\t', '\n', ';'])
-        .find(|word| !word.is_empty())?;
-    let unquoted = ['\'', '"']
-        .into_iter()
-        .find_map(|quote| word.strip_prefix(quote)?.strip_suffix(quote));
-    let is_literal = |letter: char| letter.is_alphanumeric() || "/._-+".contains(letter);
-    Some(unquoted.unwrap_or(word)).filter(|word| word.chars().all(is_literal))
 }
 
 /// Why the system does not start a script: what stands behind `#!`.
@@ -90,7 +75,14 @@ fn interpreter_fault(script: &Path) -> Option<String> {
     if interpreter.ends_with('\r') || names_program && line.ends_with('\r') {
         return Some("the script has Windows line ends, so the system does not find its interpreter: save it with Unix line ends".to_owned());
     }
-    let is_there = is_executable(Path::new(interpreter));
+    let searched = line
+        .split_whitespace()
+        .nth(1)
+        .filter(|word| names_program && !word.starts_with('-') && !word.contains('='));
+    let (interpreter, is_there) = match (is_executable(Path::new(interpreter)), searched) {
+        (true, Some(name)) => (name, locate(name.as_ref()).is_some()),
+        (is_there, _) => (interpreter, is_there),
+    };
     (!is_there)
         .then(|| format!("its first line names {interpreter}, which is missing or not executable"))
 }
@@ -100,15 +92,13 @@ fn candidates(program: &OsStr) -> Vec<PathBuf> {
     if program.as_encoded_bytes().contains(&b'/') {
         return vec![PathBuf::from(program)];
     }
-    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
     let candidates = std::env::split_paths(&path).map(|dir| dir.join(program));
     candidates.collect()
 }
 
 fn is_executable(path: &Path) -> bool {
-    let executable = |mode: u32| mode & 0o111 != 0;
-    std::fs::metadata(path)
-        .is_ok_and(|metadata| metadata.is_file() && executable(metadata.permissions().mode()))
+    path.is_file() && may(path, Access::EXEC_OK).is_ok()
 }
 
 #[cfg(test)]
@@ -116,30 +106,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_line_is_faulted_only_where_it_cannot_run() {
-        for (line, runs) in [
-            ("rm -f /run/address", true),
-            ("'/bin/sh' script", true),
-            ("cd /; no-such-program", true),
-            ("if true; then exit; fi", true),
-            ("NAME=value $TOOL", true),
-            ("", true),
-            ("no-such-program now", false),
-            ("'/no/such/program'; true", false),
-            ("/etc/passwd", false),
-            ("echo 'open", false),
-        ] {
-            let fault = shell_line_fault(line.as_ref());
-            assert_eq!(fault.is_none(), runs, "{line}: {fault:?}");
-        }
-    }
-
-    #[test]
     fn windows_line_ends_are_refused_only_where_they_stop_a_script() {
         let dir = testkit::temp_dir();
         for (line, starts) in [
             ("#!/bin/sh\n", true),
             ("#!/bin/sh\r\n", false),
+            ("#!/usr/bin/env no-such-python\n", false),
             ("#!/usr/bin/env sh\r\n", false),
             ("#!/usr/bin/env -S sh -e\r\n", true),
         ] {

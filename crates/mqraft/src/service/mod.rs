@@ -10,7 +10,8 @@
 //! - `args`, `config`, `settings`: a service's definition, from flags or from a section;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
-//! - `kind`: units, containers and `--on-promote`;
+//! - `readiness`, `comparison`: whether a start would work here, and whether the other machines would start the same;
+//! - `kind`, `steps`: units, containers and `--on-promote`;
 //! - `resources`, `address`: the directory and the addresses that follow the service.
 
 #[cfg(target_os = "linux")]
@@ -20,6 +21,8 @@ pub(crate) mod args;
 pub(crate) mod check;
 #[cfg(target_os = "linux")]
 mod claim;
+#[cfg(target_os = "linux")]
+mod comparison;
 pub(crate) mod config;
 #[cfg(target_os = "linux")]
 mod contact;
@@ -30,6 +33,8 @@ pub(crate) mod kind;
 #[cfg(target_os = "linux")]
 mod promotion;
 #[cfg(target_os = "linux")]
+mod readiness;
+#[cfg(target_os = "linux")]
 mod release;
 #[cfg(target_os = "linux")]
 mod resources;
@@ -37,10 +42,13 @@ mod resources;
 mod runner;
 #[cfg(target_os = "linux")]
 mod settings;
+#[cfg(target_os = "linux")]
+mod steps;
 
 #[cfg(target_os = "linux")]
 pub(crate) use {
     args::resources::ResourceArgs,
+    readiness::await_usable,
     release::Orphaned,
     runner::{as_client, as_node},
     settings::{Settings, Wanted},

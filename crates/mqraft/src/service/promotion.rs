@@ -22,7 +22,7 @@ pub(super) struct Promotion {
     attachment: Attachment,
     grant: Grant,
     limits: Limits,
-    /// The variables for the program's `sd_notify`.
+    /// The variables for the program's `sd_notify`, and for the reports of its steps.
     notify: Environment,
     watchdog: Option<Guarded>,
     stage: Stage,

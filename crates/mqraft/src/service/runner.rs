@@ -6,15 +6,17 @@ use std::sync::Arc;
 
 use raft_over_mqtt::{Candidacy, Candidate, Cluster, SyncedDir, Time, watch};
 use rustix::process::{Signal, kill_current_process_group};
-use service::{Grant, Input, Limits, Machine, Output, Repeat, Rules};
+use service::{DEMOTION, Grant, Input, Limits, Machine, Output, Repeat, Rules};
 
-use super::check::Monitor;
+use super::check::{Environment, Monitor};
 use super::claim::{ClaimHandle, Farewell};
 use super::contact::Contact;
 use super::kind;
 use super::promotion::Promotion;
+use super::readiness::{Examiner, must_be_startable};
 use super::resources::{Activity, Resources};
 use super::settings::{Settings, USUAL_DRIFT_PPM, Wanted};
+use super::steps::Steps;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::{Terminal, ignores_hang_up};
 use crate::key_file::FollowedKeyFile;
@@ -22,7 +24,6 @@ use crate::node::Running;
 use crate::process::attachment::Attachment;
 use crate::process::descendants;
 use crate::process::guarded::Event;
-use crate::process::program::must_exist;
 use crate::process::protocol::{Instruction, Report};
 use crate::process::signals::{Arrival, Signals, from_rules, to_rules};
 use crate::settings::{Connection, NodeSettings};
@@ -64,7 +65,7 @@ struct Prepared {
 /// Checks the settings, and prepares this process to supervise a program.
 fn prepare(settings: &Settings) -> Result<Prepared, Failure> {
     let timing = settings.timing(USUAL_DRIFT_PPM)?;
-    must_exist(&settings.command)?;
+    must_be_startable(settings)?;
     let files = settings.open_files(timing)?;
     descendants::adopt_orphans().map_err(|error| stopped("adopt orphans", &error))?;
     let terminal = Terminal::at_start();
@@ -121,17 +122,27 @@ async fn run_in_cluster(
         on_demote: settings.on_demote.is_some(),
         demotes_each_run: settings.kind.demotes_each_run(),
     };
-    let candidacy = settings
+    let mut candidacy = settings
         .candidacy
         .clone()
         .unwrap_or_else(|| Candidacy::new(&settings.node));
+    // Without a socket, the program counts as started from the first step on.
+    let steps = settings
+        .kind
+        .demotes_each_run()
+        .then(Steps::listen)
+        .and_then(Result::ok);
+    candidacy.promotes = steps.is_some();
     let machine = Candidate::of(Machine::new(candidacy, Some(rules)));
     // A lock is supervised, but not placed.
     let candidate = settings.candidacy.as_ref().map(|_| machine.clone());
     let monitor = Monitor::start(settings.checks.clone(), &settings.environment());
-    if let Some(candidate) = &candidate {
+    let examiner = candidate.as_ref().map(|candidate| {
         candidate.set_unfit(settings.checks.unfit_at_first());
-    }
+        let (examiner, first) = Examiner::start(&settings);
+        candidate.step(first);
+        examiner
+    });
     let activity = watch::Sender::new(Activity::Over);
     let resources = candidate
         .clone()
@@ -167,6 +178,10 @@ async fn run_in_cluster(
         terminal,
         claim: Some(claim),
         monitor,
+        examiner,
+        steps,
+        checks_go_on: false,
+        check_environment: Environment::new(),
         farewell: Farewell::default(),
         promotion: None,
         activity,
@@ -192,6 +207,14 @@ struct Runner {
     terminal: Terminal,
     claim: Option<ClaimHandle>,
     monitor: Monitor,
+    /// The program's checks go on from run to run, as of the last step.
+    checks_go_on: bool,
+    /// The variables of the program's checks under the latest claim.
+    check_environment: Environment,
+    /// `None` for a lock.
+    examiner: Option<Examiner>,
+    /// `None` for a plain command.
+    steps: Option<Steps>,
     farewell: Farewell,
     promotion: Option<Promotion>,
     activity: watch::Sender<Activity>,
@@ -216,9 +239,7 @@ impl Runner {
             }
             self.stepped_at = raft_over_mqtt::now();
             let outputs = self.machine.step(input);
-            if self.machine.state().stops_program() {
-                self.monitor.program_ending();
-            }
+            self.end_checks_if_due();
             self.notify_systemd();
             for output in outputs {
                 if let Output::Exit(code) = output {
@@ -230,6 +251,17 @@ impl Runner {
                 }
                 self.carry_out(output).await;
             }
+        }
+    }
+
+    fn end_checks_if_due(&mut self) {
+        let machine = self.machine.state();
+        let went_on = std::mem::replace(&mut self.checks_go_on, machine.keeps_checking());
+        match machine.stops_program() {
+            _ if self.checks_go_on => {}
+            true => self.monitor.program_ending(),
+            false if went_on => self.monitor.program_gone(),
+            false => {}
         }
     }
 
@@ -248,6 +280,8 @@ impl Runner {
             }
             () = self.machine.tick_due(self.stepped_at) => Input::Tick,
             verdict = self.monitor.next() => Input::Checked(verdict),
+            Some(input) = async { Some(self.steps.as_ref()?.next().await) } => input,
+            Some(input) = async { self.examiner.as_mut()?.next().await } => input,
         })
     }
 
@@ -353,21 +387,33 @@ impl Runner {
         let promotion = self.promotion.as_mut();
         let input = promotion.and_then(|promotion| promotion.on_event(event, is_stopping));
         match (event, &input, &self.promotion) {
+            _ if self.checks_go_on => {}
             (Event::Reported(Report::Started(_)), _, Some(promotion)) => {
-                self.monitor.program_started(&promotion.environment());
+                self.check_environment = promotion.environment();
+                self.monitor.program_started(&self.check_environment);
             }
             (_, Some(Input::Gone | Input::NotStarted), _) => self.monitor.program_gone(),
             _ => {}
         }
         if let Event::Reported(Report::Demoted(code)) = event {
             self.farewell.block = self.settings.blocking_fault(code);
+            let demotion = self.settings.demotion_in_words();
+            let why = format!(
+                "{demotion} ended with exit code {code}: see that it has ended there, then run `mqraft service start`"
+            );
+            self.machine
+                .set_trouble(DEMOTION, (code != 0).then_some(&why));
         }
-        input.unwrap_or(Input::Tick)
+        // A step reports before it ends.
+        self.pending
+            .extend(self.steps.iter().flat_map(Steps::waiting).chain(input));
+        self.pending.pop_front().unwrap_or(Input::Tick)
     }
 
     async fn carry_out(&mut self, output: Output) {
         match output {
             Output::Spawn { grant, limits } => self.spawn(grant, limits),
+            Output::RestartChecks => self.monitor.program_started(&self.check_environment),
             Output::Limits(limits) => self.order(Instruction::Limits(limits)),
             Output::Signal(signal) if self.delivered == Some(signal) => {}
             Output::Stop { signal, kill_at } if self.delivered == Some(signal) => {
@@ -403,7 +449,8 @@ impl Runner {
 
     fn spawn(&mut self, grant: Grant, limits: Limits) {
         self.farewell.block = None;
-        let notify = self.monitor.variables();
+        let mut notify = self.monitor.variables();
+        notify.extend(self.steps.as_ref().map(Steps::variable));
         let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
         let promotion = self.promotion.get_or_insert_with(new);
         let failed = promotion.start();

@@ -12,7 +12,6 @@ use super::args::resources::ResourceArgs;
 use super::check::{Checks, Environment};
 use crate::exit::Failure;
 use crate::process::guarded::Launch;
-use crate::process::program::shell_line_fault;
 
 /// The drift that a cluster assumes unless it has settled another.
 pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
@@ -172,13 +171,11 @@ impl Settings {
         Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time() + last_copy)
     }
 
-    /// Warns if `--on-demote` cannot run or lacks time. The program can run all the same, so nothing is refused.
+    /// Warns if `--on-demote` lacks time. The program can run all the same, so nothing is refused.
     pub(super) fn check_demotion(&self, timing: Timing) {
-        let Some(line) = &self.on_demote else { return };
-        if let Some(why) = shell_line_fault(line) {
-            tracing::warn!("--on-demote will fail, correct the command: {why}");
-        }
-        if let Some(warning) = timing.too_short_to_demote(USUAL_DRIFT_PPM) {
+        if self.on_demote.is_some()
+            && let Some(warning) = timing.too_short_to_demote(USUAL_DRIFT_PPM)
+        {
             tracing::warn!("{warning}");
         }
     }

@@ -6,7 +6,7 @@ use super::layer::Layer;
 use super::spec::group::{BROKER, CLUSTER, HTTP, IDENTITY, LOG, NODE};
 
 /// The flags of these groups of settings.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Flags<const GROUPS: u8>(Box<Layer>);
 
 /// Flags for the broker and its login.

@@ -105,5 +105,6 @@ pub(super) fn read(text: &str, services: &Spanned<DeValue<'_>>) -> Result<Vec<Se
             entries: entries.collect(),
         });
     }
+    sections.sort_by_key(|section| section.line);
     Ok(sections)
 }

@@ -78,7 +78,12 @@ fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
         .iter()
         .map(|text| format!("warning: {text}"));
     let set_aside = service.files_set_aside.iter().map(|it| format!("{} has set aside files that the copy lacked, in {} (folders: {}): take what you need, and delete them", it.machine, it.path, it.count));
+    let job = service.is_job.then(|| {
+        "ends with exit code 0 and is repeated: only a check can show that it does its work"
+            .to_owned()
+    });
     last_move
+        .chain(job)
         .chain(target)
         .chain(warnings)
         .chain(set_aside)
@@ -104,19 +109,38 @@ pub(crate) fn ago(then_ms: u64, now_ms: u64) -> String {
     }
 }
 
-/// The fault of a service with its remedy, as one line.
+/// The problems of a service with their remedy, as one line.
 pub(crate) fn problem(service: &ServiceStatus) -> Option<String> {
-    let name = &service.name;
-    Some(printable(&match service.fault() {
-        Some(fault) => format!("service {name:?} {fault} ({})", remedy(service)),
-        None => format!(
-            "the files of service {name:?} are no longer copied: {}{}",
-            service.files_fault.as_ref()?,
-            files_remedy(service)
-                .map(|it| format!(" ({it})"))
-                .unwrap_or_default()
-        ),
-    }))
+    let remedy = match service.state.is_fault() {
+        true => Some(remedy(service)),
+        false => files_remedy(service).or_else(|| standby_remedy(service)),
+    };
+    let remedy = remedy.map(|it| format!(" ({it})")).unwrap_or_default();
+    let (name, problems) = (&service.name, service.problems.join("; it "));
+    (!service.is_ok()).then(|| printable(&format!("service {name:?} {problems}{remedy}")))
+}
+
+/// The remedy for a working service without a ready standby. An unfit standby names its own.
+fn standby_remedy(service: &ServiceStatus) -> Option<String> {
+    let has_ready = service
+        .standbys
+        .iter()
+        .any(|it| it.state == StandbyState::Ready);
+    let next = service
+        .standbys
+        .first()
+        .filter(|_| service.state.works() && !has_ready)?;
+    let (name, machine) = (for_shell(&service.name), for_shell(&next.machine));
+    match next.state {
+        StandbyState::Failed => Some(format!(
+            "once {machine} is repaired, run `mqraft service start {name}`"
+        )),
+        StandbyState::Drained => Some(format!("run `mqraft service undrain {machine}`")),
+        StandbyState::Offline => Some(format!(
+            "start it on {machine}, or if that is gone for good run `mqraft service remove {name} --machine {machine}`"
+        )),
+        StandbyState::Ready | StandbyState::Unfit => None,
+    }
 }
 
 /// The files with which another machine would start, as a phrase.

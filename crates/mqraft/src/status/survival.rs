@@ -1,16 +1,18 @@
-//! The losses that a cluster survives at this moment, for `mqraft status`.
+//! The losses that a cluster and its services survive at this moment, for `mqraft status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_over_mqtt::{PairStatus, Tiebreaker};
+use raft_over_mqtt::{PairStatus, ServiceState, ServiceStatus, Tiebreaker};
 
 /// The voters of which any one may fail now.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Survival<'a> {
     /// The voters that are online and may fail.
     pub(crate) may_fail: Vec<&'a str>,
-    /// The voters that are online and needed.
+    /// The machines that are online and needed.
     needed: Vec<&'a str>,
+    /// The services for which no failover can be promised.
+    at_risk: Vec<&'a str>,
     /// How many voters may fail at once.
     pub(crate) at_once: usize,
     /// The tiebreaker that this rests on.
@@ -50,10 +52,48 @@ impl<'a> Survival<'a> {
             has_tiebreaker: false,
             may_fail,
             needed,
+            at_risk: Vec::new(),
         }
     }
 
+    /// Leaves only the losses that all services survive too. `None`: the services are unknown.
+    pub(crate) fn with_services(mut self, services: Option<&'a [ServiceStatus]>) -> Survival<'a> {
+        let mut all_work = services.is_some();
+        for service in services
+            .into_iter()
+            .flatten()
+            .filter(|it| it.state != ServiceState::Stopped)
+        {
+            all_work &= service.state.works();
+            self.at_once = self.at_once.min(service.survives.max(1));
+            if service.survives == 0 {
+                self.at_risk.push(&service.name);
+                self.needed.extend(service.machine.as_deref());
+            }
+        }
+        if !all_work {
+            self.needed.append(&mut self.may_fail);
+        }
+        self.needed.sort_unstable();
+        self.needed.dedup();
+        self.may_fail.retain(|voter| !self.needed.contains(voter));
+        self.at_once = self.at_once.min(self.may_fail.len());
+        self
+    }
+
     pub(crate) fn line(&self) -> String {
+        let services = match &self.at_risk[..] {
+            [] => String::new(),
+            [one] => format!(" (service {one:?} is not ready for a failover)"),
+            [first, more @ ..] => format!(
+                " (service {first:?} and {} more are not ready for a failover)",
+                more.len()
+            ),
+        };
+        crate::output::printable(&(self.losses() + &services))
+    }
+
+    fn losses(&self) -> String {
         let (may_fail, needed) = (self.may_fail.join(" or "), self.needed.join(" or "));
         let by = match self.by {
             Some(Tiebreaker::Broker) => ", with the broker as tiebreaker",

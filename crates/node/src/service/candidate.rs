@@ -157,6 +157,11 @@ impl Candidate {
         Candidate { shared }
     }
 
+    /// Reports a trouble that stops nothing and makes the service not ok, or with `None` its end.
+    pub fn set_trouble(&self, subject: &str, why: Option<&str>) {
+        self.update(|placement, _| placement.set_trouble(subject, why));
+    }
+
     /// Locks the state machine.
     pub fn state(&self) -> MutexGuard<'_, Machine> {
         self.shared.machine()

@@ -6,12 +6,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use replica::{Action, KeyEvent, KeyRange, KeyValue, Queue};
-use service::{CandidateRecord, Decision, MoveReason, Seat, ServiceKey, ServiceView, StartRecord};
+use service::{
+    CandidateRecord, Decision, MoveReason, Reservation, Seat, ServiceKey, ServiceView, StartRecord,
+};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::candidate::{Candidate, Shared};
 use super::feed::Feed;
+use super::reserver::Reserver;
 use super::{replace_record, to_json};
 use crate::clock;
 use crate::error::{Error, Result};
@@ -42,7 +45,10 @@ impl Session {
             .begin_session(clock::now());
         let (won, winning) = oneshot::channel();
         let (dismiss, reason) = watch::channel(None);
+        let candidacy = candidate.state().placement().candidacy().clone();
         let candidate_task = CandidateTask {
+            machine: candidacy.machine,
+            reserver: Reserver::new(self, candidacy.resources),
             shared: Arc::clone(&candidate.shared),
             session: self.clone(),
             name: name.to_owned(),
@@ -70,6 +76,8 @@ struct CandidateTask {
     queue: Bytes,
     value: Bytes,
     feed: Feed,
+    machine: String,
+    reserver: Reserver,
     seat: Seat,
     /// The entry in the queue, until it is won.
     place: Option<Place>,
@@ -95,6 +103,9 @@ impl CandidateTask {
     async fn follow(&mut self) -> Result<std::convert::Infallible> {
         loop {
             let view = self.feed.keys.view(&self.name);
+            self.reserver
+                .advance(Reservation::new(&self.name, &self.machine, &view))
+                .await?;
             let decision = self.decide(&view)?;
             match decision {
                 Decision::Start => self.win(&view)?,
@@ -122,6 +133,9 @@ impl CandidateTask {
             return Err(Error::NoSuchLease);
         }
         let mut machine = self.shared.machine();
+        machine
+            .placement_mut()
+            .set_rival(self.reserver.why_waiting());
         if machine.placement().is_superseded(view) {
             self.shared.superseded.send_replace(true);
         }
@@ -132,7 +146,11 @@ impl CandidateTask {
     async fn wait(&mut self, is_published: bool) -> Result<()> {
         let retry = (!is_published).then(|| clock::now() + RETRY);
         let deadline = self.shared.machine().placement().deadline();
-        let deadline = deadline.into_iter().chain(retry).min();
+        let deadline = deadline
+            .into_iter()
+            .chain(retry)
+            .chain(self.reserver.deadline())
+            .min();
         tokio::select! {
             changed = self.feed.changed() => {
                 // After any other error the feed tries again, and the session ends if the cluster stays silent.

@@ -3,6 +3,7 @@
 //! - `feed`: a copy of the keys that concern services, kept current;
 //! - `candidate`: the handle by which a program takes part, and tells how it is;
 //! - `candidate_task`: the task that carries out a candidate's decisions under one session;
+//! - `reserver`: the keys by which it reserves its address, unit, container or directory;
 //! - `files`: the directory that follows a service;
 //! - `operator`: reading, moving, stopping and draining;
 //! - `order`: waiting until such an order has been carried out.
@@ -14,6 +15,7 @@ mod feed;
 pub(crate) mod files;
 pub(crate) mod operator;
 pub(crate) mod order;
+mod reserver;
 
 use bytes::Bytes;
 use replica::{Action, Condition, Target};

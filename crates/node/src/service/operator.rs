@@ -162,6 +162,27 @@ impl Kv {
         self.act([], [Action::Delete(keys)]).await.map(drop)
     }
 
+    /// Forgets a machine that no longer offers a service, so that it is not missed as a standby.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for an unknown service, and for a machine that is not listed as offline; as [`Kv::propose`].
+    pub async fn forget_machine(&self, name: &str, machine: &str) -> Result<()> {
+        let view = self.known_service(name).await?;
+        if !view.offline().contains(&machine) {
+            let offline = listed("offline are", view.offline());
+            return Err(Error::Refused(format!(
+                "service {name:?} has no offline machine {machine:?}: a machine must stop offering the service first{offline}"
+            )));
+        }
+        if machines(&view.status(name)).count() == 1 {
+            return Err(Error::Refused(format!(
+                "{machine:?} is the only machine of service {name:?}: remove the service instead"
+            )));
+        }
+        let key = KeyRange::Key(ServiceKey::Machine(machine).of(name));
+        self.act([], [Action::Delete(key)]).await.map(drop)
+    }
+
     /// Moves all services off a machine, and keeps them off until [`Kv::undrain`]. A service that has no other machine
     /// stops. One whose newest files are only on this machine stays until they are copied.
     ///

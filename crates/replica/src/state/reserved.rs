@@ -17,6 +17,9 @@ pub const SERVICES: &str = "_/service/";
 /// The prefix of the keys of drained machines.
 pub const DRAINS: &str = "_/drain/";
 
+/// The prefix of the keys by which services reserve addresses, units, containers and directories.
+pub const RESOURCES: &str = "_/resource/";
+
 /// The prefix of the queues of locks.
 pub const LOCKS: &str = "_/lock/";
 

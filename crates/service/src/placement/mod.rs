@@ -12,12 +12,18 @@ use replica::LeaseId;
 
 use super::back_off::{BackOff, LEAST_PROOF};
 use super::crash_loop::CrashLoops;
+use super::definition::Definition;
 use super::files::{Custody, FilesReport};
+use super::lifespan::Lifespan;
 use super::record::{
     CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, StartRecord, one_line,
 };
 use super::view::{Queued, ServiceView};
+pub use readiness::{DEMOTION, Obstacle};
+use run::Run;
 
+mod readiness;
+mod run;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +51,18 @@ pub struct Candidacy {
     pub is_permanent: bool,
     /// The holder fetches files or the like first, and counts as starting until it says that it is prepared.
     pub prepares: bool,
+    /// A start has steps, such as a promotion, and the program counts as starting until they have succeeded.
+    #[doc(hidden)]
+    pub promotes: bool,
+    /// After a failback or a failure, the program gets only a few times as long to get ready as it took elsewhere.
+    #[doc(hidden)]
+    pub has_trial: bool,
+    /// The settings that the machines compare.
+    #[doc(hidden)]
+    pub definition: Option<Definition>,
+    /// The addresses, unit, container and directory that no other service may use, as messages name them.
+    #[doc(hidden)]
+    pub resources: Vec<String>,
 }
 
 impl Candidacy {
@@ -58,6 +76,10 @@ impl Candidacy {
             keeps_running: false,
             is_permanent: false,
             prepares: false,
+            promotes: false,
+            has_trial: false,
+            definition: None,
+            resources: Vec::new(),
         }
     }
 }
@@ -93,6 +115,21 @@ pub enum Decision {
 pub struct Placement {
     candidacy: Candidacy,
     unfit: Option<String>,
+    obstacle: Option<Obstacle>,
+    /// Why it waits for a resource of another service.
+    rival: Option<String>,
+    /// The troubles that stop nothing, by subject.
+    troubles: BTreeMap<String, String>,
+    lifespan: Lifespan,
+    /// How long the program last took to get ready here.
+    ready_in: Option<Duration>,
+    /// The service has come by a failback, or has failed here before, and has yet to get ready.
+    is_on_trial: bool,
+    trials_cut_short: u32,
+    /// A failback or an operator's move would bring the service here.
+    is_wanted_back: bool,
+    /// The steps of the start have succeeded.
+    is_promoted: bool,
     files_fault: Option<String>,
     /// `None` without a directory.
     files: Option<FilesReport>,
@@ -123,14 +160,6 @@ pub struct Placement {
     deadline: Option<Time>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Run {
-    health: Health,
-    started: Time,
-    /// Since when it has had this health.
-    since: Time,
-}
-
 #[derive(Clone, Debug)]
 struct Holder {
     token: u64,
@@ -146,6 +175,15 @@ impl Placement {
             token: None,
             candidacy,
             unfit: None,
+            obstacle: None,
+            rival: None,
+            troubles: BTreeMap::new(),
+            lifespan: Lifespan::default(),
+            ready_in: None,
+            is_on_trial: false,
+            trials_cut_short: 0,
+            is_wanted_back: false,
+            is_promoted: false,
             files_fault: None,
             files: None,
             files_bar: None,
@@ -172,12 +210,13 @@ impl Placement {
 
     /// A new session begins: whatever the last one held is gone.
     pub fn begin_session(&mut self, now: Time) {
-        if let Some(token) = self.token.take() {
+        let token = self.token.take();
+        if let Some(token) = token {
             self.crash_loops.ended(token, false);
         }
         let record = self.record();
         if self.run.is_some() {
-            self.back_off.left(now);
+            self.back_off.left(token, now);
             // Its last record may not have come back from the cluster.
             let holder = self.holder.as_mut();
             if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
@@ -189,14 +228,6 @@ impl Placement {
         }
         self.run = None;
         self.fit_since.clear();
-    }
-
-    /// Declares the machine unfit for this reason, or with `None` fit again, which also forgives its failures.
-    pub fn set_unfit(&mut self, why: Option<&str>) {
-        if self.unfit.is_some() && why.is_none() {
-            self.back_off.repaired();
-        }
-        self.unfit = why.map(one_line);
     }
 
     /// The holder's files are no longer copied for this reason, or with `None` they are again.
@@ -212,45 +243,6 @@ impl Placement {
     /// The record of the newest files that this candidate is to write for a holder that writes none.
     pub fn custody_for_holder(&self, view: &ServiceView) -> Option<Custody> {
         self.files.as_ref()?.custody_for_holder(view)
-    }
-
-    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
-    pub fn prepared(&mut self, now: Time) {
-        self.run = self.run.map(|_| self.new_run(now));
-    }
-
-    /// The program was started again after a failure.
-    pub fn restarted(&mut self, now: Time) {
-        if self.run.is_some_and(|run| run.health == Health::Failing) {
-            self.has_passed_check = false;
-            self.run = Some(self.new_run(now));
-        }
-    }
-
-    /// The program has passed its check.
-    pub fn healthy(&mut self, now: Time) {
-        self.has_passed_check = true;
-        match &mut self.run {
-            Some(run) if run.health == Health::Starting => {
-                (run.health, run.since) = (Health::Healthy, now);
-            }
-            Some(run) if run.health == Health::Running => run.health = Health::Healthy,
-            _ => {}
-        }
-    }
-
-    /// The program has ended by itself, with an error.
-    pub fn crashed(&mut self, why: &str, now: Time) {
-        if let Some(run) = self.fail(now) {
-            self.back_off.crashed(why, run);
-        }
-    }
-
-    /// The program has failed its check.
-    pub fn unhealthy(&mut self, why: &str, now: Time) {
-        if let Some(run) = self.fail(now) {
-            self.back_off.unhealthy(why, run);
-        }
     }
 
     /// Gives the claim up, if it is held, and lets other machines come first for a while.
@@ -307,21 +299,20 @@ impl Placement {
     /// The record to publish.
     pub fn record(&self) -> CandidateRecord {
         let failback = self.candidacy.failback;
-        let doubt = self.crash_loops.doubt();
-        let unfit = self.unfit.as_ref().or(self.files_bar.as_ref());
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let why = self.why_unfit().or(self.back_off.why.as_deref());
         CandidateRecord {
             machine: self.candidacy.machine.clone(),
             priority: self.candidacy.priority,
-            failback_ms: failback.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            fitness: match unfit {
-                Some(_) => Fitness::Unfit,
-                None if doubt.is_some() => self.back_off.fitness.min(Fitness::Doubtful),
-                None => self.back_off.fitness,
-            },
-            why: unfit
-                .cloned()
-                .or_else(|| self.back_off.why.clone())
-                .or(doubt),
+            failback_ms: failback.map(millis),
+            fitness: self.fitness(),
+            why: why.map(one_line).or(self.crash_loops.doubt()),
+            failed_token: self.back_off.failed_token,
+            ready_ms: self.ready_in.map(millis),
+            obstacle: self.obstacle.as_ref().map(|it| one_line(it.why())),
+            troubles: self.troubles.values().cloned().collect(),
+            is_job: self.lifespan.is_job(),
+            definition: self.candidacy.definition.clone(),
             health: self.run.map(|run| run.health),
             failures: self.back_off.total,
             leaving: self.leaving,
@@ -345,7 +336,8 @@ impl Placement {
             Some(_) => None,
             None => {
                 let works_since = self.holder.as_ref().and_then(|holder| holder.works_since);
-                self.back_off.waits(works_since, now)
+                self.back_off
+                    .waits(works_since, self.is_its_turn(view), now)
             }
         };
         self.follow_crashes(view, seat, now);
@@ -360,6 +352,7 @@ impl Placement {
             Seat::Waiting(token) => self.wait(view, token, now),
             Seat::Holding(token) => {
                 if self.leaving.is_none() {
+                    self.judge_trial(view, now);
                     self.leaving = bar.or_else(|| self.reason_to_move(view, token, now));
                 }
                 if self.leaving.is_some() {
@@ -380,12 +373,13 @@ impl Placement {
     ) -> StartRecord {
         let goes_on = self.kept_token.take().is_some();
         self.has_passed_check &= goes_on;
+        self.is_promoted &= goes_on;
         let run = self.run.insert(self.new_run(now));
         if self.candidacy.prepares {
-            run.health = Health::Starting;
+            (run.health, run.is_preparing) = (Health::Starting, true);
         }
         self.files_fault = None;
-        self.has_new_order = false;
+        let is_ordered = std::mem::take(&mut self.has_new_order);
         let before = view.start.clone();
         if let Some(before) = before.clone().filter(|_| goes_on) {
             return StartRecord { token, ..before };
@@ -402,6 +396,10 @@ impl Placement {
             .filter(is_last)
             .map(|seen| &seen.record);
         let reason = seen.map(|seen| seen.leaving.unwrap_or(MoveReason::Lost));
+        let is_back = reason == Some(MoveReason::Failback)
+            || reason == Some(MoveReason::Moved) && !is_ordered;
+        self.is_on_trial =
+            self.candidacy.has_trial && (is_back || self.back_off.failed_token.is_some());
         let has_cause = matches!(reason, Some(MoveReason::Failed | MoveReason::Unfit))
             || reason == Some(MoveReason::ShutDown)
                 && seen.is_some_and(|seen| seen.health == Some(Health::Failing));
@@ -417,27 +415,6 @@ impl Placement {
         }
     }
 
-    fn new_run(&self, now: Time) -> Run {
-        let health = match self.candidacy.has_check {
-            _ if self.has_passed_check => Health::Healthy,
-            true => Health::Starting,
-            false => Health::Running,
-        };
-        Run {
-            health,
-            started: now,
-            since: now,
-        }
-    }
-
-    /// Marks the run as failed, and returns its length. `None` if no program runs.
-    fn fail(&mut self, now: Time) -> Option<Duration> {
-        self.has_passed_check = false;
-        let run = self.run.as_mut()?;
-        let before = std::mem::replace(&mut run.health, Health::Failing);
-        (before != Health::Failing).then(|| now.since(run.started))
-    }
-
     /// Why this machine may not have the service at all.
     fn bar(&self, view: &ServiceView) -> Option<MoveReason> {
         // A drain waits for the copy: no other machine could take the service, and only a holder can store the files.
@@ -447,7 +424,7 @@ impl Placement {
         } else if view.drained.contains(&self.candidacy.machine) && !is_pinned {
             Some(MoveReason::Drained)
         } else {
-            (self.unfit.is_some() || self.files_bar.is_some()).then_some(MoveReason::Unfit)
+            self.why_unfit().map(|_| MoveReason::Unfit)
         }
     }
 
@@ -464,8 +441,19 @@ impl Placement {
         if before.is_some_and(|before| before != view.order_revision) {
             // An operator who gives an order has seen to the machines.
             self.back_off.repaired();
+            self.troubles.remove(DEMOTION);
             self.has_new_order = true;
         }
+        let Candidacy {
+            machine,
+            priority,
+            failback,
+            ..
+        } = &self.candidacy;
+        let gives_back = |other: &CandidateRecord| {
+            other.priority < *priority && (failback.is_some() || other.failback_ms.is_some())
+        };
+        self.is_wanted_back = view.is_target(machine) || view.candidates.values().any(gives_back);
         let queued = view
             .queue
             .iter()
@@ -475,7 +463,26 @@ impl Placement {
             .filter(|(_, record)| fitness(view, record) == Fitness::Fit);
         let since = |lease: &LeaseId| self.fit_since.get(lease).copied().unwrap_or(now);
         self.fit_since = fit.map(|(lease, _)| (*lease, since(lease))).collect();
+        self.follow_holder(view, now);
+    }
 
+    /// Whether no other standby has waited longer since the program failed there.
+    fn is_its_turn(&self, view: &ServiceView) -> bool {
+        let standbys = view.queue.iter().filter(|queued| !queued.has_started());
+        let mut failed = standbys.filter_map(|queued| queued.record.failed_token);
+        failed.all(|theirs| Some(theirs) >= self.back_off.failed_token)
+    }
+
+    fn follow_holder(&mut self, view: &ServiceView, now: Time) {
+        // An earlier version does not say whether its program is a job.
+        let other = self.holder.as_ref().filter(|seen| {
+            seen.record.machine != self.candidacy.machine && seen.record.definition.is_some()
+        });
+        match other.map(|seen| (seen.record.is_job, seen.works_since)) {
+            Some((true, Some(_))) => self.lifespan.is_job_elsewhere(),
+            Some((false, Some(since))) => self.lifespan.has_lasted(now.since(since)),
+            _ => {}
+        }
         let first = view.queue.first().filter(|first| first.has_started());
         let same = |seen: &&Holder| first.is_some_and(|first| first.token == seen.token);
         let seen = self.holder.as_ref().filter(same);
@@ -571,8 +578,7 @@ impl Placement {
 
     fn reason_to_move(&mut self, view: &ServiceView, token: u64, now: Time) -> Option<MoveReason> {
         let standbys = || view.queue.iter().filter(|queued| queued.token > token);
-        let is_failing = self.run.is_some_and(|run| run.health == Health::Failing);
-        if is_failing
+        if self.is_failing()
             && self.back_off.fitness == Fitness::Failed
             && standbys().any(|other| fitness(view, &other.record) >= Fitness::Doubtful)
         {

@@ -7,6 +7,7 @@ use super::*;
 use crate::{ServiceKey, ServiceKeys, ServiceOrder, ServiceState, ServiceStatus};
 
 mod crash_loops;
+mod evidence;
 mod files;
 
 const NAME: &str = "s";
@@ -287,15 +288,15 @@ fn three_crashes_in_a_row_give_way_but_not_three_that_are_far_apart() {
 }
 
 #[test]
-fn a_program_that_fails_everywhere_stays_for_ever_longer() {
+fn a_program_that_fails_everywhere_is_tried_on_each_machine_in_turn() {
     let mut plant = Plant::of(&["a", "b"]);
     let mut moves_at = Vec::new();
-    while plant.now < Time(0) + 600 * SECOND {
+    while plant.now < Time(0) + 120 * SECOND {
         let (holder, starts) = (plant.status().machine.unwrap(), plant.starts.len());
         plant.crash(&holder, 1, SECOND);
         moves_at.extend((plant.starts.len() > starts).then_some(plant.now.0 / 1_000_000));
     }
-    assert_eq!(moves_at, [5, 65, 125, 245, 365]);
+    assert_eq!(moves_at, [5, 20, 35, 65, 95]);
     assert_eq!(plant.status().state, ServiceState::Failing);
 }
 
@@ -323,7 +324,7 @@ fn failures_of_earlier_outages_do_not_prolong_the_next() {
     plant.run(65 * SECOND);
     plant.crash("a", 3, Duration::ZERO);
     plant.crash("b", 3, Duration::ZERO);
-    plant.run(55 * SECOND);
+    plant.run(10 * SECOND);
     assert_eq!(plant.starts, "abab");
     plant.run(10 * SECOND);
     assert_eq!(plant.starts, "ababa");

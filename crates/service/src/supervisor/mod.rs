@@ -39,6 +39,8 @@ pub(crate) struct Supervisor {
     /// The claim under which the program was started last, until its demotion is begun.
     promoted: Option<Grant>,
     demoting: bool,
+    /// The token of the claim under which the program has last ended with exit code 0, if it has not failed since.
+    repeats: Option<u64>,
     gives_way: Option<u64>,
     ending: Option<Ending>,
     /// A signal has told us to end: the next one kills.
@@ -52,6 +54,9 @@ struct Program {
     since: Time,
     stop: Option<Stop>,
     exited: Option<u8>,
+    /// The message of the step that has failed.
+    failed_step: Option<String>,
+    has_ended_by_itself: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +79,7 @@ impl Supervisor {
             program: None,
             promoted: None,
             demoting: false,
+            repeats: None,
             gives_way: None,
             ending: None,
             is_signalled: false,
@@ -131,6 +137,14 @@ impl Supervisor {
         self.claim.is_some() && self.gives_way.is_none()
     }
 
+    /// Whether the program's checks go on between its runs.
+    pub(crate) fn keeps_checking(&self) -> bool {
+        self.claim
+            .is_some_and(|claim| self.repeats == Some(claim.token))
+            && self.gives_way.is_none()
+            && !self.is_ending()
+    }
+
     /// Forgets the claim. The next step kills the program.
     pub(crate) fn lose_claim(&mut self) {
         self.claim = None;
@@ -184,11 +198,22 @@ impl Supervisor {
                 self.stop(Signal::TERM, self.rules.timing.grace, now, outputs);
             }
             Input::Checked(Verdict::Healthy) => placement.healthy(now),
+            Input::Checked(Verdict::Unhealthy(_)) if placement.excuses_check(now) => {
+                outputs.push(Output::RestartChecks)
+            }
             Input::Checked(Verdict::Unhealthy(why)) => {
                 self.unhealthy(&why, placement, now, outputs)
             }
             Input::Checked(Verdict::Fit) => placement.set_unfit(None),
             Input::Checked(Verdict::Unfit(why)) => placement.set_unfit(Some(&why)),
+            Input::Examined(obstacle) => placement.set_obstacle(obstacle),
+            Input::ProgramChanged => placement.program_changed(),
+            Input::Promoted => placement.promoted(now),
+            Input::StepFailed(why) => {
+                if let Some(program) = &mut self.program {
+                    program.failed_step = Some(why);
+                }
+            }
             Input::Exited(code) => self.exited(code, placement, now, outputs),
             Input::Overdue => self.overdue(now),
             Input::Gone => self.gone(placement, now),
@@ -249,6 +274,7 @@ impl Supervisor {
         outputs: &mut Vec<Output>,
     ) {
         placement.unhealthy(why, now);
+        self.repeats = None;
         if let Some(Program {
             since, stop: None, ..
         }) = self.program
@@ -259,14 +285,26 @@ impl Supervisor {
     }
 
     fn ended_by_itself(&mut self, placement: &mut Placement, now: Time) {
-        let Some(program) = &self.program else { return };
+        let Some(program) = &mut self.program else {
+            return;
+        };
+        program.has_ended_by_itself = program.exited.is_some();
         let code = program.exited.unwrap_or(KILLED);
         if self.rules.repeat == Repeat::UntilItEnds {
             self.ending.get_or_insert(Ending { code });
         }
-        // A program that died with its watchdog has no exit code, and is not at fault.
-        if program.exited.is_some_and(|code| code != 0) {
-            placement.crashed(&format!("exit code {code}"), now);
+        self.repeats = None;
+        match program.exited {
+            Some(0) if self.rules.repeat == Repeat::Always => {
+                let goes_on = placement.ended_cleanly(now.since(program.since), now);
+                self.repeats = self.claim.filter(|_| goes_on).map(|claim| claim.token);
+            }
+            // A program that died with its watchdog has no exit code, and is not at fault.
+            Some(0) | None => {}
+            Some(code) => {
+                let why = program.failed_step.take();
+                placement.crashed(&why.unwrap_or_else(|| format!("exit code {code}")), now);
+            }
         }
         placement
             .back_off
@@ -285,6 +323,15 @@ impl Supervisor {
         if self.program.as_ref().is_some_and(|p| p.stop.is_none()) {
             self.ended_by_itself(placement, now);
         }
+        if self
+            .program
+            .as_ref()
+            .is_some_and(|p| !p.has_ended_by_itself)
+            && !self.is_ending()
+        {
+            self.repeats = None;
+            placement.interrupted(now);
+        }
         let code = self.program.take().map(|p| p.exited.unwrap_or(KILLED));
         if let (Repeat::Never, Some(code)) = (self.rules.repeat, code) {
             self.ending.get_or_insert(Ending { code });
@@ -298,7 +345,7 @@ impl Supervisor {
         if !self.stops_program() {
             placement.crashed("the program could not be started", now);
         }
-        self.program = None;
+        (self.program, self.repeats) = (None, None);
         placement.back_off.delay_restart(Duration::ZERO, now);
     }
 
@@ -419,6 +466,8 @@ impl Supervisor {
             since: now,
             stop: None,
             exited: None,
+            failed_step: None,
+            has_ended_by_itself: false,
         });
         outputs.push(Output::Spawn { grant, limits });
     }

@@ -9,7 +9,7 @@ use crate::check::Checker::Convergence;
 /// Longer than any cut, with the lease and a start after it.
 const RECONNECTED: Duration = Duration::from_secs(30);
 
-/// Longer than the longest pause of a machine that has failed, and the run after it that ends its streak of crashes.
+/// Longer than the pause that a machine can have earned by its failures, and the run after it that ends its streak of crashes.
 const SETTLED: Duration = Duration::from_secs(45 * 60);
 
 const WATCHED: Duration = Duration::from_secs(30 * 60);
@@ -38,8 +38,14 @@ impl Plant {
         let sound: Vec<usize> = allowed.iter().filter(is_sound).copied().collect();
         // Each broken machine gets a try or two, and gives the service back.
         let broken = allowed.len() - sound.len();
+        // While it works nowhere, each machine is tried at most twice a minute.
+        let tries = if sound.is_empty() {
+            2 * WATCHED.as_secs() as usize / 60 + 1
+        } else {
+            4
+        };
         assert!(
-            moves <= 4 * broken,
+            moves <= tries * broken,
             "{Convergence}: it bounces: {moves} moves in half an hour"
         );
         let share = (self.worked - worked).div_duration_f64(WATCHED);

@@ -16,7 +16,7 @@ use super::cluster::Cluster;
 use super::files::Directory;
 use super::program::Program;
 
-const FAILOVER: Duration = Duration::from_secs(3);
+pub(super) const FAILOVER: Duration = Duration::from_secs(3);
 
 /// How long a program has to pass its first check.
 const START_PERIOD: Duration = Duration::from_secs(5);
@@ -123,7 +123,7 @@ impl Machine {
         }
     }
 
-    fn update(&mut self, change: impl FnOnce(&mut Placement)) {
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut Placement)) {
         if let Some(state) = &mut self.state {
             change(state.placement_mut());
         }
@@ -304,6 +304,9 @@ impl Machine {
                 let released_at = now + cluster.delay();
                 cluster.end_lease(session.lease, released_at);
             }
+        }
+        if !state.keeps_checking() {
+            self.program.end_idle_check();
         }
         self.tick_at = state.deadline(now);
     }

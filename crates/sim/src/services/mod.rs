@@ -2,13 +2,14 @@
 //!
 //! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
 //! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended. Each
-//! seed lives a second time with a directory (`files`).
+//! seed lives a second time with a directory (`files`), and a third to test the verdict (`promise.rs`).
 
 mod cluster;
 mod files;
 mod judge;
 mod machine;
 mod program;
+mod promise;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -32,6 +33,7 @@ pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
     let live = |seed| {
         Plant::new(seed, traces).live();
         Plant::new(seed, traces).with_files().live();
+        Plant::new(seed, traces).try_promises();
     };
     let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();
     seeds.filter(fails).collect()
@@ -256,7 +258,7 @@ impl Plant {
 
 /// The program fails on three machines, and on one of them only after 11 s.
 #[test]
-fn a_short_run_does_not_end_a_long_outage() {
+fn a_program_that_fails_on_three_machines_does_not_bounce() {
     assert_eq!(run(13_691..13_692, false), [0; 0]);
 }
 

@@ -15,16 +15,18 @@ const DYING: Duration = Duration::from_millis(10);
 pub(super) struct Program {
     /// The program fails so long after each start: its check if it has one, and otherwise by a crash.
     pub(super) fails_after: Option<Duration>,
+    /// It fails by ending with this code, even if it has a check.
+    pub(super) exit_code: Option<u8>,
     pub(super) ignores_sigterm: bool,
     pub(super) check: Option<CheckRules>,
     stage: Option<Stage>,
+    /// The results of the check, and when it is made next.
+    checking: Option<(Tally, Time)>,
 }
 
 enum Stage {
     Running {
         since: Time,
-        tally: Option<Tally>,
-        check_at: Time,
     },
     /// With `None` it ends only when it is killed.
     Stopping {
@@ -47,16 +49,24 @@ impl Program {
     }
 
     pub(super) fn lose_power(&mut self) {
-        self.stage = None;
+        (self.stage, self.checking) = (None, None);
+    }
+
+    /// Ends the check unless the program runs.
+    pub(super) fn end_idle_check(&mut self) {
+        if !matches!(self.stage, Some(Stage::Running { .. })) {
+            self.checking = None;
+        }
     }
 
     pub(super) fn obey(&mut self, order: Output, now: Time) {
+        if let (Output::RestartChecks, _) | (Output::Spawn { .. }, None) = (order, &self.checking) {
+            self.checking = self
+                .check
+                .map(|rules| (Tally::new(rules, now), now + MOMENT));
+        }
         self.stage = Some(match (order, &self.stage) {
-            (Output::Spawn { .. }, None) => Stage::Running {
-                since: now,
-                tally: self.check.map(|rules| Tally::new(rules, now)),
-                check_at: now + MOMENT,
-            },
+            (Output::Spawn { .. }, None) => Stage::Running { since: now },
             (Output::Demote, None) => Stage::Demoting {
                 until: now + MOMENT / 2,
             },
@@ -76,17 +86,23 @@ impl Program {
     }
 
     pub(super) fn changes_at(&self) -> Option<Time> {
+        self.stage_ends_at()
+            .into_iter()
+            .chain(self.check_at())
+            .min()
+    }
+
+    fn check_at(&self) -> Option<Time> {
+        let (tally, at) = self.checking.as_ref()?;
+        // Further successes would change nothing.
+        let is_steady =
+            self.works() && *tally.finding() == Finding::Passing && tally.failures() == 0;
+        (!is_steady).then_some(*at)
+    }
+
+    fn stage_ends_at(&self) -> Option<Time> {
         match self.stage.as_ref()? {
-            Stage::Running {
-                tally: Some(tally),
-                check_at,
-                ..
-            } => {
-                // Further successes would change nothing.
-                let is_steady =
-                    self.works() && *tally.finding() == Finding::Passing && tally.failures() == 0;
-                (!is_steady).then_some(*check_at)
-            }
+            Stage::Running { .. } if self.check.is_some() && self.exit_code.is_none() => None,
             Stage::Running { since, .. } => Some(*since + self.fails_after?),
             Stage::Stopping { until } => *until,
             Stage::Exited => Some(Time(0)),
@@ -96,18 +112,18 @@ impl Program {
 
     /// Makes the change that is due, and returns the supervisor's input for it.
     pub(super) fn advance(&mut self, now: Time) -> Option<Input> {
-        self.changes_at().filter(|at| *at <= now)?;
-        let (stage, input) = match self.stage.as_mut()? {
-            Stage::Running {
-                tally: Some(tally),
-                since,
-                check_at,
-            } => {
-                let passes = self.fails_after.is_none_or(|span| now < *since + span);
-                *check_at = now + tally.interval();
-                return check(tally, passes, now).map(Input::Checked);
-            }
-            Stage::Running { .. } => (Some(Stage::Exited), Input::Exited(1)),
+        if self.stage_ends_at().is_none_or(|at| at > now) {
+            self.check_at().filter(|at| *at <= now)?;
+            let passes = matches!(self.stage, Some(Stage::Running { since }) if self.fails_after.is_none_or(|span| now < since + span));
+            let (tally, at) = self.checking.as_mut()?;
+            *at = now + tally.interval();
+            return check(tally, passes, now).map(Input::Checked);
+        }
+        let (stage, input) = match self.stage.as_ref()? {
+            Stage::Running { .. } => (
+                Some(Stage::Exited),
+                Input::Exited(self.exit_code.unwrap_or(1)),
+            ),
             Stage::Stopping { .. } => (Some(Stage::Exited), Input::Exited(143)),
             Stage::Exited => (None, Input::Gone),
             Stage::Demoting { .. } => (None, Input::DemotionOver),

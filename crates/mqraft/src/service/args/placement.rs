@@ -6,6 +6,23 @@ use raft_over_mqtt::{Candidacy, DEFAULT_PRIORITY};
 use crate::service::args::kind::KindArgs;
 use crate::settings::Span;
 
+/// The settings that all machines of a service should have alike.
+pub(crate) const COMPARED: [&str; 13] = [
+    "command",
+    "unit",
+    "container",
+    "on-promote",
+    "on-demote",
+    "on-demote-failure",
+    "on-outage",
+    "failover",
+    "check",
+    "requires",
+    "address",
+    "sync-dir",
+    "sync-stale",
+];
+
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ServiceArgs {
     /// Of the machines that are fit, the one with the highest priority gets the service when it is free.
@@ -21,6 +38,9 @@ pub(crate) struct ServiceArgs {
     /// block with --container]
     #[arg(long, value_name = "WHAT", value_enum)]
     on_demote_failure: Option<OnDemoteFailure>,
+    /// A setting, such as command, in which this machine differs from the others on purpose; may be repeated.
+    #[arg(long, value_name = "KEY", value_parser = COMPARED, hide_possible_values = true)]
+    pub(crate) may_differ: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -55,6 +55,17 @@ impl ResourceArgs {
         self.sync_dir.is_some()
     }
 
+    /// The directory that follows the service, without links.
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        self.sync_dir.as_deref().map(resolved)
+    }
+
+    /// Whether a file is in the directory that follows the service.
+    pub(crate) fn holds(&self, path: &Path) -> bool {
+        self.directory()
+            .is_some_and(|dir| resolved(path).starts_with(dir))
+    }
+
     pub(crate) fn addresses(&self) -> &[Address] {
         &self.address
     }
@@ -86,13 +97,11 @@ impl ResourceArgs {
     /// A node's data directory has its identity and its votes, which no other machine may get.
     pub(crate) fn must_not_hold(&self, data_dir: &Path) -> Result<(), Failure> {
         match &self.sync_dir {
-            Some(dir) if resolved(data_dir).starts_with(resolved(dir)) => {
-                Err(Failure::usage(format!(
-                    "--sync-dir {} holds the node's data directory {}: give the service a directory of its own",
-                    dir.display(),
-                    data_dir.display()
-                )))
-            }
+            Some(dir) if self.holds(data_dir) => Err(Failure::usage(format!(
+                "--sync-dir {} holds the node's data directory {}: give the service a directory of its own",
+                dir.display(),
+                data_dir.display()
+            ))),
             _ => Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use raft_over_mqtt::{CheckRules, Mqtt};
 
 use super::spec::Spec;
 use crate::exit::Failure;
-use crate::process::program::{shell_line_fault, shell_syntax_fault};
+use crate::process::program::shell_syntax_fault;
 use crate::service::address::Address;
 use crate::settings::{self, Layer, Span};
 
@@ -21,7 +21,7 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
 const SHORTEST: Duration = Duration::from_millis(10);
 const LONGEST: Duration = Duration::from_secs(7 * 86_400);
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Health")]
 pub(crate) struct CheckArgs {
     /// Checks the program while it runs here; if the check keeps failing, the program is ended and
@@ -46,7 +46,7 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     check_failures: Option<u32>,
     /// How long the program may take to start: until --check first passes, its failures do not count for
-    /// this time [default: 90s]
+    /// this time [default: 90s; less after a failback, if it was ready quickly elsewhere]
     #[arg(long, value_name = "TIME")]
     check_start: Option<Span>,
 }
@@ -78,6 +78,29 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
+    /// The checks of the program that are shell lines.
+    pub(crate) fn shell_lines(&self) -> impl Iterator<Item = &String> {
+        self.of_program
+            .iter()
+            .filter_map(|check| match &check.spec {
+                Spec::Shell(line) => Some(line),
+                _ => None,
+            })
+    }
+
+    /// The values of `--check` and of `--requires`, unshortened.
+    pub(crate) fn as_written(&self) -> (Vec<String>, Vec<String>) {
+        let text = |check: &Check| match &check.spec {
+            Spec::Shell(line) => Some(line.clone()),
+            Spec::Http { server, target } => Some(format!("http://{server}{target}")),
+            Spec::Mqtt(filter) => Some(format!("mqtt:{filter}")),
+            Spec::Tcp(_) | Spec::Notify => Some(check.spec.to_string()),
+            Spec::Link(_) => None,
+        };
+        let texts = |checks: &[Check]| checks.iter().filter_map(text).collect();
+        (texts(&self.of_program), texts(&self.of_machine))
+    }
+
     /// Why the machine is unfit before its requirements have been checked, if it has any.
     pub(crate) fn unfit_at_first(&self) -> Option<&'static str> {
         self.of_machine.first().map(|check| match check.spec {
@@ -99,6 +122,11 @@ impl Checks {
 }
 
 impl CheckArgs {
+    /// Whether the user has said how long the program may take to start.
+    pub(crate) fn sets_start(&self) -> bool {
+        self.check_start.is_some()
+    }
+
     /// Whether the program counts as starting until it has passed a check.
     pub(crate) fn checks_program(&self) -> bool {
         !self.check.is_empty()
@@ -138,10 +166,6 @@ impl CheckArgs {
                     return Err(Failure::usage(format!(
                         "{flag} {spec}: correct the command: {why}"
                     )));
-                }
-                // The command may be on a disk that is mounted later.
-                if let Some(why) = shell_line_fault(line.as_ref()) {
-                    tracing::warn!("{flag} will fail, correct the command: {why}");
                 }
             }
             Spec::Mqtt(_) if layer.one_session == Some(true) => {

@@ -24,7 +24,7 @@ use service::{CheckRules, Finding, Pulse, Verdict};
 
 pub(crate) use args::{CheckArgs, Checks};
 pub(crate) use helper::HelperArgs;
-use notify::NotifySocket;
+pub(super) use notify::NotifySocket;
 use repeat::{Repeated, Subject};
 pub(super) use shell::Environment;
 use spec::Spec;

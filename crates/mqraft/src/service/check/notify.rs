@@ -31,37 +31,45 @@ const MAX_WAITING: usize = 1024;
 /// A socket that is younger may be one that another process is just binding.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
-pub(super) struct NotifySocket {
+pub(crate) struct NotifySocket {
     socket: tokio::net::UnixDatagram,
     /// The value of `NOTIFY_SOCKET`.
     address: String,
 }
 
 impl NotifySocket {
-    pub(super) fn open() -> io::Result<NotifySocket> {
-        let name = format!("{PREFIX}{:016x}", RandomState::new().hash_one(()));
-        let (socket, address) = bind_file(&name).or_else(|_| {
-            let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
-            io::Result::Ok((socket, format!("@{name}")))
-        })?;
+    pub(crate) fn open() -> io::Result<NotifySocket> {
+        match bind_file(&new_name()) {
+            Ok((socket, address)) => NotifySocket::of(socket, address),
+            Err(_) => NotifySocket::open_abstract(),
+        }
+    }
+
+    pub(crate) fn open_abstract() -> io::Result<NotifySocket> {
+        let name = new_name();
+        let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
+        NotifySocket::of(socket, format!("@{name}"))
+    }
+
+    fn of(socket: UnixDatagram, address: String) -> io::Result<NotifySocket> {
         socket.set_nonblocking(true)?;
         set_socket_passcred(&socket, true)?;
         let socket = tokio::net::UnixDatagram::from_std(socket)?;
         Ok(NotifySocket { socket, address })
     }
 
-    pub(super) fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
     /// The next message; empty if it was a stranger's. Safe to cancel.
-    pub(super) async fn next(&self) -> String {
+    pub(crate) async fn next(&self) -> String {
         let message = self.socket.async_io(Interest::READABLE, || self.receive());
         message.await.unwrap_or_default()
     }
 
     /// The messages that have arrived, whether the runtime has noticed or not.
-    pub(super) fn waiting(&self) -> Vec<String> {
+    pub(crate) fn waiting(&self) -> Vec<String> {
         let messages = std::iter::from_fn(|| self.receive().ok());
         messages.take(MAX_WAITING).collect()
     }
@@ -94,6 +102,10 @@ impl Drop for NotifySocket {
 /// by now.
 fn may_report(sender: UCred) -> bool {
     sender.uid == geteuid() || sender.uid.is_root() || descendants::is_descendant(sender.pid)
+}
+
+fn new_name() -> String {
+    format!("{PREFIX}{:016x}", RandomState::new().hash_one(()))
 }
 
 fn bind_file(name: &str) -> io::Result<(UnixDatagram, String)> {

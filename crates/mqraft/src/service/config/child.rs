@@ -101,6 +101,7 @@ fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io
         .arg(format!("--name={}", service.name))
         .arg(format!("--child-of={}", std::process::id()))
         .args(setup.log.iter().map(|filter| format!("--log={filter}")))
+        .args(service.barred.iter().map(|why| format!("--barred={why}")))
         .args(&service.arguments)
         .envs(client_variables(&setup.node))
         .env(SERVICE_VARIABLE, &service.name)

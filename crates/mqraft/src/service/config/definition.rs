@@ -2,6 +2,7 @@
 //!
 //! The keys are taken from the definition of that command, so each of its flags is a key without further work.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
@@ -11,6 +12,7 @@ use clap::builder::ValueParser;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, Args, Command, FromArgMatches};
 use raft_over_mqtt::Queue;
+use service::Reservation;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use crate::commands::run::RunArgs;
@@ -38,6 +40,10 @@ pub(crate) struct Definition {
     /// How long its program and its demotion may take to end.
     pub(super) stopping_time: Duration,
     pub(super) has_own_login: bool,
+    /// Its addresses, unit, container and directory.
+    pub(super) resources: Vec<String>,
+    /// Why it is only listed: another section has one of its resources.
+    pub(super) barred: Option<String>,
 }
 
 impl Definition {
@@ -68,12 +74,16 @@ impl Definition {
         }
         let parsed = parse(&arguments).map_err(|why| at(section.line, why))?;
         // Warnings are left to the child, which has the right working directory and names its service.
-        let stopping_time = with_default(NoSubscriber::new(), || parsed.stopping_time(node));
+        let demands = with_default(NoSubscriber::new(), || parsed.demands(node));
+        let (stopping_time, resources) =
+            demands.map_err(|failure| at(section.line, failure.message))?;
         Ok(Definition {
             name: name.clone(),
             arguments,
             has_own_login: section.has_own_login(),
-            stopping_time: stopping_time.map_err(|failure| at(section.line, failure.message))?,
+            stopping_time,
+            resources,
+            barred: None,
         })
     }
 
@@ -88,6 +98,36 @@ impl Definition {
             Err(_) => Err(at(format!(
                 "systemd or the container engine has not answered within {FIND_LIMIT:?}"
             ))),
+        }
+    }
+}
+
+/// Bars each service that names a resource of another. A resource stays with the service that has it among `running`,
+/// and otherwise goes to the first that names it.
+pub(super) fn bar_rivals(wanted: &mut [Definition], running: &[Definition]) {
+    let mut owners = BTreeMap::new();
+    for old in running.iter().filter(|old| old.barred.is_none()) {
+        let named = wanted
+            .iter()
+            .filter(|new| new.name == old.name)
+            .flat_map(|new| &new.resources);
+        let kept = named.filter(|resource| old.resources.contains(resource));
+        owners.extend(kept.map(|resource| (resource.clone(), old.name.clone())));
+    }
+    for service in wanted {
+        service.barred = service.resources.iter().find_map(|resource| {
+            let owner = owners
+                .get(resource)
+                .filter(|owner| **owner != service.name)?;
+            Some(Reservation::why_waiting(resource, owner))
+        });
+        if service.barred.is_none() {
+            owners.extend(
+                service
+                    .resources
+                    .iter()
+                    .map(|resource| (resource.clone(), service.name.clone())),
+            );
         }
     }
 }

@@ -72,7 +72,7 @@ impl Services {
         };
         services.started_with.services.clear();
         // A program may be missing: it can be on a disk that comes later, and the cluster needs its node.
-        services.wanted = services.setup.define(node)?;
+        services.wanted = services.setup.define(node, &[])?;
         Ok(Some(services))
     }
 
@@ -202,7 +202,7 @@ impl Setup {
         running: &[Definition],
     ) -> Result<(Vec<Definition>, Layer), Failure> {
         let mut file = read_file(path)?;
-        let wanted = self.define(&file)?;
+        let wanted = self.define(&file, running)?;
         for (service, section) in wanted.iter().zip(std::mem::take(&mut file.services)) {
             if !running.contains(service) {
                 let found = service.find_program(&section).await;
@@ -212,10 +212,16 @@ impl Setup {
         Ok((wanted, file))
     }
 
-    fn define(&self, file: &Layer) -> Result<Vec<Definition>, Failure> {
+    fn define(&self, file: &Layer, running: &[Definition]) -> Result<Vec<Definition>, Failure> {
         let Setup { dir, node, .. } = self;
         let define = |section| Definition::of(section, dir, node).map_err(|why| self.in_file(&why));
-        file.services.iter().map(define).collect()
+        let mut wanted = file
+            .services
+            .iter()
+            .map(define)
+            .collect::<Result<Vec<_>, _>>()?;
+        definition::bar_rivals(&mut wanted, running);
+        Ok(wanted)
     }
 
     fn in_file(&self, why: &str) -> Failure {

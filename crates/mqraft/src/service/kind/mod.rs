@@ -22,7 +22,6 @@ use std::time::Duration;
 use super::args::kind::KindArgs;
 use super::settings::{Settings, USUAL_DRIFT_PPM};
 use crate::exit::Failure;
-use crate::process::program::shell_line_fault;
 use crate::process::reexec::{OWN_PROGRAM, START, STOP};
 use container::Container;
 use unit::{Control, Unit};
@@ -82,9 +81,6 @@ pub(crate) async fn find(kind: &KindArgs) -> Result<(), Failure> {
 pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Failure> {
     let timing = settings.timing(USUAL_DRIFT_PPM)?;
     let kind = &mut settings.kind;
-    if let Some(why) = kind.on_promote.as_deref().and_then(shell_line_fault) {
-        tracing::warn!("--on-promote will fail, correct the command: {why}");
-    }
     if let Some(name) = &mut kind.container {
         let container = Container::find(name).await.map_err(Failure::usage)?;
         let stopped = container.take_over(whole_seconds(timing.grace)).await;

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::outside::Outside;
 use crate::service::args::kind::KindArgs;
+use crate::service::steps;
 
 /// The default of `--promote-timeout`.
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,11 +42,15 @@ pub(crate) fn start(args: StageArgs) -> ExitCode {
             let limit = args.kind.promote_timeout.map(|span| span.0);
             promote(line, limit.unwrap_or(PROMOTE_TIMEOUT)).await?;
         }
+        steps::report_done();
         let [program, arguments @ ..] = &args.command[..] else {
             let held = hold(Outside::of(&args.kind), args.grace_s).await;
             return held.map_err(|error| format!("cannot listen to signals: {error}"))?;
         };
-        let error = std::process::Command::new(program).args(arguments).exec();
+        let error = std::process::Command::new(program)
+            .args(arguments)
+            .env_remove(steps::VARIABLE)
+            .exec();
         Err(format!("cannot run {}: {error}", program.display()))
     })
 }
@@ -162,6 +167,7 @@ fn finish(stage: impl Future<Output = Result<u8, String>>) -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(why) => {
             log_line(&why);
+            steps::report_failure(&why);
             ExitCode::FAILURE
         }
     }

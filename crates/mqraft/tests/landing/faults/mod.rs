@@ -4,6 +4,7 @@
 mod chaos;
 mod founding;
 mod pair;
+mod promise;
 mod requests;
 mod rolling;
 mod services;

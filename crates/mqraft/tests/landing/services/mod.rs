@@ -9,3 +9,4 @@ mod placement;
 mod run_node;
 mod through_node;
 mod topics;
+mod verdict;

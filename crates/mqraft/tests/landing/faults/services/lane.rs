@@ -13,7 +13,7 @@ use crate::faults::worker::{Work, judge};
 const MAX_LASTING: usize = 3;
 
 /// How long a service may take to work again. Most of it is for a service that has failed on every machine: one of them
-/// is tried again after a minute, or after two if it has failed twice in this outage.
+/// is tried again each half minute.
 const RECOVERY: Duration = Duration::from_secs(135);
 
 /// A program that has worked for so long counts as working.

@@ -1,0 +1,222 @@
+//! Whether this machine could start the service, as far as that shows without starting it.
+//!
+//! - this file examines the program, the hooks and the checks again and again;
+//! - `needs`: the files that a command or a shell line needs;
+//! - `waiting`: a section that cannot even be set up is listed with its reason until it can.
+
+mod needs;
+mod waiting;
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use service::{Input, Obstacle};
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+use super::settings::Settings;
+use crate::exit::Failure;
+use crate::process::program::{must_exist, shell_syntax_fault};
+use needs::Need;
+
+pub(crate) use waiting::await_usable;
+
+/// The pause between two examinations.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// A disk that does not answer for so long hangs.
+const DISK_LIMIT: Duration = Duration::from_secs(10);
+
+/// Fails if the program or the shell of the hooks is missing.
+pub(super) fn must_be_startable(settings: &Settings) -> Result<(), Failure> {
+    must_exist(&settings.command)?;
+    match (shell_lines(settings).first(), must_exist(&["sh".into()])) {
+        (Some((key, _)), Err(_)) => Err(Failure::usage(format!(
+            "--{key} is a line for `sh`, which is missing: install a shell, or add its directory to PATH"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The hooks and checks that are shell lines, with their keys.
+fn shell_lines(settings: &Settings) -> Vec<(&'static str, &OsStr)> {
+    let hooks = [
+        ("on-promote", &settings.kind.on_promote),
+        ("on-demote", &settings.on_demote),
+    ];
+    let hooks = hooks
+        .into_iter()
+        .filter_map(|(key, line)| Some((key, line.as_deref()?)));
+    let checks = settings
+        .checks
+        .shell_lines()
+        .map(|line| ("check", line.as_ref()));
+    hooks
+        .chain(checks)
+        .filter(|(_, line)| !line.is_empty())
+        .collect()
+}
+
+/// The task that examines the machine. Dropped, it ends.
+pub(super) struct Examiner {
+    inputs: mpsc::Receiver<Input>,
+    _task: JoinSet<()>,
+}
+
+impl Examiner {
+    /// Returns the first result too, so that the machine never joins as ready without evidence.
+    pub(super) fn start(settings: &Settings) -> (Examiner, Input) {
+        let subject = Arc::new(Subject::of(settings));
+        let first = subject.examine();
+        let input = Input::Examined(first.obstacle.clone());
+        let ((sender, inputs), mut task) = (mpsc::channel(1), JoinSet::new());
+        task.spawn(async move { drop(repeat(subject, first, sender).await) });
+        (
+            Examiner {
+                inputs,
+                _task: task,
+            },
+            input,
+        )
+    }
+
+    /// The next change. Safe to cancel.
+    pub(super) async fn next(&mut self) -> Option<Input> {
+        self.inputs.recv().await
+    }
+}
+
+async fn repeat(
+    subject: Arc<Subject>,
+    first: Examined,
+    sender: mpsc::Sender<Input>,
+) -> Result<(), mpsc::error::SendError<Input>> {
+    let (mut reported, mut changed_at) = (None, first.changed_at);
+    report(&mut reported, first.obstacle, &sender).await?;
+    loop {
+        sleep(INTERVAL).await;
+        let shared = Arc::clone(&subject);
+        let mut examining = spawn_blocking(move || shared.examine());
+        let examined = match timeout(DISK_LIMIT, &mut examining).await {
+            Ok(examined) => examined,
+            Err(_) => {
+                let why = format!("the disk of the program has not answered for {DISK_LIMIT:?}");
+                report(&mut reported, Some(Obstacle::Likely(why)), &sender).await?;
+                examining.await
+            }
+        };
+        let Ok(examined) = examined else { continue };
+        report(&mut reported, examined.obstacle, &sender).await?;
+        if changed_at != examined.changed_at {
+            changed_at = examined.changed_at;
+            sender.send(Input::ProgramChanged).await?;
+        }
+    }
+}
+
+/// Logs and passes on a result that differs from the last one.
+async fn report(
+    last: &mut Option<Obstacle>,
+    found: Option<Obstacle>,
+    sender: &mpsc::Sender<Input>,
+) -> Result<(), mpsc::error::SendError<Input>> {
+    match &found {
+        _ if *last == found => return Ok(()),
+        Some(obstacle) => {
+            tracing::warn!("this machine is not ready for a start: {}", obstacle.why())
+        }
+        None => tracing::info!("this machine is ready for a start again"),
+    }
+    last.clone_from(&found);
+    sender.send(Input::Examined(found)).await
+}
+
+/// What is examined.
+struct Subject {
+    settings: Settings,
+    /// Each file with the key that needs it.
+    needs: Vec<(&'static str, Need)>,
+    syntax_fault: Option<String>,
+}
+
+struct Examined {
+    obstacle: Option<Obstacle>,
+    /// When each needed file was last changed, in seconds and nanoseconds.
+    changed_at: Vec<(i64, i64)>,
+}
+
+impl Subject {
+    fn of(settings: &Settings) -> Subject {
+        let mut lines = shell_lines(settings);
+        let mut needs = Vec::new();
+        match &settings.command[..] {
+            [shell, flag, line, ..] if shell == "sh" && flag == "-c" => {
+                lines.insert(0, ("command", line))
+            }
+            words => {
+                let words: Vec<String> = words
+                    .iter()
+                    .cloned()
+                    .map(OsString::into_string)
+                    .map_while(Result::ok)
+                    .collect();
+                needs.extend(
+                    Need::of_command(&words)
+                        .into_iter()
+                        .map(|need| ("command", need)),
+                );
+            }
+        }
+        for (key, line) in &lines {
+            let of_line = Need::of_line(line.to_str().unwrap_or_default());
+            needs.extend(of_line.into_iter().map(|need| (*key, need)));
+        }
+        // A standby gets these files when it takes over.
+        needs.retain(|(_, need)| {
+            !need
+                .path()
+                .is_some_and(|path| settings.resources.holds(&path))
+        });
+        let syntax_fault = |(key, line): &(&str, &OsStr)| {
+            Some(format!(
+                "`{key}`: correct the shell line: {}",
+                shell_syntax_fault(line)?
+            ))
+        };
+        Subject {
+            settings: settings.clone(),
+            needs,
+            syntax_fault: lines.iter().find_map(syntax_fault),
+        }
+    }
+
+    fn examine(&self) -> Examined {
+        let certain = must_be_startable(&self.settings)
+            .err()
+            .map(|failure| Obstacle::Certain(failure.message));
+        let missing = || {
+            self.needs
+                .iter()
+                .find_map(|(key, need)| Some(format!("`{key}`: {}", need.fault()?)))
+        };
+        let files = self
+            .needs
+            .iter()
+            .filter_map(|(_, need)| need.path()?.metadata().ok());
+        Examined {
+            obstacle: certain.or_else(|| {
+                self.syntax_fault
+                    .clone()
+                    .or_else(missing)
+                    .map(Obstacle::Likely)
+            }),
+            changed_at: files
+                .filter(|file| file.is_file())
+                .map(|file| (file.ctime(), file.ctime_nsec()))
+                .collect(),
+        }
+    }
+}

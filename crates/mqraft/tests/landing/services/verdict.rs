@@ -1,0 +1,131 @@
+//! What `mqraft status` says of services that do not work, could not fail over, or get in each other's way.
+
+#![cfg(target_os = "linux")]
+
+use rustix::process::Signal;
+use testkit::{Bench, Process, bench_or_skip, eventually};
+
+use super::node_services::{configure, expect_notes, node, notes, section};
+
+/// Waits until the page of `mqraft status` has these words, and returns it.
+#[track_caller]
+fn expect_status(bench: &Bench, words: &str) -> String {
+    let mut page = String::new();
+    let has_words = || {
+        page = bench.run(&format!("status {}", bench.insecure())).stdout;
+        page.contains(words)
+    };
+    eventually!(has_words, "no {words:?} in {page}");
+    page
+}
+
+fn reload(bench: &Bench, node: &Process, id: &str, sections: &str) {
+    configure(bench, id, sections);
+    node.signal(Signal::HUP);
+}
+
+#[test]
+fn a_standby_that_lacks_the_program_is_listed_with_its_reason_until_it_has_it() {
+    let bench = bench_or_skip!();
+    let _first = node(
+        &bench,
+        "gw-1",
+        "[service.door]\ncommand = ['/bin/sleep', '999']",
+    );
+    let second = node(
+        &bench,
+        "gw-2",
+        "[service.door]\ncommand = ['./sleep', '999']",
+    );
+    for _ in 0..2 {
+        expect_status(
+            &bench,
+            "degraded: service \"door\" has no ready standby: gw-2 is unfit (",
+        );
+        expect_status(&bench, "sleep: no such program");
+        std::os::unix::fs::symlink("/bin/sleep", bench.path("sleep")).unwrap();
+        expect_status(&bench, "\nok: ");
+        std::fs::remove_file(bench.path("sleep")).unwrap();
+    }
+    let forget = format!("service remove door --machine gw-2 {}", bench.insecure());
+    bench.run(&forget).expect_failure(2, "no offline machine");
+    reload(&bench, &second, "gw-2", "");
+    expect_status(&bench, "gw-2 is offline");
+    bench.run_ok(&forget);
+    expect_status(&bench, "\nok: ");
+}
+
+#[test]
+fn a_promotion_is_no_work_yet_and_its_failure_is_named() {
+    let bench = bench_or_skip!();
+    let _node = node(
+        &bench,
+        "gw-1",
+        "[service.door]\non-promote = 'until [ -e go ]; do sleep 0.1; done; exit 7'",
+    );
+    expect_status(&bench, "degraded: service \"door\" is starting on gw-1");
+    bench.write("go", "");
+    expect_status(
+        &bench,
+        "is failing on gw-1: --on-promote ended with exit code 7",
+    );
+}
+
+#[test]
+fn a_job_is_ok_for_as_long_as_its_check_passes() {
+    let bench = bench_or_skip!();
+    let job = |name| format!("[service.{name}]\ncommand = 'echo ran >> {name}.notes'\n");
+    let checked = "check = 'sleep 0.5; test ! -e broken'\ncheck-interval = '200ms'";
+    let node = node(&bench, "gw-1", &(job("plain") + &job("checked") + checked));
+    node.expect_soon(|| notes(&bench, "checked").len() > 5);
+    expect_status(&bench, "\nok: ");
+    node.assert_not_logged("unhealthy");
+    bench.write("broken", "");
+    expect_status(
+        &bench,
+        "service \"checked\" is failing on gw-1: check `sleep",
+    );
+}
+
+#[test]
+fn a_difference_is_named_without_its_value_and_so_is_a_new_name() {
+    let bench = bench_or_skip!();
+    let first = node(&bench, "gw-1", &section("door", "1"));
+    expect_notes(&bench, &first, "door", &["start 1 on gw-1"]);
+    let second = node(&bench, "gw-2", &section("door", "hunter2"));
+    let page = expect_status(&bench, "differs between gw-1 and gw-2 in `command`");
+    assert!(!page.contains("hunter2"), "{page}");
+    reload(
+        &bench,
+        &second,
+        "gw-2",
+        &(section("door", "2") + "may-differ = 'command'\npriority = 7"),
+    );
+    expect_status(&bench, "\nok: ");
+    reload(&bench, &second, "gw-2", &section("gate", "1"));
+    expect_status(
+        &bench,
+        "may run twice, since gw-2 has replaced it with \"gate\"",
+    );
+}
+
+#[test]
+fn a_directory_stays_with_its_service_and_the_second_waits() {
+    let bench = bench_or_skip!();
+    let with_files = |name| section(name, "1") + "sync-dir = 'files'\n";
+    let node = node(&bench, "gw-1", &with_files("gate"));
+    expect_notes(&bench, &node, "gate", &["start 1 on gw-1"]);
+    reload(
+        &bench,
+        &node,
+        "gw-1",
+        &(with_files("door") + &with_files("gate")),
+    );
+    expect_status(&bench, "files belongs to service \"gate\"");
+    assert_eq!(
+        (notes(&bench, "gate").len(), notes(&bench, "door").len()),
+        (1, 0)
+    );
+    reload(&bench, &node, "gw-1", &with_files("door"));
+    expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);
+}

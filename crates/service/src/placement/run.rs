@@ -1,0 +1,191 @@
+//! The health of the holder's program: what counts as evidence that it works, and what as a failure.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use super::Placement;
+use crate::back_off::{CRASHES, LEAST_PROOF, STARTED_WELL, doubled};
+use crate::record::{Fitness, Health};
+use crate::view::ServiceView;
+
+/// On trial, a program gets so many times as long to get ready as it took before.
+const TRIAL_FACTOR: u32 = 5;
+
+/// A program that has not got ready is given up after this time at the earliest, if its start period is cut short.
+const SHORTEST_TRIAL: Duration = Duration::from_secs(10);
+
+/// The time from a start of the program to its failure. An end with exit code 0 that is no failure does not end it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run {
+    pub(super) health: Health,
+    pub(super) started: Time,
+    /// Since when it has had this health.
+    pub(super) since: Time,
+    /// The files or addresses are still being fetched.
+    pub(super) is_preparing: bool,
+    /// How often the program has ended with exit code 0.
+    clean_exits: u32,
+    /// The program may have ended in order to be restarted: a check that fails before this time gets a new start period.
+    restarts_until: Option<Time>,
+}
+
+impl Placement {
+    /// The holder has done what [`Candidacy::prepares`](super::Candidacy::prepares) announces, and starts the program.
+    pub fn prepared(&mut self, now: Time) {
+        self.run = self.run.map(|_| self.new_run(now));
+    }
+
+    /// The program was started again after a failure.
+    pub fn restarted(&mut self, now: Time) {
+        if self.is_failing() {
+            (self.has_passed_check, self.is_promoted) = (false, false);
+            self.run = Some(self.new_run(now));
+        }
+    }
+
+    /// The program has passed its check.
+    pub fn healthy(&mut self, now: Time) {
+        self.has_passed_check = true;
+        self.improve(now);
+    }
+
+    /// The steps that [`Candidacy::promotes`](super::Candidacy::promotes) announces have succeeded.
+    pub(crate) fn promoted(&mut self, now: Time) {
+        self.is_promoted = true;
+        self.improve(now);
+    }
+
+    /// The program has ended by itself, with an error.
+    pub fn crashed(&mut self, why: &str, now: Time) {
+        if let Some((run, start)) = self.fail(now) {
+            self.back_off.crashed(why, run, start);
+        }
+    }
+
+    /// The program has failed its check.
+    pub fn unhealthy(&mut self, why: &str, now: Time) {
+        if let Some((run, start)) = self.fail(now) {
+            self.back_off.unhealthy(why, run, start);
+        }
+    }
+
+    /// The program has ended with exit code 0 after so long. Returns whether its checks go on, as they do for a job.
+    pub(crate) fn ended_cleanly(&mut self, lasted: Duration, now: Time) -> bool {
+        let Some(run) = self.run.as_mut().filter(|_| self.candidacy.has_check) else {
+            if self.lifespan.ends_early(lasted) {
+                self.crashed("it ends at once with exit code 0, although it used to keep running; if it is meant to end and repeat, give it a check", now);
+            }
+            return false;
+        };
+        let has_worked = run.health.works() && lasted >= LEAST_PROOF;
+        run.restarts_until = has_worked.then(|| now + STARTED_WELL);
+        run.clean_exits = run.clean_exits.saturating_add(1);
+        if run.health == Health::Starting
+            && run.clean_exits >= CRASHES
+            && now >= run.started + SHORTEST_TRIAL
+        {
+            self.unhealthy(
+                "it keeps ending with exit code 0 before its check has passed",
+                now,
+            );
+        }
+        !self.is_failing()
+    }
+
+    /// A check has failed. Returns whether that is excused because the program is restarting, and so begins a new run.
+    pub(crate) fn excuses_check(&mut self, now: Time) -> bool {
+        let until = self.run.and_then(|run| run.restarts_until);
+        let is_excused = until.is_some_and(|until| now < until);
+        if is_excused {
+            self.has_passed_check = false;
+            self.run = Some(self.new_run(now));
+            self.back_off.clear_restart_delay();
+        }
+        is_excused
+    }
+
+    /// The program was stopped without a failure, and has to prove itself again at its next start.
+    pub(crate) fn interrupted(&mut self, now: Time) {
+        (self.has_passed_check, self.is_promoted) = (false, false);
+        if self.run.is_some_and(|run| run.health.works()) && self.leaving.is_none() {
+            self.run = Some(self.new_run(now));
+        }
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.run.is_some_and(|run| run.health == Health::Failing)
+    }
+
+    /// Fails a start on trial that takes too long, if a standby is there against which nothing is known.
+    pub(super) fn judge_trial(&mut self, view: &ServiceView, now: Time) {
+        let mut standbys = view.queue.iter().skip(1).map(|queued| &queued.record);
+        let has_standby =
+            standbys.any(|it| it.fitness == Fitness::Fit && it.failed_token.is_none());
+        let elsewhere = view.candidates.values().filter_map(|it| it.ready_ms).max();
+        let usual = elsewhere.map(Duration::from_millis).max(self.ready_in);
+        let run = self
+            .run
+            .filter(|run| run.health == Health::Starting && !run.is_preparing);
+        let (Some(run), Some(usual), true) = (run, usual, self.is_on_trial && has_standby) else {
+            return;
+        };
+        let allowed = usual.saturating_mul(TRIAL_FACTOR).max(SHORTEST_TRIAL);
+        let limit = match self.ready_in {
+            Some(_) => allowed,
+            // This machine may just be much slower.
+            None => doubled(allowed, self.trials_cut_short),
+        };
+        if now < run.started + limit {
+            return self.wake_at(run.started + limit);
+        }
+        self.trials_cut_short = self.trials_cut_short.saturating_add(1);
+        let why = format!(
+            "it was not ready within {limit:.0?}, and has been ready in {usual:.1?} before; if it needs longer here, set check-start"
+        );
+        self.unhealthy(&why, now);
+    }
+
+    pub(super) fn new_run(&self, now: Time) -> Run {
+        Run {
+            health: self.health_by_evidence(),
+            started: now,
+            since: now,
+            is_preparing: false,
+            clean_exits: 0,
+            restarts_until: None,
+        }
+    }
+
+    fn health_by_evidence(&self) -> Health {
+        match self.candidacy.has_check {
+            _ if self.candidacy.promotes && !self.is_promoted => Health::Starting,
+            _ if self.has_passed_check => Health::Healthy,
+            true => Health::Starting,
+            false => Health::Running,
+        }
+    }
+
+    fn improve(&mut self, now: Time) {
+        let health = self.health_by_evidence();
+        let Some(run) = self
+            .run
+            .as_mut()
+            .filter(|run| run.health != Health::Failing && health.works())
+        else {
+            return;
+        };
+        if std::mem::replace(&mut run.health, health) == Health::Starting {
+            run.since = now;
+            (self.ready_in, self.is_on_trial) = (Some(now.since(run.started)), false);
+        }
+    }
+
+    /// Marks the run as failed. Returns its length, and how long it took to get ready; `None` if no program runs.
+    fn fail(&mut self, now: Time) -> Option<(Duration, Duration)> {
+        self.has_passed_check = false;
+        let run = self.run.as_mut()?;
+        let before = std::mem::replace(&mut run.health, Health::Failing);
+        (before != Health::Failing).then(|| (now.since(run.started), run.since.since(run.started)))
+    }
+}

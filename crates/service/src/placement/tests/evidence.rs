@@ -1,0 +1,148 @@
+//! Stories in which "healthy" and "ready" need evidence.
+
+use super::*;
+
+fn checked(priority: u32) -> impl FnOnce(&mut Candidacy) {
+    move |it| {
+        (it.priority, it.failback, it.has_check, it.has_trial) =
+            (priority, Some(SECOND), true, true)
+    }
+}
+
+impl Plant {
+    /// The seconds until the service next starts somewhere.
+    fn seconds_until_move(&mut self) -> u32 {
+        let starts = self.starts.len();
+        let has_moved = |_: &u32| {
+            self.run(SECOND);
+            self.starts.len() > starts
+        };
+        (1..10_000).find(has_moved).expect("a move")
+    }
+}
+
+#[test]
+fn a_failback_to_a_program_that_never_gets_ready_is_short_and_ever_rarer() {
+    for (has_been_ready, trials) in [(true, [10, 10, 10]), (false, [10, 20, 40])] {
+        let mut plant = Plant::default();
+        plant.boot("b", checked(100));
+        plant.boot("a", checked(150));
+        plant.tell("a", |it, _| it.ready_in = has_been_ready.then_some(SECOND));
+        for (pause, trial) in [1, 61, 121].into_iter().zip(trials) {
+            plant.tell("b", Placement::healthy);
+            assert_eq!(
+                (plant.seconds_until_move(), plant.seconds_until_move()),
+                (pause, trial)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_start_after_a_loss_gets_its_whole_time() {
+    let mut plant = Plant::default();
+    plant.boot("a", checked(100));
+    plant.boot("b", checked(100));
+    plant.tell("a", Placement::healthy);
+    let a = plant.end_session("a");
+    plant.begin_session("a", a);
+    plant.settle();
+    plant.run(80 * SECOND);
+    assert_eq!(plant.status().problems, ["is starting on b"]);
+}
+
+#[test]
+fn a_machine_that_failed_is_not_ready_until_it_is_repaired() {
+    let mut plant = Plant::of(&["a", "b"]);
+    plant.crash("a", 3, Duration::ZERO);
+    plant.run(3_600 * SECOND);
+    assert_eq!(
+        plant.status().problems,
+        ["has no ready standby: a has failed (exit code 1)"]
+    );
+    assert_eq!(plant.status().survives, 0);
+    plant.tell("a", |it, _| it.program_changed());
+    assert_eq!((plant.status().is_ok(), plant.status().survives), (true, 1));
+}
+
+#[test]
+fn slow_failures_of_preferred_machines_do_not_keep_a_repaired_one_waiting() {
+    let mut plant = Plant::default();
+    for (name, priority) in [("c", 100), ("a", 150), ("b", 150)] {
+        plant.boot(name, |it| (it.priority, it.has_check) = (priority, true));
+    }
+    for _ in 0..6 {
+        plant.run(90 * SECOND);
+        let holder = plant.status().machine.unwrap();
+        plant.tell(&holder, |it, now| it.unhealthy("no answer", now));
+    }
+    assert_eq!(plant.starts, "cabcabc");
+}
+
+#[test]
+fn a_program_that_mostly_starts_and_hardly_works_gives_way() {
+    let mut plant = Plant::default();
+    plant.boot("a", checked(100));
+    plant.boot("b", checked(100));
+    for _ in 0..3 {
+        plant.tell("a", Placement::restarted);
+        plant.run(60 * SECOND);
+        plant.tell("a", Placement::healthy);
+        plant.crash("a", 1, 10 * SECOND);
+    }
+    assert_eq!(plant.starts, "ab");
+}
+
+#[test]
+fn an_obstacle_ends_no_working_program_and_only_a_certain_one_bars_a_start() {
+    for (obstacle, starts) in [
+        (Obstacle::Certain("gone".into()), "a"),
+        (Obstacle::Likely("gone".into()), "ab"),
+    ] {
+        let mut plant = Plant::of(&["a", "b"]);
+        for name in ["a", "b"] {
+            plant.tell(name, |it, _| it.set_obstacle(Some(obstacle.clone())));
+        }
+        assert_eq!(
+            plant.status().problems,
+            [
+                "has no ready standby: b is unfit (gone)",
+                "might not start again on a: gone"
+            ]
+        );
+        plant.crash("a", 3, Duration::ZERO);
+        assert_eq!(plant.starts, starts);
+    }
+}
+
+#[test]
+fn a_program_that_restarts_itself_gets_a_new_start_period_and_one_that_keeps_ending_does_not() {
+    let mut plant = Plant::default();
+    plant.boot("a", checked(100));
+    plant.boot("b", checked(100));
+    plant.tell("a", Placement::healthy);
+    plant.tell("a", |it, now| {
+        assert!(it.ended_cleanly(60 * SECOND, now) && it.excuses_check(now))
+    });
+    assert_eq!(plant.status().state, ServiceState::Starting);
+    for goes_on in [true, true, false] {
+        plant.run(6 * SECOND);
+        plant.tell("a", |it, now| {
+            assert_eq!(
+                (it.ended_cleanly(6 * SECOND, now), it.excuses_check(now)),
+                (goes_on, false)
+            )
+        });
+    }
+    assert_eq!(plant.starts, "ab");
+}
+
+#[test]
+fn a_check_that_passes_during_the_promotion_is_no_health_yet() {
+    let mut plant = Plant::default();
+    plant.boot("a", |it| (it.has_check, it.promotes) = (true, true));
+    plant.tell("a", Placement::healthy);
+    assert_eq!(plant.status().state, ServiceState::Starting);
+    plant.tell("a", Placement::promoted);
+    assert_eq!(plant.status().state, ServiceState::Healthy);
+}
