@@ -138,7 +138,12 @@ impl RunArgs {
         let node = self
             .child_of
             .and_then(crate::node_socket::NodeSocket::from_env);
-        let connection = |layer| Connection::resolve(layer).map(|own| Connection { node, ..own });
+        let connection = |layer| {
+            Connection::resolve(layer).map(|own| Connection {
+                node: node.clone(),
+                ..own
+            })
+        };
         if orphaned.is_none() {
             if self.child_of.is_some() {
                 let settings = self.clone().settings(&layer)?;

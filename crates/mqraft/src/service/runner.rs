@@ -103,6 +103,7 @@ async fn run_in_cluster(
         files,
     }: Prepared,
 ) -> Result<ExitCode, Failure> {
+    let examined = settings.candidacy.as_ref().map(|_| Examiner::start(&settings));
     systemd::status("waiting for the cluster");
     let contact = tokio::select! {
         contact = contact => Arc::new(contact?),
@@ -137,10 +138,9 @@ async fn run_in_cluster(
     // A lock is supervised, but not placed.
     let candidate = settings.candidacy.as_ref().map(|_| machine.clone());
     let monitor = Monitor::start(settings.checks.clone(), &settings.environment());
-    let examiner = candidate.as_ref().map(|candidate| {
-        candidate.set_unfit(settings.checks.unfit_at_first());
-        let (examiner, first) = Examiner::start(&settings);
-        candidate.step(first);
+    let examiner = examined.map(|(examiner, first)| {
+        machine.set_unfit(settings.checks.unfit_at_first());
+        machine.step(first);
         examiner
     });
     let activity = watch::Sender::new(Activity::Over);

@@ -659,6 +659,7 @@ impl World {
 
     fn carry_out(&mut self, output: Output) {
         match output {
+            Output::RestartChecks => {}
             Output::Spawn { grant, limits } => {
                 assert!(self.group.is_none(), "two at once");
                 assert!(

@@ -136,5 +136,6 @@ fn resolved(path: &Path) -> PathBuf {
                 .join(path.strip_prefix(part).ok()?),
         )
     };
-    path.ancestors().find_map(below).unwrap_or(path.clone())
+    let found = path.ancestors().find_map(below).unwrap_or(path.clone());
+    found.components().collect()
 }

@@ -55,7 +55,8 @@ impl Site {
             dir,
             old_logs: String::new(),
         };
-        (0..=machines).for_each(|machine| site.must(machine, "mkdir -p etc"));
+        site.must(0, "\"$0\" keygen ../key");
+        (0..=machines).for_each(|machine| site.must(machine, "mkdir -p etc; cp ../key etc"));
         Ok(site)
     }
 
@@ -89,7 +90,7 @@ impl Site {
         };
         let broker = Lan::address(0);
         let text = format!(
-            "broker = 'mqtt://{broker}'\ninsecure = true\nid = 'gw-{machine}'\nvoters = {voters:?}\nfailover = '{FAILOVER:?}'\ndata-dir = '../lib/data'\n{section}"
+            "broker = 'mqtt://{broker}'\ncluster-key-file = 'key'\nid = 'gw-{machine}'\nvoters = {voters:?}\nfailover = '{FAILOVER:?}'\ndata-dir = '../lib/data'\n{section}"
         );
         let file = self
             .dir
@@ -148,7 +149,7 @@ impl Site {
 
     /// The answer to an operator's command; null if there is none.
     pub(super) fn ask(&self, words: &str) -> Value {
-        let line = format!("\"$0\" {words} -o json --insecure --broker mqtt://127.0.0.1");
+        let line = format!("\"$0\" {words} -o json --cluster-key-file etc/key --broker mqtt://127.0.0.1");
         serde_json::from_slice(&self.shell(0, &line).output().unwrap().stdout).unwrap_or_default()
     }
 
