@@ -103,7 +103,10 @@ async fn run_in_cluster(
         files,
     }: Prepared,
 ) -> Result<ExitCode, Failure> {
-    let examined = settings.candidacy.as_ref().map(|_| Examiner::start(&settings));
+    let examined = settings
+        .candidacy
+        .as_ref()
+        .map(|_| Examiner::start(&settings));
     systemd::status("waiting for the cluster");
     let contact = tokio::select! {
         contact = contact => Arc::new(contact?),

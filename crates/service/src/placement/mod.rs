@@ -444,16 +444,6 @@ impl Placement {
             self.troubles.remove(DEMOTION);
             self.has_new_order = true;
         }
-        let Candidacy {
-            machine,
-            priority,
-            failback,
-            ..
-        } = &self.candidacy;
-        let gives_back = |other: &CandidateRecord| {
-            other.priority < *priority && (failback.is_some() || other.failback_ms.is_some())
-        };
-        self.is_wanted_back = view.is_target(machine) || view.candidates.values().any(gives_back);
         let queued = view
             .queue
             .iter()
@@ -464,6 +454,17 @@ impl Placement {
         let since = |lease: &LeaseId| self.fit_since.get(lease).copied().unwrap_or(now);
         self.fit_since = fit.map(|(lease, _)| (*lease, since(lease))).collect();
         self.follow_holder(view, now);
+        let Candidacy {
+            machine,
+            priority,
+            failback,
+            ..
+        } = &self.candidacy;
+        let gives_back = |other: &CandidateRecord| {
+            other.priority < *priority && (failback.is_some() || other.failback_ms.is_some())
+        };
+        self.is_wanted_back =
+            view.is_target(machine) || self.holder.iter().any(|seen| gives_back(&seen.record));
     }
 
     /// Whether no other standby has waited longer since the program failed there.

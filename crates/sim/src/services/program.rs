@@ -114,7 +114,11 @@ impl Program {
     pub(super) fn advance(&mut self, now: Time) -> Option<Input> {
         if self.stage_ends_at().is_none_or(|at| at > now) {
             self.check_at().filter(|at| *at <= now)?;
-            let passes = matches!(self.stage, Some(Stage::Running { since }) if self.fails_after.is_none_or(|span| now < since + span));
+            let age = match self.stage {
+                Some(Stage::Running { since }) => now.since(since),
+                _ => Duration::ZERO,
+            };
+            let passes = (MOMENT..self.fails_after.unwrap_or(Duration::MAX)).contains(&age);
             let (tally, at) = self.checking.as_mut()?;
             *at = now + tally.interval();
             return check(tally, passes, now).map(Input::Checked);

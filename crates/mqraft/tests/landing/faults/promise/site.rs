@@ -149,7 +149,8 @@ impl Site {
 
     /// The answer to an operator's command; null if there is none.
     pub(super) fn ask(&self, words: &str) -> Value {
-        let line = format!("\"$0\" {words} -o json --cluster-key-file etc/key --broker mqtt://127.0.0.1");
+        let line =
+            format!("\"$0\" {words} -o json --cluster-key-file etc/key --broker mqtt://127.0.0.1");
         serde_json::from_slice(&self.shell(0, &line).output().unwrap().stdout).unwrap_or_default()
     }
 
