@@ -179,6 +179,13 @@ impl BackOff {
         };
     }
 
+    /// Lets the machine be tried at once, although nothing shows that it is repaired.
+    pub(super) fn end_waits(&mut self) {
+        self.clear_restart_delay();
+        (self.gave_way, self.in_vain) = (0, 0);
+        self.forgive();
+    }
+
     /// Forgets all failures after a repair.
     pub(super) fn repaired(&mut self) {
         *self = BackOff {

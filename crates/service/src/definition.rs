@@ -1,7 +1,7 @@
 //! A service's settings in a form that machines can compare without showing them.
 //!
-//! Each value is published as a digest of two bytes. That is enough to notice a difference, and too little to confirm
-//! the guess of a password. Whatever differs by nature is left out first: paths, interfaces and the machine's name.
+//! Each value is published as a digest of two bytes. That is enough to notice a difference, and too little to reveal
+//! a long password. Whatever differs by nature is left out first: paths, interfaces and the machine's name.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,11 @@ const PROGRAM_KEYS: [&str; 4] = ["command", "unit", "container", "on-promote"];
 const CHECK_KEYS: [&str; 2] = ["check", "requires"];
 
 /// How the names of network interfaces begin.
-const INTERFACES: [&str; 8] = ["eth", "en", "wl", "ww", "br", "bond", "vlan", "usb"];
+const INTERFACES: [&str; 10] = [
+    "lan", "wan", "eth", "en", "wl", "ww", "br", "bond", "vlan", "usb",
+];
 
-/// The digests of each key: of its value as it is, and without the machine's name if it has that.
+/// The digests of each key: of its value as it is, without the machine's name, and without directories. One must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition(BTreeMap<String, Vec<String>>);
 
@@ -25,15 +27,20 @@ impl Definition {
     /// Sets a key to the values that it has on this machine, in any order. Only keys that both machines have set are
     /// compared, so a key without a value is set too.
     pub fn set(&mut self, key: &str, values: &[String], machine: &str) {
-        let digest = |name: Option<&str>| {
-            let named = values
+        let digest = |form: &dyn Fn(&str) -> String| {
+            let mut values: Vec<String> = values
                 .iter()
-                .map(|value| name.map_or(value.clone(), |name| without_name(value, name)));
-            let mut values: Vec<String> = named.map(|value| common_part(key, &value)).collect();
+                .map(|value| common_part(key, &form(value)))
+                .collect();
             values.sort();
             hex(&sha256(format!("{key}\n{}\n{}", values.len(), values.join("\n")).as_bytes())[..2])
         };
-        let mut digests = vec![digest(None), digest(Some(machine))];
+        let mut digests = vec![
+            digest(&str::to_owned),
+            digest(&|value| without_name(value, machine)),
+            digest(&without_directories),
+        ];
+        digests.sort();
         digests.dedup();
         self.0.insert(key.to_owned(), digests);
     }
@@ -57,6 +64,17 @@ impl Definition {
             .iter()
             .any(|key| PROGRAM_KEYS.contains(key))
     }
+}
+
+/// Lets `/usr/bin/python3` equal `python3`.
+fn without_directories(value: &str) -> String {
+    let words = value
+        .split_whitespace()
+        .map(|word| match word.rsplit_once('/') {
+            Some((_, name)) if word.starts_with(['/', '.']) => name,
+            _ => word,
+        });
+    words.collect::<Vec<_>>().join(" ")
 }
 
 fn without_name(value: &str, name: &str) -> String {
@@ -138,6 +156,12 @@ fn only_differences_that_matter_are_named() {
             "http://localhost:80/up",
             "http://localhost:81/up",
             true,
+        ),
+        (
+            "command",
+            "python3 /opt/a.py",
+            "/usr/bin/python3 a.py",
+            false,
         ),
         ("address", "192.0.2.7/24", "192.0.2.7/16", true),
         ("unit", "broker1.service", "broker2.service", true),

@@ -59,7 +59,16 @@ impl ServiceView {
                 .push(format!("has no ready standby: {}", causes.join(", ")));
         }
         ready.remove(&holder.machine);
-        status.survives = if status.is_ok() { ready.len() } else { 0 };
+        // A machine that waits for its failback would be tried first.
+        let is_next_ready = status
+            .standbys
+            .first()
+            .is_some_and(|next| next.state == StandbyState::Ready);
+        status.survives = if status.is_ok() && is_next_ready {
+            ready.len()
+        } else {
+            0
+        };
         if let Some(why) = &holder.obstacle {
             status.problems.push(format!(
                 "might not start again on {}: {why}",

@@ -197,6 +197,7 @@ impl RunArgs {
         candidacy.prepares = !self.resources.is_empty();
         self.resources.check(layer, candidacy.keeps_running)?;
         let mut checks = self.checks.resolve(layer, self.kind.is_outside())?;
+        candidacy.silence = checks.silence();
         checks.require_links(self.resources.addresses(), layer);
         let settings = Settings {
             claim: Wanted::Election,

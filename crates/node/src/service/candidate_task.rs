@@ -45,10 +45,10 @@ impl Session {
             .begin_session(clock::now());
         let (won, winning) = oneshot::channel();
         let (dismiss, reason) = watch::channel(None);
-        let candidacy = candidate.state().placement().candidacy().clone();
+        let reserver = Reserver::new(self, candidate.state().placement());
         let candidate_task = CandidateTask {
-            machine: candidacy.machine,
-            reserver: Reserver::new(self, candidacy.resources),
+            machine: candidate.machine(),
+            reserver,
             shared: Arc::clone(&candidate.shared),
             session: self.clone(),
             name: name.to_owned(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::Time;
 use replica::{Action, KeyRange, MAX_ACTIONS};
-use service::Reservation;
+use service::{Placement, Reservation};
 
 use super::to_json;
 use crate::clock;
@@ -23,16 +23,22 @@ pub(super) struct Reserver {
     waiting: Option<(String, Time)>,
     /// The last look found no owner. One look is not enough: the owner may be between two sessions.
     was_free: bool,
+    may_have_keys: bool,
 }
 
 impl Reserver {
-    pub(super) fn new(session: &Session, resources: Vec<String>) -> Reserver {
+    /// A candidate that has waited in its last session lets the owner come back first.
+    pub(super) fn new(session: &Session, placement: &Placement) -> Reserver {
+        let waiting = placement
+            .rival()
+            .map(|why| (why.to_owned(), clock::now() + LOOK_AGAIN));
         Reserver {
             session: session.clone(),
-            resources,
+            resources: placement.candidacy().resources.clone(),
             held: None,
-            waiting: None,
-            was_free: true,
+            may_have_keys: false,
+            was_free: waiting.is_none(),
+            waiting,
         }
     }
 
@@ -45,38 +51,58 @@ impl Reserver {
         self.waiting.as_ref().map(|(_, at)| *at)
     }
 
-    /// Reserves the resources if that is due, and keeps their keys current. Fails only while they are not reserved.
+    /// Reserves the resources if that is due, and keeps their keys current. Only the first attempt can fail.
     pub(super) async fn advance(&mut self, wanted: Reservation) -> Result<()> {
-        if let Some(held) = &self.held {
-            if *held != wanted && self.write(Some(&wanted)).await.is_ok() {
-                self.held = Some(wanted);
+        if self.held.as_ref() == Some(&wanted)
+            || self.deadline().is_some_and(|at| clock::now() < at)
+        {
+            return Ok(());
+        }
+        // A further machine may make a rival of a service that seemed to be at another site.
+        let outcome = self.attempt(wanted).await;
+        outcome.or_else(|error| {
+            if self.has_decided() {
+                Ok(())
+            } else {
+                Err(error)
             }
-            return Ok(());
-        }
-        if self.deadline().is_some_and(|at| clock::now() < at) {
-            return Ok(());
-        }
+        })
+    }
+
+    fn has_decided(&self) -> bool {
+        self.held.is_some() || self.waiting.is_some()
+    }
+
+    async fn attempt(&mut self, wanted: Reservation) -> Result<()> {
+        self.postpone();
         if self.was_free {
+            self.may_have_keys = true;
             self.write(Some(&wanted)).await?;
         }
         let obstacle = self.obstacle(&wanted).await?;
         let has_written = std::mem::replace(&mut self.was_free, obstacle.is_none());
-        match &obstacle {
-            None if has_written => (self.held, self.waiting) = (Some(wanted), None),
-            Some(why) if has_written => {
-                tracing::warn!("the service waits, since {why}");
-                self.write(None).await?;
+        let Some(why) = obstacle else {
+            if has_written {
+                (self.held, self.waiting) = (Some(wanted), None);
             }
-            _ => {}
+            return Ok(());
+        };
+        if self.why_waiting() != Some(&why) {
+            tracing::warn!("the service waits, since {why}");
         }
-        let why = obstacle.or(self.waiting.take().map(|(why, _)| why));
-        self.waiting = why.map(|why| {
-            (
-                why,
-                clock::now() + self.session.kv().ttl_or_longer(LOOK_AGAIN),
-            )
-        });
+        (self.held, self.waiting) = (None, Some((why, clock::now())));
+        self.postpone();
+        if self.may_have_keys {
+            self.write(None).await?;
+            self.may_have_keys = false;
+        }
         Ok(())
+    }
+
+    fn postpone(&mut self) {
+        if let Some((_, at)) = &mut self.waiting {
+            *at = clock::now() + self.session.kv().ttl_or_longer(LOOK_AGAIN);
+        }
     }
 
     async fn obstacle(&self, wanted: &Reservation) -> Result<Option<String>> {

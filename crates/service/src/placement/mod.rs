@@ -14,9 +14,10 @@ use super::back_off::{BackOff, LEAST_PROOF};
 use super::crash_loop::CrashLoops;
 use super::definition::Definition;
 use super::files::{Custody, FilesReport};
-use super::lifespan::Lifespan;
+use super::lifespan::{ENDS_EARLY, Lifespan};
 use super::record::{
-    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, StartRecord, one_line,
+    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, ServiceOrder, StartRecord,
+    one_line,
 };
 use super::view::{Queued, ServiceView};
 pub use readiness::{DEMOTION, Obstacle};
@@ -57,6 +58,9 @@ pub struct Candidacy {
     /// After a failback or a failure, the program gets only a few times as long to get ready as it took elsewhere.
     #[doc(hidden)]
     pub has_trial: bool,
+    /// How long the program may be silent, if a check waits for its messages.
+    #[doc(hidden)]
+    pub silence: Option<Duration>,
     /// The settings that the machines compare.
     #[doc(hidden)]
     pub definition: Option<Definition>,
@@ -78,6 +82,7 @@ impl Candidacy {
             prepares: false,
             promotes: false,
             has_trial: false,
+            silence: None,
             definition: None,
             resources: Vec::new(),
         }
@@ -150,7 +155,10 @@ pub struct Placement {
     /// Since when its present entry has been the first of the queue.
     first_since: Option<Time>,
     order_revision: Option<u64>,
-    was_stopped: bool,
+    /// The order as of the last step.
+    order: ServiceOrder,
+    /// When this machine last gave the claim up.
+    left_at: Option<Time>,
     /// An order has come since this machine started.
     has_new_order: bool,
     /// Since when each candidate has been seen fit.
@@ -195,7 +203,8 @@ impl Placement {
             settles_at: Time(0),
             first_since: None,
             order_revision: None,
-            was_stopped: false,
+            order: ServiceOrder::default(),
+            left_at: None,
             has_new_order: false,
             fit_since: BTreeMap::new(),
             holder: None,
@@ -217,6 +226,7 @@ impl Placement {
         let record = self.record();
         if self.run.is_some() {
             self.back_off.left(token, now);
+            self.left_at = Some(now);
             // Its last record may not have come back from the cluster.
             let holder = self.holder.as_mut();
             if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
@@ -433,15 +443,22 @@ impl Placement {
             .files
             .as_ref()
             .and_then(|files| files.bar(&self.candidacy.machine, view));
-        if std::mem::replace(&mut self.was_stopped, view.order.stopped) && !view.order.stopped {
+        let earlier = std::mem::replace(&mut self.order, view.order.clone());
+        if earlier.stopped && !view.order.stopped {
             // All machines join the queue at once.
             self.settles_at = now + SETTLE;
         }
         let before = self.order_revision.replace(view.order_revision);
         if before.is_some_and(|before| before != view.order_revision) {
-            // An operator who gives an order has seen to the machines.
-            self.back_off.repaired();
-            self.troubles.remove(DEMOTION);
+            // Any order ends the waits. A start, or a move to this machine, also says that it is repaired.
+            let is_start = !view.order.stopped && view.order.target == earlier.target;
+            match is_start || view.is_target(&self.candidacy.machine) {
+                true => self.back_off.repaired(),
+                false => self.back_off.end_waits(),
+            }
+            if is_start {
+                self.troubles.remove(DEMOTION);
+            }
             self.has_new_order = true;
         }
         let queued = view
@@ -480,7 +497,12 @@ impl Placement {
             seen.record.machine != self.candidacy.machine && seen.record.definition.is_some()
         });
         match other.map(|seen| (seen.record.is_job, seen.works_since)) {
-            Some((true, Some(_))) => self.lifespan.is_job_elsewhere(),
+            Some((true, Some(_))) => {
+                self.lifespan.is_job_elsewhere();
+                if self.back_off.why.as_deref() == Some(ENDS_EARLY) {
+                    self.back_off.repaired();
+                }
+            }
             Some((false, Some(since))) => self.lifespan.has_lasted(now.since(since)),
             _ => {}
         }

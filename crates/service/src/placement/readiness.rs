@@ -1,10 +1,17 @@
 //! Whether a machine is ready to run the service, and the reason that it publishes if it is not.
 
+use std::time::Duration;
+
+use raft::Time;
+
 use super::Placement;
 use crate::record::{Fitness, one_line};
 
-/// The subject of the trouble that a failed demotion is. An operator's order clears it.
+/// The subject of the trouble that a failed demotion is. An order to start clears it.
 pub const DEMOTION: &str = "demotion";
+
+/// For so long after a claim, a change of the program's file may be the work of the service's own hooks.
+const OWN_CHANGES: Duration = Duration::from_secs(3);
 
 /// A reason why a start would fail on this machine. It never ends a program that works.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,17 +39,25 @@ impl Placement {
         self.unfit = why.map(one_line);
     }
 
-    /// Reports what would make a start fail here. The end of an obstacle is a repair.
+    /// Reports what would make a start fail here. On a standby, the end of an obstacle is a repair.
     pub fn set_obstacle(&mut self, obstacle: Option<Obstacle>) {
-        if self.obstacle.is_some() && obstacle.is_none() {
+        if self.obstacle.is_some() && obstacle.is_none() && self.run.is_none() {
             self.back_off.repaired();
         }
         self.obstacle = obstacle;
     }
 
-    /// The program's file has been replaced, so its failures no longer count.
-    pub(crate) fn program_changed(&mut self) {
-        self.back_off.repaired();
+    /// The program's file has been replaced, so a standby's failures no longer count.
+    pub(crate) fn program_changed(&mut self, now: Time) {
+        match self.run.is_none() && self.left_at.is_none_or(|at| now >= at + OWN_CHANGES) {
+            true => self.back_off.repaired(),
+            false => self.back_off.clear_restart_delay(),
+        }
+    }
+
+    /// Why the machine waits for a resource of another service.
+    pub fn rival(&self) -> Option<&str> {
+        self.rival.as_deref()
     }
 
     /// Reports why the machine waits for a resource of another service, or with `None` that it does not.

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::Placement;
+use super::{Candidacy, Placement};
 use crate::back_off::{CRASHES, LEAST_PROOF, STARTED_WELL, doubled};
+use crate::lifespan::ENDS_EARLY;
 use crate::record::{Fitness, Health};
 use crate::view::ServiceView;
 
@@ -30,8 +31,14 @@ pub(super) struct Run {
     restarts_until: Option<Time>,
 }
 
+impl Candidacy {
+    fn shortest_trial(&self) -> Duration {
+        SHORTEST_TRIAL.max(self.silence.unwrap_or_default())
+    }
+}
+
 impl Placement {
-    /// The holder has done what [`Candidacy::prepares`](super::Candidacy::prepares) announces, and starts the program.
+    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
     pub fn prepared(&mut self, now: Time) {
         self.run = self.run.map(|_| self.new_run(now));
     }
@@ -50,7 +57,7 @@ impl Placement {
         self.improve(now);
     }
 
-    /// The steps that [`Candidacy::promotes`](super::Candidacy::promotes) announces have succeeded.
+    /// The steps that `Candidacy::promotes` announces have succeeded.
     pub(crate) fn promoted(&mut self, now: Time) {
         self.is_promoted = true;
         self.improve(now);
@@ -74,16 +81,18 @@ impl Placement {
     pub(crate) fn ended_cleanly(&mut self, lasted: Duration, now: Time) -> bool {
         let Some(run) = self.run.as_mut().filter(|_| self.candidacy.has_check) else {
             if self.lifespan.ends_early(lasted) {
-                self.crashed("it ends at once with exit code 0, although it used to keep running; if it is meant to end and repeat, give it a check", now);
+                self.crashed(ENDS_EARLY, now);
             }
             return false;
         };
-        let has_worked = run.health.works() && lasted >= LEAST_PROOF;
+        let has_worked = run.health.works()
+            && lasted.min(now.since(run.since)) >= LEAST_PROOF.max(run.since.since(run.started));
         run.restarts_until = has_worked.then(|| now + STARTED_WELL);
         run.clean_exits = run.clean_exits.saturating_add(1);
         if run.health == Health::Starting
             && run.clean_exits >= CRASHES
-            && now >= run.started + SHORTEST_TRIAL
+            && self.candidacy.has_trial
+            && now >= run.started + self.candidacy.shortest_trial()
         {
             self.unhealthy(
                 "it keeps ending with exit code 0 before its check has passed",
@@ -130,7 +139,9 @@ impl Placement {
         let (Some(run), Some(usual), true) = (run, usual, self.is_on_trial && has_standby) else {
             return;
         };
-        let allowed = usual.saturating_mul(TRIAL_FACTOR).max(SHORTEST_TRIAL);
+        let allowed = usual
+            .saturating_mul(TRIAL_FACTOR)
+            .max(self.candidacy.shortest_trial());
         let limit = match self.ready_in {
             Some(_) => allowed,
             // This machine may just be much slower.

@@ -207,7 +207,7 @@ impl Supervisor {
             Input::Checked(Verdict::Fit) => placement.set_unfit(None),
             Input::Checked(Verdict::Unfit(why)) => placement.set_unfit(Some(&why)),
             Input::Examined(obstacle) => placement.set_obstacle(obstacle),
-            Input::ProgramChanged => placement.program_changed(),
+            Input::ProgramChanged => placement.program_changed(now),
             Input::Promoted => placement.promoted(now),
             Input::StepFailed(why) => {
                 if let Some(program) = &mut self.program {
@@ -309,6 +309,10 @@ impl Supervisor {
         placement
             .back_off
             .delay_restart(now.since(program.since), now);
+        // The pause of a job must not fail a check that waits for its messages.
+        if let Some(silence) = self.repeats.and(placement.candidacy().silence) {
+            placement.back_off.restart_at = placement.back_off.restart_at.min(now + silence / 2);
+        }
     }
 
     fn overdue(&mut self, now: Time) {

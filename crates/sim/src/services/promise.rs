@@ -14,11 +14,11 @@ const ROUNDS: usize = 8;
 /// The time from a fault until the status has to show it, with the delays of the slowest link.
 const NOTICED: Duration = Duration::from_secs(5);
 
-/// A takeover, in which a preferred machine that has failed before gets its short trial first.
-const IN_TIME: Duration = Duration::from_secs(25);
+/// The failover time, the wait for a better machine, and the delays of the slowest link.
+const IN_TIME: Duration = Duration::from_secs(6);
 
-/// Longer than a failback and the proof that the program works.
-const SETTLED: Duration = Duration::from_secs(90);
+/// Longer than a failback, and the run after which a program is known to be no job.
+const SETTLED: Duration = Duration::from_secs(11 * 60);
 
 impl Plant {
     pub(super) fn try_promises(mut self) {

@@ -88,6 +88,15 @@ impl Checks {
             })
     }
 
+    /// How long the program may be silent, if a check waits for its messages.
+    pub(crate) fn silence(&self) -> Option<Duration> {
+        let listening = self
+            .of_program
+            .iter()
+            .filter(|check| matches!(check.spec, Spec::Mqtt(_) | Spec::Notify));
+        listening.map(|check| check.rules.silence()).min()
+    }
+
     /// The values of `--check` and of `--requires`, unshortened.
     pub(crate) fn as_written(&self) -> (Vec<String>, Vec<String>) {
         let text = |check: &Check| match &check.spec {

@@ -180,6 +180,10 @@ impl Subject {
                 .path()
                 .is_some_and(|path| settings.resources.holds(&path))
         });
+        let promotion = settings.kind.on_promote.as_deref().unwrap_or_default();
+        if promotion.to_string_lossy().contains("mount") {
+            needs.retain(|(key, _)| *key == "on-promote");
+        }
         let syntax_fault = |(key, line): &(&str, &OsStr)| {
             Some(format!(
                 "`{key}`: correct the shell line: {}",
@@ -205,6 +209,8 @@ impl Subject {
         let files = self
             .needs
             .iter()
+            // An upgrade of a check's `curl` repairs nothing.
+            .filter(|(key, need)| *key == "command" || !need.is_in_path())
             .filter_map(|(_, need)| need.path()?.metadata().ok());
         Examined {
             obstacle: certain.or_else(|| {
@@ -215,7 +221,7 @@ impl Subject {
             }),
             changed_at: files
                 .filter(|file| file.is_file())
-                .map(|file| (file.ctime(), file.ctime_nsec()))
+                .map(|file| (file.mtime(), file.mtime_nsec()))
                 .collect(),
         }
     }

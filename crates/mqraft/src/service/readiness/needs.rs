@@ -56,10 +56,15 @@ impl Need {
         needs
     }
 
+    /// Whether it is a name to look for in `PATH`.
+    pub(super) fn is_in_path(&self) -> bool {
+        matches!(self, Need::Program(name) if name.components().count() == 1)
+    }
+
     /// `None` for a program that is not found in `PATH`.
     pub(super) fn path(&self) -> Option<PathBuf> {
         match self {
-            Need::Program(name) if name.components().count() == 1 => locate(name.as_os_str()),
+            Need::Program(name) if self.is_in_path() => locate(name.as_os_str()),
             Need::Program(path) | Need::Script(path) | Need::Directory(path) => Some(path.clone()),
         }
     }

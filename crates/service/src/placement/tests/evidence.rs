@@ -61,7 +61,9 @@ fn a_machine_that_failed_is_not_ready_until_it_is_repaired() {
         ["has no ready standby: a has failed (exit code 1)"]
     );
     assert_eq!(plant.status().survives, 0);
-    plant.tell("a", |it, _| it.program_changed());
+    plant.order(false, Some("b"));
+    assert!(!plant.status().is_ok(), "an order for another machine");
+    plant.tell("a", Placement::program_changed);
     assert_eq!((plant.status().is_ok(), plant.status().survives), (true, 1));
 }
 
@@ -88,6 +90,8 @@ fn a_program_that_mostly_starts_and_hardly_works_gives_way() {
         plant.tell("a", Placement::restarted);
         plant.run(60 * SECOND);
         plant.tell("a", Placement::healthy);
+        // As a promotion does that copies the program.
+        plant.tell("a", Placement::program_changed);
         plant.crash("a", 1, 10 * SECOND);
     }
     assert_eq!(plant.starts, "ab");
@@ -121,6 +125,7 @@ fn a_program_that_restarts_itself_gets_a_new_start_period_and_one_that_keeps_end
     plant.boot("a", checked(100));
     plant.boot("b", checked(100));
     plant.tell("a", Placement::healthy);
+    plant.run(60 * SECOND);
     plant.tell("a", |it, now| {
         assert!(it.ended_cleanly(60 * SECOND, now) && it.excuses_check(now))
     });

@@ -32,9 +32,11 @@ enum Spoil {
     Edit(&'static str, &'static str),
     /// A boot without the right to add an address.
     Rights,
+    /// The disk with the service's files becomes read-only until the next boot.
+    ReadOnly,
 }
 
-const SPOILS: [(&str, Spoil); 18] = [
+const SPOILS: [(&str, Spoil); 19] = [
     ("program: deleted", Spoil::Anywhere("rm lib/app")),
     ("program: emptied", Spoil::Anywhere(": > lib/app")),
     (
@@ -65,6 +67,7 @@ const SPOILS: [(&str, Spoil); 18] = [
         Spoil::Anywhere("ip address flush dev eth1"),
     ),
     ("disk: not writable", Spoil::Anywhere("chmod 555 lib/door")),
+    ("disk: read-only", Spoil::ReadOnly),
     ("definition: argument", Spoil::Edit("1890", "1891")),
     ("definition: address", Spoil::Edit(".7/24", ".8/24")),
     (
@@ -125,7 +128,10 @@ fn run_lane(seed: u64, rounds: u64) -> Vec<Round> {
         strike(&mut site, machine, spoil);
         let (status, was_ok) = watch(&site, &story);
         let loss = try_loss(&mut site, &status, &mut rng, &story);
-        if matches!(spoil, Spoil::Rights | Spoil::Holder("hung")) {
+        if matches!(
+            spoil,
+            Spoil::Rights | Spoil::ReadOnly | Spoil::Holder("hung")
+        ) {
             site.power_off(machine);
         }
         holder = repair(&mut site, &story);
@@ -145,6 +151,7 @@ fn strike(site: &mut Site, machine: usize, spoil: &Spoil) {
             site.must(machine, &format!("touch lib/{file}; kill $(cat lib/pid)"))
         }
         Spoil::Edit(old, new) => site.configure(machine, |section| section.replace(old, new)),
+        Spoil::ReadOnly => site.in_mounts_of(machine, "mount --bind -o ro /var/lib /var/lib"),
         Spoil::Rights => {
             site.power_off(machine);
             site.boot(machine, "-all");
@@ -165,6 +172,10 @@ fn watch(site: &Site, story: &str) -> (Value, bool) {
     assert!(
         broken.is_none(),
         "{story}: it is ok, and does not work: {status}"
+    );
+    assert!(
+        site.machines_with_address() <= 1,
+        "{story}: two machines have the address"
     );
     (status, was_ok)
 }

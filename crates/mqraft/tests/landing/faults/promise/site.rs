@@ -147,6 +147,19 @@ impl Site {
         assert!(done.status.success(), "{line}: {done:?}");
     }
 
+    /// Runs a command among the private mounts of a machine's node.
+    pub(super) fn in_mounts_of(&self, machine: usize, line: &str) {
+        let node = self.nodes[machine].as_ref().unwrap().child.id();
+        self.must(machine, &format!("nsenter --mount --target {node} {line}"));
+    }
+
+    pub(super) fn machines_with_address(&self) -> usize {
+        let line = format!("ip address show to {ADDRESS}");
+        (1..=self.machines())
+            .filter(|it| !self.shell(*it, &line).output().unwrap().stdout.is_empty())
+            .count()
+    }
+
     /// The answer to an operator's command; null if there is none.
     pub(super) fn ask(&self, words: &str) -> Value {
         let line =
