@@ -170,7 +170,7 @@ service/operator.rs  remove_service request
 service/operator.rs  forget_machine - for operators: `mqraft service remove --machine`
 service/operator.rs  drain        request
 service/operator.rs  undrain      request
-service/operator.rs  accept_copy  - for `mqraft run --sync-dir`
+service/operator.rs  accept_copy  request
 service/operator.rs  block_service - for `mqraft run --on-demote-failure`
 service/operator.rs  watch_services - for dashboards; any MQTT client has the retained topics
 service/operator.rs  changed      - as `watch_services`

@@ -114,6 +114,10 @@ const OPERATIONS: &[(&str, Parser)] = &[
             form::<MachineForm>(fields)?.allowed(access)?,
         ))
     }),
+    ("accept-copy", |fields, access| {
+        let service = form::<ServiceForm>(fields)?.allowed(access)?;
+        Ok(Question::Call(Call::AcceptCopy(service)))
+    }),
 ];
 
 fn order(order: Order) -> Result<Question, ApiError> {
@@ -181,6 +185,8 @@ pub enum Call {
     Services(Option<String>),
     /// Stores an operator's order.
     Order(Order),
+    /// Lets this service start on a copy of its files that is too old.
+    AcceptCopy(String),
 }
 
 /// A place in a lock or an election that belongs to a named owner.

@@ -54,6 +54,9 @@ pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
                 .with("services", json!(listed))
                 .with("drained", json!(services.drained()))
         }
+        Call::AcceptCopy(service) => answer
+            .with("ordered", true)
+            .with("accepted", kv.accept_copy(service).await?),
         Call::Order(order) => match kv.store_order(order.clone()).await? {
             Order::Move { to, .. } => answer.with("ordered", true).with("target", to),
             _ => answer.with("ordered", true),
