@@ -231,7 +231,7 @@ pub struct FilesRecord {
     pub is_ahead: bool,
     /// A standby with changes that were not stored in time, and that the service has gone on without.
     pub has_unsaved: bool,
-    /// The directory has reached three quarters of a limit, in words.
+    /// The directory has reached three quarters of a limit, or its copies are nearly too slow, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub near_limit: Option<String>,
     /// The machine's own patterns are not the service's.

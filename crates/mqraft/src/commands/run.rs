@@ -194,6 +194,7 @@ impl RunArgs {
             .map(|time| raft_over_mqtt::Failover::new(time.0));
         candidacy.has_check = self.checks.checks_program();
         candidacy.has_trial = !self.checks.sets_start() && self.kind.promote_timeout.is_none();
+        candidacy.lacks_directory = !self.resources.has_files();
         candidacy.prepares = !self.resources.is_empty();
         self.resources.check(layer, candidacy.keeps_running)?;
         let mut checks = self.checks.resolve(layer, self.kind.is_outside())?;

@@ -22,7 +22,7 @@ pub(crate) struct FilesArgs {
     /// Writes the files into this directory, which must be empty or missing.
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Takes the copy as it was before the service last started or moved.
+    /// Takes the copy as it was before the service last moved to another machine.
     #[arg(long)]
     previous: bool,
     #[command(flatten)]

@@ -258,7 +258,7 @@ impl Kv {
         Ok(())
     }
 
-    async fn service_view(&self, name: &str) -> Result<ServiceView> {
+    pub(super) async fn service_view(&self, name: &str) -> Result<ServiceView> {
         Queue::check_name(name).map_err(Error::Refused)?;
         Ok(Feed::open(self, Some(name)).await?.keys.view(name))
     }

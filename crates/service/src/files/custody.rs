@@ -25,6 +25,8 @@ pub struct Custody {
     pub base_ns: u64,
     /// The machine has not handed the files over, so it may have a few seconds more than the copy.
     pub is_open: bool,
+    /// The machine has run the service without a directory, so nothing is copied any more.
+    pub is_unsynced: bool,
     /// `None` while the copy is within the allowed age.
     pub behind: Option<Behind>,
 }

@@ -1,74 +1,104 @@
 //! The patterns of the files that a service leaves out. All machines use the same ones, whatever their own settings are.
 //!
-//! They are those of the machine that stored the first copy, until an operator changes the setting on any machine.
+//! A pattern counts only while every machine has it, those that are off included. So a mistake on one machine can make the
+//! copy larger, and never smaller.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::head::Head;
+use super::patterns::{copies_no_less, is_exception};
 
-/// How many machines' settings are remembered.
+/// How many machines' settings are remembered. The one that has been unchanged for longest is forgotten first.
 const MAX_MACHINES: usize = 16;
 
-/// A service's patterns, and the setting with which each machine was last seen.
+/// The setting with which each machine was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Excludes {
-    /// The setting that was changed last. `None`: the patterns of the stored copy count.
-    changed: Option<Vec<String>>,
     machines: Vec<(String, Vec<String>)>,
 }
 
 impl Excludes {
-    /// The changed patterns, if they only copy more than those `in_force`. A holder adopts such a change at once; any other
-    /// waits for the next start.
-    pub fn narrower_than(&self, in_force: &[String]) -> Option<&[String]> {
-        let changed = self.changed.as_deref().filter(|it| *it != in_force)?;
-        let kept = in_force
-            .iter()
-            .filter(|it| it.starts_with('!') || changed.contains(it));
-        kept.eq(changed).then_some(changed)
+    /// Notes a machine's setting.
+    pub fn register(&mut self, machine: &str, own: &[String], head: Option<&Head>) {
+        // An earlier version leaves its setting only in the head.
+        if let Some(writer) = head.map(|it| &it.writer).filter(|it| it.digest.is_none())
+            && self
+                .machines
+                .iter()
+                .all(|(name, _)| *name != writer.machine)
+        {
+            self.machines
+                .push((writer.machine.clone(), writer.exclude.clone()));
+        }
+        let setting = (machine.to_owned(), own.to_vec());
+        if !self.machines.contains(&setting) {
+            self.forget(machine);
+            self.machines.insert(0, setting);
+        }
+        self.machines.truncate(MAX_MACHINES);
     }
 
-    /// Notes a machine's setting, and returns the service's patterns.
-    pub fn register(&mut self, machine: &str, own: &[String], head: Option<&Head>) -> Vec<String> {
-        let known = self
-            .machines
-            .iter()
-            .find(|(name, _)| name == machine)
-            .map(|(_, known)| known);
-        if known.is_none_or(|known| known != own) {
-            // An earlier version has left its setting only in the head.
-            let writer = head.and_then(|head| head.writers().find(|it| it.machine == machine));
-            if known.is_some() || writer.is_some_and(|writer| writer.exclude != own) {
-                self.changed = Some(own.to_vec());
-            }
-            self.machines.retain(|(name, _)| name != machine);
-            self.machines.insert(0, (machine.to_owned(), own.to_vec()));
-            self.machines.truncate(MAX_MACHINES);
+    /// Forgets a machine's setting until it registers again.
+    pub fn forget(&mut self, machine: &str) {
+        self.machines.retain(|(name, _)| name != machine);
+    }
+
+    /// The service's patterns: they leave out no file that any machine would copy.
+    pub fn agreed(&self) -> Vec<String> {
+        let settings = || self.machines.iter().map(|(_, patterns)| patterns);
+        let narrowest = settings().filter(|it| settings().all(|other| copies_no_less(it, other)));
+        if let Some(narrowest) = narrowest.min() {
+            return narrowest.clone();
         }
-        let stored = head.map(|head| &head.writer.exclude[..]);
-        self.changed.as_deref().or(stored).unwrap_or(own).to_vec()
+        let (exceptions, mut common): (BTreeSet<_>, BTreeSet<_>) =
+            settings().flatten().partition(|it| is_exception(it));
+        common.retain(|pattern| settings().all(|it| it.contains(pattern)));
+        common.into_iter().chain(exceptions).cloned().collect()
+    }
+}
+
+impl Head {
+    /// The patterns of the files about which this copy says nothing to `machine`, so that a restore leaves them alone.
+    ///
+    /// Beside its own, these are the patterns that were removed since that machine ran the service: their files are
+    /// missing because they were never stored. That ends if the copy `has_match`, since files of two machines must not mix.
+    pub fn left_out_for(&self, machine: &str, has_match: impl Fn(&str) -> bool) -> Vec<String> {
+        let now = &self.writer.exclude;
+        let own = self.earlier.iter().filter(|it| it.machine == machine);
+        let mut removed: Vec<_> = own
+            .flat_map(|it| &it.exclude)
+            .filter(|it| !now.contains(it) && (is_exception(it) || !has_match(it)))
+            .collect();
+        if removed.iter().all(|it| is_exception(it)) {
+            removed.clear();
+        }
+        removed.into_iter().chain(now).cloned().collect()
     }
 }
 
 #[test]
-fn only_the_removal_of_a_pattern_is_adopted_at_once() {
-    let texts = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-    for (changed, is_adopted) in [
-        ("*.log !a.log", true),
-        ("*.log *.db", false),
-        ("*.log !a.log *.db cache", false),
+fn a_file_is_left_out_only_if_every_machine_leaves_it_out() {
+    let texts = |line: &str| {
+        line.split_whitespace()
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+    for (one, other, agreed) in [
+        ("*.log !a* ab.log", "*.log !a* ab.log", "*.log !a* ab.log"),
+        ("*", "", ""),
+        ("b a", "a b", "a b"),
+        ("*.log *.db", "cache *.log", "*.log"),
+        ("*.log !a.log", "*.log !b.log", "*.log !a.log !b.log"),
+        ("!a.log *.log", "*.log !a.log", "*.log !a.log"),
     ] {
-        let excludes = Excludes {
-            changed: Some(texts(changed)),
-            ..Excludes::default()
-        };
-        assert_eq!(
-            excludes
-                .narrower_than(&texts("*.log !a.log *.db"))
-                .is_some(),
-            is_adopted,
-            "{changed}"
-        );
+        for (first, second) in [(one, other), (other, one)] {
+            let mut excludes = Excludes::default();
+            excludes.register("a", &texts(first), None);
+            excludes.register("b", &texts(second), None);
+            assert_eq!(excludes.agreed(), texts(agreed), "{first} / {second}");
+        }
     }
 }

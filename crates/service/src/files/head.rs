@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use replica::{FILES, KeyRange};
 
 use super::manifest::ChunkId;
+use super::patterns::copies_no_less;
 
 /// How many earlier writers a head remembers.
 const MAX_EARLIER: usize = 8;
@@ -102,7 +103,14 @@ impl Head {
     pub fn after(before: Option<&Head>, manifest: Vec<ChunkId>, writer: Writer) -> Head {
         let all = before.into_iter().flat_map(Head::writers);
         let others = all.filter(|other| other.machine != writer.machine);
-        let earlier = others.take(MAX_EARLIER).cloned().collect();
+        let mut earlier: Vec<Writer> = others.take(MAX_EARLIER).cloned().collect();
+        // Files that leave the copy may be left only in such a directory, so it no longer passes for an earlier state.
+        for other in earlier
+            .iter_mut()
+            .filter(|it| !copies_no_less(&writer.exclude, &it.exclude))
+        {
+            (other.marker_ns, other.digest) = (0, None);
+        }
         Head {
             manifest,
             writer,

@@ -11,7 +11,7 @@
 //! - `custody`: the rule, and the record of who has the newest files;
 //! - `takeover`: whether a machine that gets the service keeps its files, takes the copy or waits;
 //! - `placement`, `status`: the same record in placement, and as operators see it;
-//! - `excludes`: the service's patterns;
+//! - `excludes`, `patterns`: the service's patterns;
 //! - `pace`: when copies are taken;
 //! - `window`: how much may be sent at once without delaying the claim's renewals.
 
@@ -20,6 +20,7 @@ mod excludes;
 mod head;
 mod manifest;
 mod pace;
+mod patterns;
 mod placement;
 mod status;
 mod takeover;
@@ -32,7 +33,8 @@ pub use manifest::{
     ChunkId, Content, Entry, MAX_CHUNK, MAX_MANIFEST, MAX_SYNCED_BYTES, MAX_SYNCED_ENTRIES,
     Manifest, OWN_FOLDER, Owner, parent,
 };
-pub use pace::Pace;
+pub use pace::{Pace, Stage};
+pub use patterns::is_overruled;
 pub use placement::FilesReport;
 pub use status::{FilesBehind, FilesSetAside};
 pub use takeover::{Evidence, Local, Takeover, Wait, latest_change};

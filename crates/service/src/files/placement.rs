@@ -4,7 +4,7 @@
 //! again under the claim.
 
 use super::custody::{Behind, Custody};
-use crate::record::{CandidateRecord, FilesRecord, Health, one_line};
+use crate::record::{CandidateRecord, FilesRecord, Fitness, Health, one_line};
 use crate::view::ServiceView;
 
 /// A candidate's knowledge of its own directory.
@@ -52,7 +52,8 @@ impl FilesReport {
             ..
         } = &holder.record;
         let before = view.custody.as_ref();
-        let is_recorded = before.is_some_and(|it| it.directory != 0 && it.token >= holder.token);
+        let is_recorded = before
+            .is_some_and(|it| (it.directory != 0 || it.is_unsynced) && it.token >= holder.token);
         if files.is_some() || is_recorded || !health.is_some_and(Health::works) {
             return None;
         }
@@ -77,6 +78,13 @@ impl ServiceView {
         (self.custody.as_ref(), self.custody_revision)
     }
 
+    /// The machines that are both offline and drained.
+    pub fn retired(&self) -> impl Iterator<Item = &str> {
+        self.offline()
+            .into_iter()
+            .filter(|it| self.drained.contains(*it))
+    }
+
     pub(crate) fn behind(&self) -> Option<&Behind> {
         self.custody.as_ref()?.behind.as_ref()
     }
@@ -84,6 +92,69 @@ impl ServiceView {
     /// The machine that alone may have the service.
     pub(crate) fn pinned(&self) -> Option<&str> {
         self.custody.as_ref()?.pins()
+    }
+
+    /// Why a machine without a directory may not get the service.
+    ///
+    /// Only the machine that ran it last has the right files without a restore. Once that one has no directory either, and
+    /// no candidate has, the operator has removed the setting on purpose.
+    pub(crate) fn bar_without_directory(&self, machine: &str) -> Option<String> {
+        let others = || self.candidates.values().filter(|it| it.machine != machine);
+        let can_run = |it: &CandidateRecord| {
+            it.fitness > Fitness::Failed && !self.drained.contains(&it.machine)
+        };
+        let mut synced = others().filter(|it| it.files.is_some());
+        let is_barred = match &self.custody {
+            None => {
+                synced.next().is_some()
+                    && self.start.as_ref().is_none_or(|it| it.machine != machine)
+            }
+            Some(last) if last.machine == machine => last.pins().is_none() && synced.any(can_run),
+            Some(last) => {
+                // An unfit machine may only have failed to open its directory.
+                let has_withdrawn = others().any(|it| {
+                    it.machine == last.machine
+                        && !it.is_of_earlier_version()
+                        && it.fitness != Fitness::Unfit
+                        && !can_run(it)
+                });
+                synced.next().is_some() || !(last.is_unsynced || has_withdrawn)
+            }
+        };
+        is_barred.then(|| "it has no sync-dir, and would start without the service's files: set sync-dir there, or remove it on all machines".to_owned())
+    }
+
+    /// The record that a holder without a directory writes, so that no machine takes the copy for current.
+    pub(crate) fn custody_without_directory(&self, token: u64) -> Option<Custody> {
+        let start = self.start.as_ref().filter(|it| it.token == token)?;
+        let before = self
+            .custody
+            .as_ref()
+            .filter(|it| it.token < token || it.token == token && !it.is_unsynced)?;
+        let copied_ms = before
+            .behind
+            .as_ref()
+            .map_or(Some(start.since_ms), |it| it.copied_ms);
+        let why = format!(
+            "{} has run it without sync-dir: set that there, or remove it on all machines",
+            start.machine
+        );
+        Some(Custody {
+            machine: start.machine.clone(),
+            token,
+            is_unsynced: true,
+            behind: Some(Behind::new(&why, copied_ms)),
+            ..Custody::default()
+        })
+    }
+
+    /// Whether a standby would start on a copy that is too old, because its version knows no [`Custody`].
+    pub(crate) fn ignores_custody(&self, record: &CandidateRecord) -> bool {
+        let custody = self.custody.as_ref().filter(|it| !it.is_unsynced);
+        record.is_of_earlier_version()
+            && custody
+                .and_then(Custody::pins)
+                .is_some_and(|it| it != record.machine)
     }
 
     /// Whether this machine ran the service last, and did not hand its files over.
@@ -97,5 +168,12 @@ impl ServiceView {
     pub(crate) fn has_last_writes(&self, record: &CandidateRecord) -> bool {
         let files = record.files.as_ref();
         files.is_some_and(|files| files.is_ahead || self.was_interrupted(&record.machine))
+    }
+}
+
+impl CandidateRecord {
+    /// Such a version counts no crashes, and does not say whether it has a directory.
+    fn is_of_earlier_version(&self) -> bool {
+        self.streaks.is_none()
     }
 }

@@ -36,10 +36,11 @@ impl ServiceView {
         let (custody, behind) = (self.custody.as_ref()?, self.behind()?);
         // The service has been started without a directory since.
         let is_obsolete = self.files_records().next().is_none()
-            && self
-                .queue
-                .first()
-                .is_some_and(|holder| holder.token > custody.token);
+            && (custody.is_unsynced
+                || self
+                    .queue
+                    .first()
+                    .is_some_and(|holder| holder.token > custody.token));
         (!is_obsolete).then(|| FilesBehind {
             machine: custody.machine.clone(),
             why: behind.why.clone(),
@@ -62,16 +63,15 @@ impl ServiceView {
             }
             if files.has_other_excludes {
                 warnings.push(format!(
-                    "--sync-exclude on {machine} differs from the service's and is ignored: give all machines the same"
+                    "--sync-exclude on {machine} has patterns that another machine lacks, so those files are copied: give all machines the same"
                 ));
             }
         }
-        // An earlier version, which counts no crashes either, does not say whether it has a directory.
-        let records = self.candidates.values();
-        let lacking = records.filter(|it| it.files.is_none() && it.streaks.is_some());
-        if self.files_records().next().is_some() {
-            warnings.extend(lacking.map(|it| format!("{} has no --sync-dir, so the service would run there without the stored files: give all machines one", it.machine)));
-        }
+        let earlier = self
+            .candidates
+            .values()
+            .filter(|it| it.health.is_none() && self.ignores_custody(it));
+        warnings.extend(earlier.map(|it| format!("{} runs an earlier release, which would start on the old copy: upgrade or drain it", it.machine)));
         warnings
     }
 

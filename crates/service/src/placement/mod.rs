@@ -67,6 +67,9 @@ pub struct Candidacy {
     /// The addresses, unit, container and directory that no other service may use, as messages name them.
     #[doc(hidden)]
     pub resources: Vec<String>,
+    /// It restores no files, so it is unfit for a service whose other machines copy a directory.
+    #[doc(hidden)]
+    pub lacks_directory: bool,
 }
 
 impl Candidacy {
@@ -85,6 +88,7 @@ impl Candidacy {
             silence: None,
             definition: None,
             resources: Vec::new(),
+            lacks_directory: false,
         }
     }
 }
@@ -252,6 +256,9 @@ impl Placement {
 
     /// The record of the newest files that this candidate is to write for a holder that writes none.
     pub fn custody_for_holder(&self, view: &ServiceView) -> Option<Custody> {
+        if self.candidacy.lacks_directory {
+            return view.custody_without_directory(self.run.and(self.token)?);
+        }
         self.files.as_ref()?.custody_for_holder(view)
     }
 
@@ -439,10 +446,14 @@ impl Placement {
     }
 
     fn observe(&mut self, view: &ServiceView, now: Time) {
-        self.files_bar = self
-            .files
-            .as_ref()
-            .and_then(|files| files.bar(&self.candidacy.machine, view));
+        let is_standby = self.run.is_none() && self.kept_token.is_none();
+        self.files_bar = match &self.files {
+            Some(files) => files.bar(&self.candidacy.machine, view),
+            None if self.candidacy.lacks_directory && is_standby => {
+                view.bar_without_directory(&self.candidacy.machine)
+            }
+            None => None,
+        };
         let earlier = std::mem::replace(&mut self.order, view.order.clone());
         if earlier.stopped && !view.order.stopped {
             // All machines join the queue at once.
@@ -666,7 +677,7 @@ fn rejoining(view: &ServiceView) -> impl Iterator<Item = &CandidateRecord> {
 }
 
 fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {
-    match view.drained.contains(&record.machine) {
+    match view.drained.contains(&record.machine) || view.ignores_custody(record) {
         true => Fitness::Unfit,
         false => record.fitness,
     }

@@ -19,7 +19,8 @@ pub(crate) struct ResourceArgs {
     /// Directory that moves with the service, up to 32 MiB: the next machine starts with its files.
     #[arg(long, value_name = "DIR")]
     sync_dir: Option<PathBuf>,
-    /// Files of --sync-dir that stay on their machine, as in .gitignore: '*.log', 'log/'; may be repeated.
+    /// Files of --sync-dir that stay on their machine, as in .gitignore: '*.log', 'log/'; may be repeated. A pattern
+    /// counts only if all machines have it.
     #[arg(long, value_name = "PATTERN", requires = "sync_dir")]
     sync_exclude: Vec<ExcludePattern>,
     /// How old the files of --sync-dir may be after a crash [default: 5s]

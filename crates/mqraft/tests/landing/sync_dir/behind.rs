@@ -16,6 +16,13 @@ fn grow(bench: &Bench, mebibytes: u64) {
         .unwrap();
 }
 
+fn without_directory(bench: &Bench, id: &str) -> Process {
+    bench.process(&format!(
+        "run --name door --id {id} {} -- sleep 600",
+        bench.insecure()
+    ))
+}
+
 #[track_caller]
 fn expect_listed(bench: &Bench, machine: &Process, words: &str) {
     machine.expect_soon(|| bench.ask("service list").stdout.contains(words));
@@ -91,10 +98,7 @@ fn a_drain_waits_for_the_first_copy() {
 fn a_service_that_gets_a_directory_on_its_standby_first_waits_for_the_machine_that_ran_it() {
     require_mosquitto!();
     let (_node, bench) = cluster();
-    let mut a = bench.process(&format!(
-        "run --name door --id a {} -- sleep 600",
-        bench.insecure()
-    ));
+    let mut a = without_directory(&bench, "a");
     a.expect_log("program started");
     let b = machine(&bench, "b", "");
     expect_listed(&bench, &b, "b is unfit");
@@ -121,4 +125,26 @@ fn a_stop_and_a_start_bring_the_copy_back_into_a_directory_that_was_replaced() {
     bench.ask_ok("service stop door");
     bench.ask_ok("service start door --no-wait");
     expect_found(&a, "first a");
+}
+
+#[test]
+fn machines_with_and_without_a_directory_do_not_take_over_from_each_other() {
+    require_mosquitto!();
+    let (_node, bench) = cluster();
+    let mut a = machine(&bench, "a", "");
+    expect_found(&a, "first");
+    let b = without_directory(&bench, "b");
+    expect_listed(&bench, &b, "b is unfit (it has no sync-dir");
+    a.expect_exit_on(Signal::TERM, 0);
+
+    let mut a = without_directory(&bench, "a");
+    a.expect_log("program started");
+    await_standby(&bench, &b);
+    let c = machine(&bench, "c", "");
+    expect_listed(&bench, &c, "c is unfit (only a has the newest files");
+    c.signal(Signal::TERM);
+    c.expect_soon(|| service(&bench)["files_behind"].is_null());
+    b.assert_not_logged("program started");
+    a.expect_exit_on(Signal::TERM, 143);
+    b.expect_log("program started");
 }

@@ -211,3 +211,43 @@ fn mistakes_are_named_at_the_start() {
             .expect_failure(2, words);
     }
 }
+
+#[test]
+fn a_standby_is_unfit_while_a_file_that_it_would_replace_is_a_mount_point() {
+    require_mosquitto!();
+    let mut command = std::process::Command::new("unshare");
+    if !command
+        .args(["--mount", "true"])
+        .status()
+        .is_ok_and(|it| it.success())
+    {
+        return testkit::skip("a mount needs root");
+    }
+    let (_node, bench) = cluster();
+    let a = machine(&bench, "a", "");
+    expect_found(&a, "first");
+    fs::create_dir(bench.path("b")).unwrap();
+    bench.write("b/notes", "own");
+    let run = bench.command(&format!(
+        "run --name door --id b --sync-dir b {} -- true",
+        bench.insecure()
+    ));
+    let mut command = std::process::Command::new("unshare");
+    command.args([
+        "--mount",
+        "sh",
+        "-c",
+        r#"mount --bind b/notes b/notes && exec "$0" "$@""#,
+    ]);
+    command
+        .arg(run.get_program())
+        .args(run.get_args())
+        .current_dir(bench.path(""));
+    let b = Process::start(command, &bench);
+    b.expect_soon(|| {
+        bench
+            .ask("service list")
+            .stdout
+            .contains("b is unfit (cannot restore b/notes, since it is on a mount")
+    });
+}

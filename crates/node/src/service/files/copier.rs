@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use service::files::{ChunkId, Head, MAX_MANIFEST, Manifest, Writer};
+use service::files::{ChunkId, Head, MAX_MANIFEST, Manifest, Stage, Writer};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::anchor::Anchor;
 use super::blocking::Blocking;
 use super::chunks::{compress_all, cut_manifest};
 use super::download::{Download, Outline};
+use super::evict::evict_one;
 use super::listing::Root;
 use super::shadow::{Program, Shadow};
 use super::upload::Upload;
@@ -32,6 +34,8 @@ pub(super) struct Copier {
     full: Option<Full>,
     /// The last capture that the stored copy equals, and its writer.
     stored: Option<(Arc<Manifest>, Writer)>,
+    /// How far the present try has come.
+    pub(super) stage: watch::Sender<Stage>,
     /// The warning for the last capture.
     pub(super) near_limit: Option<String>,
 }
@@ -55,6 +59,7 @@ impl Copier {
             upload: None,
             full: None,
             stored: None,
+            stage: watch::Sender::new(Stage::Reading),
             near_limit: None,
         }
     }
@@ -67,6 +72,26 @@ impl Copier {
     /// Stores the directory if it has changed, and returns when it was read; `None` if there is nothing to copy yet.
     /// `program` is `None` once it has ended.
     pub(super) async fn store(
+        &mut self,
+        cluster: &Cluster,
+        fence: &Fence,
+        anchor: &Blocking<Anchor>,
+        program: Option<Arc<dyn Program>>,
+    ) -> Result<Option<u64>> {
+        match self
+            .try_store(cluster, fence, anchor, program.clone())
+            .await
+        {
+            // Another service has dropped the previous copy, which must not make this one late.
+            Err(Error::Busy) => {
+                self.stage.send_replace(Stage::Sending);
+                self.try_store(cluster, fence, anchor, program).await
+            }
+            other => other,
+        }
+    }
+
+    async fn try_store(
         &mut self,
         cluster: &Cluster,
         fence: &Fence,
@@ -187,12 +212,9 @@ impl Copier {
     ) -> Result<(Outline, BTreeMap<ChunkId, Bytes>)> {
         let upload = self.upload.as_ref().ok_or(Error::Unexpected)?;
         // After an outage this copy may replace another machine's. Forgotten here, that machine sets its files aside.
-        // After a change of the patterns, too, only another machine may have some files.
         let before = upload.current.as_ref().map(|copy| copy.head.clone());
         let (before, stored) = (
-            before.filter(|head| {
-                head.writer.machine == self.machine && head.writer.exclude == writer.exclude
-            }),
+            before.filter(|head| head.writer.machine == self.machine),
             upload.stored.clone(),
         );
         self.shadow
@@ -230,14 +252,20 @@ impl Copier {
         }
         let mut upload = self.upload.take().ok_or(Error::Unexpected)?;
         let size = next.manifest.size();
-        let mut replaced = upload.replace(&next, &new).await;
-        if matches!(replaced, Err(Error::Full(_))) && upload.has_previous() {
-            tracing::warn!(
-                "dropping the copy from before the last takeover: the cluster's state has no room for it"
-            );
+        let mut replaced = upload.replace(&next, &new, &self.stage).await;
+        while matches!(replaced, Err(Error::Full(_))) {
+            self.stage.send_replace(Stage::Sending);
             upload = Upload::begin(cluster, fence, &mut self.download).await?;
-            upload.drop_previous().await?;
-            replaced = upload.replace(&next, &new).await;
+            if upload.has_previous() {
+                tracing::warn!(
+                    "dropping the copy from before the last takeover: the cluster's state has no room for it"
+                );
+                upload.drop_previous().await?;
+            } else if !evict_one(cluster, fence.session().ttl()).await? {
+                break;
+            }
+            upload.remove_leftovers(&next.chunks()).await?;
+            replaced = upload.replace(&next, &new, &self.stage).await;
         }
         match replaced {
             Ok(()) => {
@@ -254,7 +282,6 @@ impl Copier {
                     pause,
                 });
                 // Other writers get the room back.
-                upload = Upload::begin(cluster, fence, &mut self.download).await?;
                 upload.remove_leftovers(&BTreeSet::new()).await?;
             }
             Err(error) => return Err(error),

@@ -36,6 +36,8 @@ pub(super) struct Download {
     pub(super) chunks: BTreeMap<ChunkId, Bytes>,
     /// The revision at which the head was last read.
     pub(super) revision: u64,
+    /// The revision at which that head was written.
+    pub(super) modified: u64,
     window: Window,
 }
 
@@ -47,6 +49,7 @@ impl Download {
             head: FileKeys::of(service).head(),
             chunks: BTreeMap::new(),
             revision: 0,
+            modified: 0,
             window: Window::beside(ttl),
         }
     }
@@ -70,7 +73,7 @@ impl Download {
         let mut incomplete = None;
         loop {
             let reading = cluster.kv().read(self.head.clone()).await?;
-            self.revision = reading.revision;
+            (self.revision, self.modified) = (reading.revision, reading.modified);
             let Some(value) = reading.value else {
                 return Ok(None);
             };

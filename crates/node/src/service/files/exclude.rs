@@ -6,6 +6,9 @@ use std::str::FromStr;
 use glob::{MatchOptions, Pattern};
 use service::files::{Content, Manifest, parent};
 
+/// The endings by which the files beside a database extend its name.
+pub(super) const JOURNALS: [&str; 4] = ["-wal", "-shm", "-journal", ".wal"];
+
 /// A pattern as in `.gitignore`: `*.log` matches at any depth, `log/` only folders, `/cache` and `a/b` from the top of
 /// the directory, and `!keep.log` takes back what an earlier pattern has left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +77,22 @@ fn excluded_paths(patterns: &[ExcludePattern], manifest: &Manifest) -> BTreeSet<
         }
     }
     paths
+}
+
+/// Whether a pattern matches a file of the copy, or a journal that would be applied to one.
+pub(super) fn has_match(pattern: &str, copy: &Manifest) -> bool {
+    let patterns = parse_all(&[pattern.to_owned()]);
+    let excluded = excluded_paths(&patterns, copy);
+    let mut files = copy
+        .entries
+        .iter()
+        .filter(|(_, entry)| entry.content != Content::Folder);
+    files.any(|(path, _)| {
+        excluded.contains(path)
+            || JOURNALS
+                .iter()
+                .any(|end| is_excluded(&patterns, &[path, end.as_bytes()].concat(), false))
+    })
 }
 
 /// A manifest without the entries that these patterns leave out.

@@ -10,6 +10,7 @@ use rustix::fs::{Access, AtFlags, accessat, fstatvfs};
 use rustix::io::Errno;
 use service::files::{Content, Manifest, OWN_FOLDER, Takeover, parent};
 
+use super::exclude::JOURNALS;
 use super::listing::{Listing, PROOF, REPLACED, Root, SET_ASIDE, STAGED, as_path, open};
 use super::open_files::OpenFiles;
 
@@ -97,9 +98,12 @@ impl<'a> Plan<'a> {
         let folders = changed()
             .filter_map(parent)
             .filter(|it| self.local.content(it) == Some(&Content::Folder));
-        let files = self
-            .different()
-            .filter(|it| matches!(self.local.content(it), Some(Content::File { .. })));
+        let files = self.different().filter(|it| {
+            matches!(
+                self.local.content(it),
+                Some(Content::File { .. } | Content::HardLink(_))
+            )
+        });
         Needs {
             sizes: staged.chain(grown).chain(duplicates).collect(),
             touched: folders.chain(files).map(<[u8]>::to_vec).collect(),
@@ -196,6 +200,8 @@ impl Needs {
             let Some(stamp) = root.stamp(path) else {
                 continue;
             };
+            #[cfg(target_os = "linux")]
+            must_be_movable(root, path)?;
             let is_folder = stamp.kind.is_dir();
             let usable = match may_write(root, path) {
                 _ if !is_folder && own.contains(&path) => Err(Errno::NOTDIR),
@@ -251,6 +257,34 @@ fn only_in<'a>(
         .filter(|path| !one.agrees_with(other, path))
 }
 
+/// Fails for a file that cannot be renamed whatever its mode, and for a folder in which none can.
+#[cfg(target_os = "linux")]
+fn must_be_movable(root: &Root, path: &[u8]) -> Result<()> {
+    use rustix::fs::{StatxAttributes, StatxFlags, statx};
+    let examine = |path| {
+        statx(
+            &root.dir,
+            as_path(path),
+            AtFlags::SYMLINK_NOFOLLOW,
+            StatxFlags::MNT_ID,
+        )
+    };
+    let fixed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
+    let why = match (examine(path), examine(b"")) {
+        (Ok(it), _) if it.stx_attributes.intersects(fixed) => {
+            "it is immutable or append-only: run `chattr -ia` on it"
+        }
+        (Ok(it), Ok(top)) if it.stx_mnt_id != top.stx_mnt_id => {
+            "it is on a mount of its own: unmount it"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::Refused(format!(
+        "cannot restore {}, since {why}, or leave it out (--sync-exclude)",
+        root.path.join(as_path(path)).display()
+    )))
+}
+
 fn may_write(root: &Root, path: &[u8]) -> rustix::io::Result<()> {
     let ask = |flags| accessat(&root.dir, as_path(path), Access::WRITE_OK, flags);
     // Older sandboxes forbid the system call that takes flags.
@@ -268,7 +302,7 @@ fn size(manifest: &Manifest, path: &[u8]) -> u64 {
 
 /// The path of the database to which a journal belongs; any other path as it is.
 fn stem(path: &[u8]) -> &[u8] {
-    let mut suffixes = ["-wal", "-shm", "-journal", ".wal"].iter();
+    let mut suffixes = JOURNALS.iter();
     suffixes
         .find_map(|suffix| path.strip_suffix(suffix.as_bytes()))
         .unwrap_or(path)

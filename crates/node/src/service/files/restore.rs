@@ -8,7 +8,7 @@ use std::fs::{File, Permissions, TryLockError};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -32,7 +32,8 @@ const KEPT_TAKEOVERS: u64 = 2;
 /// The files that a restore has moved out of its way.
 pub(super) struct Moved {
     pub(super) count: usize,
-    pub(super) folder: PathBuf,
+    /// Its path within the directory.
+    pub(super) folder: Vec<u8>,
 }
 
 /// Carries out a plan.
@@ -70,7 +71,7 @@ pub(super) fn restore(
     restored.and(remove_all(root, STAGED))?;
     Ok(Moved {
         count: restore.moved,
-        folder: root.path.join(as_path(&restore.attic)),
+        folder: restore.attic,
     })
 }
 
@@ -120,17 +121,22 @@ pub(super) fn remove_all(root: &Root, folder: &[u8]) -> Result<()> {
     })
 }
 
-/// The next numbered folder below `base`. Old ones below [`REPLACED`] are removed.
-fn next_folder(root: &Root, base: &[u8]) -> Result<Vec<u8>> {
+/// The numbers of the folders below `base`.
+pub(super) fn numbers_in(root: &Root, base: &[u8]) -> Result<BTreeSet<u64>> {
     let entries = root.with("list", base, |dir, path| unless_gone(dir.read_dir(path)))?;
     let names = entries
         .into_iter()
         .flatten()
         .flatten()
         .map(|entry| entry.file_name());
-    let numbers: BTreeSet<u64> = names
+    Ok(names
         .filter_map(|name| name.to_str()?.parse().ok())
-        .collect();
+        .collect())
+}
+
+/// The next numbered folder below `base`. Old ones below [`REPLACED`] are removed.
+pub(super) fn next_folder(root: &Root, base: &[u8]) -> Result<Vec<u8>> {
+    let numbers = numbers_in(root, base)?;
     let next = numbers.last().map_or(1, |last| last.saturating_add(1));
     if base == REPLACED {
         for old in numbers.range(..=next.saturating_sub(KEPT_TAKEOVERS)) {
@@ -140,7 +146,7 @@ fn next_folder(root: &Root, base: &[u8]) -> Result<Vec<u8>> {
     Ok(numbered(base, next))
 }
 
-fn numbered(folder: &[u8], number: impl ToString) -> Vec<u8> {
+pub(super) fn numbered(folder: &[u8], number: impl ToString) -> Vec<u8> {
     join(folder, number.to_string().as_bytes())
 }
 
@@ -354,7 +360,9 @@ fn set_metadata(file: &File, entry: &Entry, owner: (u32, u32)) -> io::Result<()>
         Err(error)
             if matches!(
                 error.kind(),
-                ErrorKind::PermissionDenied | ErrorKind::Unsupported
+                ErrorKind::PermissionDenied
+                    | ErrorKind::Unsupported
+                    | ErrorKind::ReadOnlyFilesystem
             ) =>
         {
             Ok(())

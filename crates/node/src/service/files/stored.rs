@@ -72,7 +72,7 @@ impl StoredFiles {
     }
 
     /// As [`StoredFiles::list`], or with a directory as [`StoredFiles::fetch`], for the copy that the last takeover found. It
-    /// is kept until the next takeover, unless the current copy needs its room.
+    /// is kept until the next takeover, unless the current copy of any service needs its space.
     ///
     /// # Errors
     /// As those functions.

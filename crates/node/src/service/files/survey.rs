@@ -21,6 +21,8 @@ pub(super) struct Records {
     pub(super) custody: Versioned<Custody>,
     /// The service's patterns.
     pub(super) exclude: Vec<String>,
+    /// The patterns of the files about which the copy says nothing to this machine.
+    pub(super) left_out: Vec<String>,
     /// All were read at this revision or later.
     pub(super) revision: u64,
 }
@@ -31,7 +33,7 @@ impl Records {
         let custody = self.custody.record.as_ref();
         let ran_here = custody.is_some_and(|it| it.machine == self.machine);
         match self.copy.as_ref().map(|it| &it.head.writer) {
-            Some(writer) if writer.machine != self.machine && !ran_here => &writer.exclude,
+            Some(writer) if writer.machine != self.machine && !ran_here => &self.left_out,
             _ => &self.exclude,
         }
     }
@@ -49,6 +51,7 @@ pub(super) struct Survey {
     pub(super) is_ahead: bool,
     /// The copy counts, although it had fallen behind this directory.
     pub(super) has_unsaved: bool,
+    pub(super) changes_hands: bool,
     pub(super) copied_ms: Option<u64>,
     pub(super) late_report: Option<Custody>,
     pub(super) next_custody: Custody,
@@ -90,12 +93,13 @@ impl Survey {
             return Ok(before);
         }
         let copy = records.copy.as_ref();
-        let wanted = copy
+        let left_out = parse_all(&records.left_out);
+        let mut wanted = copy
             .map(|it| without_excluded(&shadow.exclude, &it.manifest))
             .unwrap_or_default();
-        let left_out = copy
-            .map(|it| parse_all(&it.head.writer.exclude))
-            .unwrap_or_default();
+        if left_out != shadow.exclude {
+            wanted = without_excluded(&left_out, &wanted);
+        }
         let mut local = Local {
             manifest: without_excluded(&left_out, &manifest),
             changed_ns: shadow
@@ -131,6 +135,7 @@ impl Survey {
             has_unsaved: marks.is_unsaved
                 && takeover == Ok(Takeover::SetAside)
                 && evidence.differs(),
+            changes_hands: evidence.changes_hands(),
             copied_ms: evidence.copied_ms(),
             late_report: evidence.late_report(),
             next_custody: evidence.next_custody(),

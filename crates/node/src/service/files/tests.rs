@@ -1,6 +1,9 @@
 //! Directories on a real disk, copied through a real node.
 
 mod custody;
+mod excludes;
+mod previous;
+mod set_aside;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

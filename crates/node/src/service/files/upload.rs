@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use replica::{Action, Condition, KeyRange, MAX_ACTIONS, MAX_VALUE, RangeRequest, Target};
-use service::files::{ChunkId, FileKeys, Head, Window, Writer};
+use service::files::{ChunkId, FileKeys, Head, Stage, Window, Writer};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::download::{Download, Outline};
@@ -16,6 +17,9 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::recipes::lock::Fence;
 use crate::state::kv::Kv;
+
+/// So many old chunks are removed in the transaction of the head.
+const FEW_REMOVALS: usize = 32;
 
 /// The holder's knowledge of the stored keys. After an error or a cancelled call it is void.
 pub(super) struct Upload {
@@ -99,20 +103,6 @@ impl Upload {
         !self.previous.is_empty()
     }
 
-    /// At a takeover: keeps the current copy within reach, and with a `writer` names that directory as its source.
-    pub(super) async fn keep_as_previous(&mut self, writer: Option<Writer>) -> Result<()> {
-        let Some(current) = &mut self.current else {
-            return Ok(());
-        };
-        let mut puts = vec![Action::put(self.keys.previous(), current.head.encode())];
-        self.previous = current.chunks();
-        if let Some(writer) = writer {
-            current.head = Head::after(Some(&current.head), current.head.manifest.clone(), writer);
-            puts.push(Action::put(self.keys.head(), current.head.encode()));
-        }
-        self.send(puts).await
-    }
-
     /// Its chunks go with the next leftovers.
     pub(super) async fn drop_previous(&mut self) -> Result<()> {
         self.previous.clear();
@@ -120,31 +110,71 @@ impl Upload {
             .await
     }
 
+    /// Keeps the current copy as the previous one if it `changes_hands` or there is none. With a `writer`, names that
+    /// directory as its source.
+    pub(super) async fn record_takeover(
+        &mut self,
+        changes_hands: bool,
+        writer: Option<Writer>,
+    ) -> Result<()> {
+        let Some(current) = &mut self.current else {
+            return Ok(());
+        };
+        let mut puts = Vec::new();
+        if changes_hands || self.previous.is_empty() {
+            puts.push(Action::put(self.keys.previous(), current.head.encode()));
+            self.previous = current.chunks();
+        }
+        if let Some(writer) = writer {
+            current.head = Head::after(Some(&current.head), current.head.manifest.clone(), writer);
+            puts.push(Action::put(self.keys.head(), current.head.encode()));
+        }
+        self.send(puts).await
+    }
+
     /// Makes `next` the stored copy. `new` has the values of its chunks that are not stored.
     pub(super) async fn replace(
         &mut self,
         next: &Outline,
         new: &BTreeMap<ChunkId, Bytes>,
+        stage: &watch::Sender<Stage>,
     ) -> Result<()> {
         let needed = next.chunks();
-        self.remove_leftovers(&needed).await?;
-        let puts = new
+        // Another service may have removed chunks of the previous copy since `new` was worked out.
+        if !needed
+            .iter()
+            .all(|id| self.stored.contains(id) || new.contains_key(id))
+        {
+            return Err(Error::Busy);
+        }
+        if self.removals(&needed).len() > FEW_REMOVALS {
+            stage.send_replace(Stage::Sending);
+            self.remove_leftovers(&needed).await?;
+        }
+        let mut puts: VecDeque<_> = new
             .iter()
             .filter(|(id, _)| !self.stored.contains(id))
-            .map(|(id, value)| Action::put(self.keys.chunk(*id), value.clone()));
-        let head = Action::put(self.keys.head(), next.head.encode());
-        let steps = [puts.collect(), vec![head], self.removals(&needed)];
-        let all = steps.iter().flatten();
-        if all.clone().count() <= MAX_ACTIONS
-            && all.map(size).sum::<usize>() <= self.window.bytes().min(MAX_VALUE)
+            .map(|(id, value)| Action::put(self.keys.chunk(*id), value.clone()))
+            .collect();
+        // Each transaction costs a round trip and a sync of every node's disk, so the head takes along all that fits.
+        let (mut removals, head) = (
+            self.removals(&needed),
+            Action::put(self.keys.head(), next.head.encode()),
+        );
+        let mut last = removals.split_off(removals.len().saturating_sub(FEW_REMOVALS));
+        last.push(head);
+        let room = MAX_VALUE.saturating_sub(last.iter().map(size).sum());
+        while puts.len() + last.len() > MAX_ACTIONS
+            || puts.iter().map(size).sum::<usize>() > self.window.bytes().min(room)
         {
-            // One transaction, and so one sync of each node's disk.
-            self.send(steps.concat()).await?;
-        } else {
-            for step in steps {
-                self.send(step).await?;
-            }
+            stage.send_replace(Stage::Sending);
+            let batch = take(&mut puts, self.window.bytes(), usize::MAX);
+            self.send(batch.into()).await?;
         }
+        stage.send_replace(Stage::Committing);
+        puts.extend(last);
+        self.transact(vec![puts]).await?;
+        self.send(removals).await?;
         self.stored.retain(|id| self.previous.contains(id));
         self.stored.extend(needed);
         self.current = Some(next.clone());
@@ -202,20 +232,34 @@ impl Upload {
         let mut actions = VecDeque::from(actions);
         while !actions.is_empty() {
             let mut batch = take(&mut actions, self.window.bytes(), usize::MAX);
-            let (bytes, begun, mut writes) =
-                (batch.iter().map(size).sum(), Instant::now(), JoinSet::new());
+            let mut transactions = Vec::new();
             while !batch.is_empty() {
-                let (kv, conditions) = (self.kv.clone(), self.conditions.clone());
-                let then = take(&mut batch, MAX_VALUE, MAX_ACTIONS);
-                writes.spawn(async move { kv.act(conditions, then).await });
+                transactions.push(take(&mut batch, MAX_VALUE, MAX_ACTIONS));
             }
-            for written in writes.join_all().await {
-                if !written?.succeeded {
-                    return Err(Error::NoSuchLease);
-                }
-            }
-            self.window.observe(bytes, begun.elapsed());
+            self.transact(transactions).await?;
         }
+        Ok(())
+    }
+
+    /// Carries out transactions side by side. Fails with [`Error::Busy`] if another service has removed the barrier.
+    async fn transact(&mut self, transactions: Vec<VecDeque<Action>>) -> Result<()> {
+        let bytes = transactions.iter().flatten().map(size).sum();
+        let (begun, mut writes) = (Instant::now(), JoinSet::new());
+        for then in transactions {
+            let (kv, conditions) = (self.kv.clone(), self.conditions.clone());
+            writes.spawn(async move { kv.act(conditions, then).await });
+        }
+        for written in writes.join_all().await {
+            if !written?.succeeded {
+                let has_claim = self.kv.act(&self.conditions[..1], []).await?.succeeded;
+                return Err(if has_claim {
+                    Error::Busy
+                } else {
+                    Error::NoSuchLease
+                });
+            }
+        }
+        self.window.observe(bytes, begun.elapsed());
         Ok(())
     }
 }

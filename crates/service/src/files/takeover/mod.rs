@@ -121,6 +121,16 @@ impl Evidence<'_> {
         self.local.manifest.has_files() && self.copy.is_none_or(differs)
     }
 
+    /// Whether the next copy comes from another machine, or from files that an operator has put in. Only then does the
+    /// present one become the previous copy: restarts in place must not push out the copy from before a takeover.
+    pub fn changes_hands(&self) -> bool {
+        self.local.is_vouched_for
+            || self.custody.is_some_and(|it| it.is_unsynced)
+            || self
+                .copy
+                .is_some_and(|(head, _)| head.writer.machine != self.machine)
+    }
+
     /// When the copy was taken, in milliseconds since 1970.
     pub fn copied_ms(&self) -> Option<u64> {
         self.copy.map(|(head, _)| head.writer.taken_ns / 1_000_000)
@@ -242,6 +252,7 @@ impl Evidence<'_> {
             _ if !copy.has_files() => Takeover::Keep,
             Some(own) if *own == head.writer && is_newer(own) => Takeover::Keep,
             Some(own) if *own != head.writer && local.was_stored(copy, own) => Takeover::Replace,
+            _ if local.equals_earlier_copy(head) => Takeover::Replace,
             _ => Takeover::SetAside,
         }
     }
@@ -326,6 +337,12 @@ impl Local {
                     || self.manifest.agrees_with(copy, path)
                     || self.changed_at(path) <= own.taken_ns
             })
+    }
+
+    /// Whether the directory equals the last copy of any earlier writer, as a backup or a cloned disk may.
+    fn equals_earlier_copy(&self, head: &Head) -> bool {
+        let digest = Some(self.manifest.digest());
+        head.earlier.iter().any(|it| it.digest == digest)
     }
 
     /// A removal shows in the time of the nearest folder that is left.

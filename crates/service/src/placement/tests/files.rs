@@ -106,11 +106,47 @@ fn a_standby_records_the_fault_of_a_holder_of_an_earlier_version_and_its_end() {
 }
 
 #[test]
-fn the_status_names_a_machine_without_a_directory_and_one_with_unsaved_changes() {
+fn the_status_names_a_machine_with_unsaved_changes() {
     let mut plant = Plant::of(&["a", "b"]);
     assert!(plant.status().files_warnings.is_empty());
     plant.report("a", |_| {});
-    assert!(plant.status().files_warnings[0].starts_with("b has no --sync-dir"));
     plant.report("b", |it| it.record.has_unsaved = true);
     assert!(plant.status().files_warnings[0].contains("changes that only b has"));
+}
+
+#[test]
+fn a_machine_without_a_directory_is_unfit_until_the_last_holder_has_none_either() {
+    for is_drained in [false, true] {
+        let mut plant = Plant::with_custody(None);
+        plant.power_off("b");
+        plant.boot("b", |it| it.lacks_directory = true);
+        assert_eq!(plant.status().standbys[0].state, StandbyState::Unfit);
+        plant.power_off("a");
+        plant.run(60 * SECOND);
+        assert_eq!(plant.status().state, ServiceState::Down);
+        if is_drained {
+            plant.put(ServiceKey::drain("a"), &"", LeaseId::NONE);
+        }
+        plant.boot("a", |it| it.lacks_directory = true);
+        plant.run(SETTLE);
+        assert_eq!(
+            plant.status().machine.unwrap(),
+            if is_drained { "b" } else { "a" }
+        );
+    }
+}
+
+#[test]
+fn a_failing_holder_with_the_newest_files_does_not_give_way_to_an_earlier_version() {
+    let mut plant = Plant::with_custody(Some(Behind::default()));
+    let lease = LeaseId(1_000);
+    plant.put(
+        ServiceKey::Candidate(lease).of(NAME),
+        &serde_json::json!({ "machine": "old" }),
+        lease,
+    );
+    plant.put(entry(lease), &"old", lease);
+    plant.crash("a", 5, SECOND);
+    assert_eq!(plant.status().machine.unwrap(), "a");
+    assert!(plant.status().files_warnings[0].starts_with("old runs an earlier release"));
 }

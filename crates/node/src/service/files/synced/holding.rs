@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raft::Time;
 use service::ServiceKey;
-use service::files::Takeover;
+use service::files::{Stage, Takeover};
 
 use super::SyncedDir;
 use super::patterns::next_record;
@@ -52,7 +52,13 @@ impl SyncedDir {
                 !it.is_behind() && (self.fault.is_none() || next < it.pace.due())
             });
             report((!is_current).then(|| self.fault_in_words()));
-            let near_limit = self.copier.near_limit.clone().filter(|_| is_current);
+            let too_slow = self.custodian.as_ref().and_then(|it| it.pace.warning());
+            let near_limit = self
+                .copier
+                .near_limit
+                .clone()
+                .or(too_slow)
+                .filter(|_| is_current);
             self.update_report(|report| report.record.near_limit = near_limit);
             let due = self
                 .custodian
@@ -116,8 +122,17 @@ impl SyncedDir {
         let (begun, is_open, why) = (clock::now(), program.is_some(), self.fault_in_words());
         let custodian = self.custodian.as_mut().expect("it was just resumed");
         let anchor = custodian.anchor.clone();
+        self.copier.stage.send_replace(Stage::Reading);
+        let mut stage = self.copier.stage.subscribe();
         let record_lateness = async {
-            clock::sleep_until(custodian.pace.due()).await;
+            loop {
+                let behind_at = custodian.pace.behind_at(begun, *stage.borrow_and_update());
+                tokio::select! {
+                    biased;
+                    Ok(()) = stage.changed() => {}
+                    () = clock::sleep_until(behind_at) => break,
+                }
+            }
             on_late();
             loop {
                 let _ = custodian.record_behind(fence, is_open, &why).await;
@@ -125,6 +140,7 @@ impl SyncedDir {
             }
         };
         let stored = tokio::select! {
+        biased;
         stored = self.copier.store(cluster, fence, &anchor, program) => stored,
         never = record_lateness => never,
         };
@@ -146,6 +162,8 @@ impl SyncedDir {
                     .record_behind(fence, is_open, &error.to_string())
                     .await
             }
+            // Each try could end before its own record is written, and the copy be too old all the same.
+            Ok(_) if custodian.is_behind() => custodian.record_behind(fence, is_open, &why).await,
             _ => Ok(()),
         };
         let next = if recorded.is_ok() {

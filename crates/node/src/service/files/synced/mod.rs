@@ -20,7 +20,7 @@ use super::blocking::Blocking;
 use super::copier::Copier;
 use super::custodian::{Custodian, Versioned};
 use super::download::{Download, Outline};
-use super::exclude::{ExcludePattern, texts};
+use super::exclude::{ExcludePattern, has_match, texts};
 use super::restore::{lock, set_aside};
 use super::shadow::Shadow;
 use super::survey::Records;
@@ -35,8 +35,7 @@ use crate::service::replace_record;
 pub struct SyncSettings {
     /// The directory. It is made if it is missing.
     pub path: PathBuf,
-    /// The files that stay on their machine. All machines of a service use the patterns of the first copy, until this
-    /// setting is changed on one of them.
+    /// The files that stay on their machine. A pattern counts only while all machines of the service have it.
     pub exclude: Vec<ExcludePattern>,
     /// How old the stored copy may be; default 5 s.
     pub age: Duration,
@@ -89,7 +88,7 @@ pub struct SyncedDir {
     copier: Copier,
     /// From a takeover until this machine is a standby again.
     custodian: Option<Custodian>,
-    last_anchor: Option<Blocking<Anchor>>,
+    pub(super) last_anchor: Option<Blocking<Anchor>>,
     /// Why the last try to store the directory has failed.
     fault: Option<String>,
     candidate: Option<Candidate>,
@@ -197,18 +196,18 @@ impl SyncedDir {
                 Versioned::<Excludes>::read(&kv, &key)
             )?;
             let mut excludes = read.record.clone().unwrap_or_default();
-            let exclude = excludes.register(&machine, &own, copy.as_ref().map(|it| &it.head));
+            excludes.register(&machine, &own, copy.as_ref().map(|it| &it.head));
             if read.record.as_ref() != Some(&excludes)
                 && !replace_record(&kv, key.clone(), read.modified, &excludes).await?
             {
                 continue;
             }
-            if exclude != own && !self.report.record.has_other_excludes {
-                tracing::warn!(
-                    "the service leaves out {exclude:?}, so --sync-exclude {own:?} is ignored here: give all machines the same"
-                );
-            }
-            self.update_report(|report| report.record.has_other_excludes = exclude != own);
+            let exclude = excludes.agreed();
+            self.report_patterns(&exclude);
+            let left_out = copy.as_ref().map_or_else(Vec::new, |copy| {
+                copy.head
+                    .left_out_for(&machine, |it| has_match(it, &copy.manifest))
+            });
             let revision = custody.revision.min(read.revision);
             return Ok(Arc::new(Records {
                 machine,
@@ -216,6 +215,7 @@ impl SyncedDir {
                 copy,
                 custody,
                 exclude,
+                left_out,
                 revision,
             }));
         }

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replica::KeyRange;
-use service::files::Excludes;
+use service::ServiceKey;
+use service::files::{Excludes, is_overruled};
 
 use super::SyncedDir;
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::service::files::custodian::Versioned;
 use crate::service::files::exclude::{parse_all, texts};
+use crate::service::replace_record;
 
 /// The pause after a read or a watch that has failed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -33,19 +35,46 @@ pub(super) async fn next_record(cluster: &Cluster, key: &Bytes, known: u64) -> V
 }
 
 impl SyncedDir {
-    pub(super) async fn adopt_patterns(&mut self, excludes: Excludes) -> Result<()> {
+    /// Tells operators if the service's patterns are not this machine's.
+    pub(super) fn report_patterns(&mut self, agreed: &[String]) {
+        let own = texts(&self.settings.exclude);
+        let differs = is_overruled(&own, agreed);
+        if differs && !self.report.record.has_other_excludes {
+            tracing::warn!(
+                "of --sync-exclude {own:?} the service leaves out only {agreed:?}, since another machine differs: give all machines the same"
+            );
+        }
+        self.update_report(|report| report.record.has_other_excludes = differs);
+    }
+
+    /// Forgets the patterns of machines that are both offline and drained: one that is gone for good cannot agree to new ones.
+    pub(super) async fn forget_retired(&self, cluster: &Cluster) -> Result<()> {
+        let (kv, key) = (cluster.kv(), ServiceKey::Excludes.of(&self.service));
+        let (view, read) = tokio::try_join!(
+            kv.service_view(&self.service),
+            Versioned::<Excludes>::read(&kv, &key)
+        )?;
+        let mut excludes = read.record.clone().unwrap_or_default();
+        view.retired().for_each(|machine| excludes.forget(machine));
+        if read.record.is_some_and(|before| before != excludes) {
+            replace_record(&kv, key, read.modified, &excludes).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn adopt_patterns(&mut self, mut excludes: Excludes) -> Result<()> {
+        // The record may have been deleted.
+        excludes.register(&self.copier.machine, &texts(&self.settings.exclude), None);
+        let agreed = excludes.agreed();
+        self.report_patterns(&agreed);
         let adopting = self.copier.shadow.run(move |shadow| {
-            let narrower = excludes.narrower_than(&texts(&shadow.exclude));
-            Ok(narrower
-                .map(parse_all)
-                .inspect(|it| shadow.exclude.clone_from(it)))
+            let before = std::mem::replace(&mut shadow.exclude, parse_all(&agreed));
+            Ok((before != shadow.exclude).then(|| shadow.exclude.clone()))
         });
         let Some(patterns) = adopting.await? else {
             return Ok(());
         };
         tracing::info!("--sync-dir now leaves out {:?}", texts(&patterns));
-        let differs = texts(&patterns) != texts(&self.settings.exclude);
-        self.update_report(|report| report.record.has_other_excludes = differs);
         let Some(custodian) = &self.custodian else {
             return Ok(());
         };

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use service::ServiceKey;
-use service::files::{Takeover, Writer};
+use service::files::{Pace, Takeover, Writer};
 
 use super::SyncedDir;
+use crate::clock;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::recipes::lock::Fence;
@@ -16,8 +17,9 @@ use crate::service::files::anchor::Anchor;
 use crate::service::files::blocking::Blocking;
 use crate::service::files::custodian::Custodian;
 use crate::service::files::exclude::parse_all;
-use crate::service::files::listing::{Root, wall_ns};
+use crate::service::files::listing::{Root, SET_ASIDE, as_path, wall_ns};
 use crate::service::files::restore::{Moved, relock, restore};
+use crate::service::files::set_aside::deduplicate;
 use crate::service::files::survey::Survey;
 use crate::service::files::upload::Upload;
 
@@ -65,14 +67,14 @@ impl SyncedDir {
             .copy
             .as_ref()
             .filter(|_| takeover != Takeover::Keep);
-        let writer = restored.map(|copy| Writer {
+        let writer = restored.map(|_| Writer {
             taken_ns: wall_ns(),
             digest: Some(survey.wanted.digest()),
             ..self
                 .copier
-                .writer(marker_ns, copy.head.writer.exclude.clone(), Some(fence))
+                .writer(marker_ns, survey.records.left_out.clone(), Some(fence))
         });
-        match upload.keep_as_previous(writer).await {
+        match upload.record_takeover(survey.changes_hands, writer).await {
             Ok(()) => self.copier.resume(Some(upload)),
             // A full state stops the copies, not the service.
             Err(Error::Full(_)) => {}
@@ -83,6 +85,14 @@ impl SyncedDir {
             report.record.has_unsaved = false;
         });
         self.report_set_aside().await;
+        if self.report.record.has_other_excludes {
+            // After a failure more is copied than need be, and the warning stays.
+            let _ = self.forget_retired(cluster).await;
+        }
+        if let Some(custodian) = &mut self.custodian {
+            // The copy ages only from the program's start, however long the takeover took.
+            custodian.pace = Pace::new(self.settings.age, clock::now());
+        }
         if survey.is_ahead {
             let _ = tokio::time::timeout(
                 FIRST_COPY,
@@ -152,22 +162,29 @@ impl SyncedDir {
             let root = Root::open(&shadow.path)?;
             let plan = survey.plan(&root, shadow, takeover)?;
             plan.needs().check(&root)?;
-            restore(&root, &plan, &chunks.collect())
+            let mut moved = restore(&root, &plan, &chunks.collect())?;
+            if takeover == Takeover::SetAside && moved.count > 0 {
+                // After a failure the folder stays whole where it is.
+                moved.folder = deduplicate(&root, &moved.folder).unwrap_or(moved.folder);
+            }
+            Ok(moved)
         });
         let Moved { count, folder } = restoring.await?;
         self.copier
             .download
             .chunks
             .retain(|id, _| head.manifest.contains(id));
+        let is_set_aside = folder.starts_with(SET_ASIDE);
+        let folder = self.settings.path.join(as_path(&folder));
         let (path, folder, from) = (
             self.settings.path.display(),
             folder.display(),
             &head.writer.machine,
         );
         tracing::info!("restored {path} from the copy of {from:?}");
-        match takeover {
-            _ if count == 0 => {}
-            Takeover::SetAside => tracing::warn!(
+        match count {
+            0 => {}
+            _ if is_set_aside => tracing::warn!(
                 "the directory as it was is set aside in {folder}; files that differed from the copy: {count}"
             ),
             _ => tracing::info!("this machine's earlier files are in {folder}, {count} in all"),

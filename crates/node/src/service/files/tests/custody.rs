@@ -7,7 +7,7 @@ use super::*;
 
 impl Machine {
     /// Starts anew with other settings.
-    fn reopen(self, name: &str, change: impl FnOnce(&mut SyncSettings)) -> Machine {
+    pub(super) fn reopen(self, name: &str, change: impl FnOnce(&mut SyncSettings)) -> Machine {
         let Machine {
             cluster,
             files,
@@ -25,7 +25,7 @@ impl Machine {
     }
 
     /// Makes the proof one of an earlier boot.
-    fn reboot(&self) {
+    pub(super) fn reboot(&self) {
         let mut proof: serde_json::Value =
             serde_json::from_str(&self.read(".mqraft/generation")).unwrap();
         proof["mount"] = "earlier".into();
@@ -51,7 +51,7 @@ impl Machine {
 }
 
 /// Puts a copy of one directory in the place of another.
-fn copy_over(from: &Path, to: &Path) {
+pub(super) fn copy_over(from: &Path, to: &Path) {
     fs::remove_dir_all(to).unwrap();
     assert!(
         Command::new("cp")
@@ -168,35 +168,6 @@ async fn writes_that_were_never_stored_are_set_aside_for_good_with_the_whole_dir
     assert!(!a.path(".mqraft/replaced/3/other").exists());
 }
 
-#[tokio::test]
-async fn the_patterns_are_those_of_the_first_copy_until_a_machine_changes_its_own() {
-    let (mut a, b, _cluster) = pair().await;
-    let archive = |it: &mut SyncSettings| it.exclude = vec!["archive".parse().unwrap()];
-    let mut b = b.reopen("b", archive);
-    a.turn(|a| {
-        ["archive", "file"]
-            .iter()
-            .for_each(|name| a.write(name, "a"))
-    })
-    .await;
-    b.turn(|b| assert_eq!(b.read("archive"), "a")).await;
-    let mut a = a.reopen("a", archive);
-    a.turn(|a| a.write("archive", "own")).await;
-    b.turn(|b| assert_eq!(b.read("archive"), "a")).await;
-    assert_eq!(
-        StoredFiles::list(&a.cluster, "door")
-            .await
-            .unwrap()
-            .unwrap()
-            .files
-            .len(),
-        1
-    );
-    a.reopen("a", |_| {}).turn(|_| {}).await;
-    b.turn(|b| assert_eq!(b.read("archive"), "own")).await;
-    assert_eq!(b.read(".mqraft/set-aside/1/archive"), "a");
-}
-
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_warm_standby_keeps_its_open_files_or_is_refused() {
@@ -219,55 +190,28 @@ async fn a_warm_standby_keeps_its_open_files_or_is_refused() {
 }
 
 #[tokio::test]
-async fn a_new_pattern_on_a_standby_sets_no_stored_file_back() {
-    let (mut a, mut b, _cluster) = pair().await;
-    b.turn(|b| ["db", "file"].iter().for_each(|name| b.write(name, "old")))
-        .await;
-    a.turn(|a| a.write("db", "new")).await;
-    let mut b = b.reopen("b", |it| it.exclude = vec!["db".parse().unwrap()]);
-    b.turn(|b| assert_eq!(b.read("db"), "new")).await;
-}
-
-#[tokio::test]
-async fn a_file_that_was_left_out_for_a_while_is_kept_for_good() {
-    let (mut a, mut b, _cluster) = pair().await;
-    b.turn(|b| b.write("file", "b")).await;
-    a.turn(|a| a.write("archive", "a")).await;
-    let mut b = b.reopen("b", |it| it.exclude = vec!["archive".parse().unwrap()]);
-    b.turn(|b| fs::remove_file(b.path("archive")).unwrap())
-        .await;
-    b.reopen("b", |_| {})
-        .turn(|b| b.write("file", "later"))
-        .await;
-    a.turn(|a| assert_eq!(a.read(".mqraft/set-aside/1/archive"), "a"))
-        .await;
-}
-
-#[tokio::test]
-async fn the_holder_copies_a_file_as_soon_as_a_standby_removes_its_pattern() {
-    let (a, mut b, _cluster) = pair().await;
-    b.turn(|b| b.write("file", "b")).await;
-    let mut a = a.reopen("a", |it| it.age = Duration::from_secs(1));
-    let (held, cluster) = (a.win().await, a.cluster.clone());
-    a.write("a.log", "a");
-    let (mut b, fence) = (b.reopen("b", |_| {}), held.fence());
-    let stored = async {
-        let head = crate::KeyRange::Key(FileKeys::of("door").head());
-        let mut heads = cluster.kv().watch(head, fence.token());
-        while StoredFiles::list(&cluster, "door")
-            .await
-            .unwrap()
-            .unwrap()
-            .files
-            .len()
-            < 2
-        {
-            heads.next_batch().await.unwrap();
-        }
+async fn a_takeover_waits_for_the_seal_of_the_last_claim() {
+    let (mut a, _b, _cluster) = pair().await;
+    a.write("file", "own");
+    a.win().await.release().await.unwrap();
+    let (anchor, (resume, slow_disk)) = (
+        a.files.last_anchor.clone().unwrap(),
+        std::sync::mpsc::channel::<()>(),
+    );
+    let sealing = anchor.run(move |anchor| {
+        // The disk answers after a takeover that does not wait, or else after a while.
+        let _ = slow_disk.recv_timeout(Duration::from_secs(1));
+        anchor.advance(0, true, false)
+    });
+    let winning = async {
+        let held = a.win().await;
+        (held, resume.send(()).is_err())
     };
-    tokio::select! {
-        never = a.files.keep_copying(&cluster, &fence, std::sync::Arc::new(()), drop) => match never {},
-        Err(error) = b.files.follow(&cluster) => panic!("{error}"),
-        stored = tokio::time::timeout(Duration::from_secs(60), stored) => stored.unwrap(),
-    }
+    let (_, (held, has_waited)) = tokio::join!(biased; sealing, winning);
+    assert!(has_waited);
+    assert!(
+        a.read(".mqraft/generation")
+            .contains(r#""is_sealed":false"#)
+    );
+    a.store(&held).await.unwrap();
 }
