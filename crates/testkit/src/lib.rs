@@ -51,7 +51,7 @@ pub use program::*;
 pub use proxy::SlowPath;
 pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};
 pub use skip::{mosquitto_clients_or_skip, node_js_or_skip, program_or_skip, python_or_skip, skip};
-pub use slow_disk::slow_disk;
+pub use slow_disk::{late_disk, slow_disk};
 pub use tempfile::TempDir;
 pub use text::Text;
 pub use turn::Turn;

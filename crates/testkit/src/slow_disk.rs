@@ -28,6 +28,27 @@ int fdatasync(int file) {
 }
 "#;
 
+/// Each sync takes the same time.
+const LATE_SYNCS: &str = r"
+#include <sys/syscall.h>
+#include <unistd.h>
+int fsync(int file) { usleep(MICROSECONDS); return syscall(SYS_fsync, file); }
+int fdatasync(int file) { return fsync(file); }
+";
+
+/// As [`slow_disk`], for a disk on which every sync takes this long.
+///
+/// # Panics
+///
+/// If `dir` cannot be written.
+pub fn late_disk(dir: &Path, sync: std::time::Duration) -> Option<PathBuf> {
+    build(
+        dir,
+        LATE_SYNCS,
+        &format!("-DMICROSECONDS={}", sync.as_micros()),
+    )
+}
+
 /// Builds in `dir` a library for `LD_PRELOAD` that makes the syncs of a process so slow. `None` where there is no C
 /// compiler.
 ///
@@ -35,10 +56,18 @@ int fdatasync(int file) {
 ///
 /// If `dir` cannot be written.
 pub fn slow_disk(dir: &Path, megabytes_a_second: u32) -> Option<PathBuf> {
+    build(
+        dir,
+        SLOW_SYNCS,
+        &format!("-DMEGABYTES_A_SECOND={megabytes_a_second}"),
+    )
+}
+
+fn build(dir: &Path, code: &str, definition: &str) -> Option<PathBuf> {
     let (source, library) = (dir.join("slow.c"), dir.join("slow.so"));
-    std::fs::write(&source, SLOW_SYNCS).expect("a file");
+    std::fs::write(&source, code).expect("a file");
     let built = Command::new("cc")
-        .arg(format!("-DMEGABYTES_A_SECOND={megabytes_a_second}"))
+        .arg(definition)
         .args(["-shared", "-fPIC", "-o"])
         .args([&library, &source])
         .args(["-ldl", "-lpthread"])

@@ -5,4 +5,5 @@
 mod behind;
 mod kills;
 mod moves;
+mod slow;
 mod warm;
