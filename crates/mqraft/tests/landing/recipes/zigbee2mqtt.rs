@@ -64,3 +64,20 @@ fn the_network_key_and_the_devices_follow_zigbee2mqtt() {
         "{keys:?}"
     );
 }
+
+#[test]
+#[ignore = "needs MQRAFT_RECIPES"]
+fn a_zigbee2mqtt_that_refuses_its_configuration_is_never_healthy() {
+    let mut site = Site::new("zigbee2mqtt", &[], &[0]);
+    let data = "gw-1/lib/mqraft-services/zigbee2mqtt";
+    site.must(0, &format!("mkdir {data}; sed 's/: zigate/: zigat/' '{RECIPES}/zigbee2mqtt/configuration.yaml' > {data}/configuration.yaml"));
+    site.power_on();
+    let node = &site.nodes[&1];
+    let has_given_up = || {
+        let log = node.log();
+        log.split_once("Refusing to start")
+            .is_some_and(|(_, rest)| rest.contains("exit code 1"))
+    };
+    assert!(poll(has_given_up));
+    node.assert_not_logged("program is healthy");
+}
