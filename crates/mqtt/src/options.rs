@@ -1,5 +1,6 @@
 //! What a session is told before it starts, and what makes it refuse to start.
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -82,6 +83,9 @@ pub struct Will {
     pub retain: bool,
 }
 
+/// The local address for a connection to a peer; `None` leaves it to the system. It may block.
+type ChooseSource = fn(SocketAddr) -> std::io::Result<Option<IpAddr>>;
+
 /// Everything but what changes with each session.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -144,6 +148,8 @@ pub struct Options {
     /// Whether to acknowledge TCP segments at once (Linux; no effect elsewhere). Default: yes. Without
     /// it, a broker that leaves Nagle's algorithm on shows how slow it is for other clients.
     pub quick_ack: bool,
+    /// Chooses the local address of each connection that leaves the machine. Default: the system does.
+    pub source_address: Option<ChooseSource>,
     /// Subscriptions, by their filter, on which this client does not want back what it publishes itself
     /// (MQTT 5, §3.8.3.1: no local). Default: none. It saves both ends work and must not be relied
     /// upon: 3.1.1 does not have it, and a broker that refuses a subscription is asked again without.
@@ -224,6 +230,7 @@ impl Options {
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(5),
             quick_ack: true,
+            source_address: None,
             no_local: Vec::new(),
             test_topic: None,
             adopt_encoding: false,

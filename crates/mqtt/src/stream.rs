@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use futures_util::{Sink, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
@@ -67,7 +67,7 @@ async fn dial_address(
     let Options {
         broker, max_packet, ..
     } = options;
-    let mut tcp = Eager::connect(broker, address, options.quick_ack).await?;
+    let mut tcp = Eager::connect(options, address).await?;
     if let Some(proxy) = proxy {
         proxy::open_tunnel(&mut tcp, proxy, broker).await?;
     }
@@ -156,6 +156,21 @@ async fn upgrade<S: ByteStream>(
     })
 }
 
+async fn connect_tcp(options: &Options, peer: SocketAddr) -> io::Result<TcpStream> {
+    let source = match options.source_address.filter(|_| !peer.ip().is_loopback()) {
+        Some(choose) => tokio::task::spawn_blocking(move || choose(peer)).await??,
+        None => None,
+    };
+    let socket = match peer {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    if let Some(source) = source {
+        socket.bind((source, 0).into())?;
+    }
+    socket.connect(peer).await
+}
+
 /// A TCP socket that sends at once and, unless told otherwise, acknowledges at once.
 pub(crate) struct Eager {
     tcp: TcpStream,
@@ -163,16 +178,13 @@ pub(crate) struct Eager {
 }
 
 impl Eager {
-    async fn connect(
-        broker: &BrokerUrl,
-        address: SocketAddr,
-        quick_ack: bool,
-    ) -> Result<Self, DisconnectReason> {
+    async fn connect(options: &Options, address: SocketAddr) -> Result<Self, DisconnectReason> {
+        let (broker, quick_ack) = (&options.broker, options.quick_ack);
         let unreachable = |source| DisconnectReason::Unreachable {
             address: broker.authority(),
             source: Arc::new(source),
         };
-        let tcp = TcpStream::connect(address).await.map_err(unreachable)?;
+        let tcp = connect_tcp(options, address).await.map_err(unreachable)?;
         tcp.set_nodelay(true).map_err(unreachable)?;
         let stream = Self { tcp, quick_ack };
         stream.acknowledge_at_once();

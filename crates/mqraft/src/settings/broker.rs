@@ -36,6 +36,8 @@ pub(crate) fn mqtt(layer: Layer) -> Result<Mqtt, Failure> {
         (Some(id), false) => all.client_id_below(&id)?,
         (None, _) => all,
     };
+    #[cfg(target_os = "linux")]
+    let all = all.source_address(crate::service::source_for);
     let mut mqtt = all.tls(layer.ca, layer.cert, layer.key);
     if let Some(MqttVersion(version)) = layer.mqtt_version {
         mqtt = mqtt.version(version);

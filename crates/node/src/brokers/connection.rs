@@ -1,5 +1,6 @@
 //! Where the broker is and how to be let in.
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -122,6 +123,13 @@ impl Mqtt {
             options.credentials = Some(Credentials::new(username, password.unwrap_or_default()));
         }
         Ok(self)
+    }
+
+    /// Lets `choose` name the local address of each connection to a broker or proxy that is not on loopback, on a machine
+    /// whose addresses come and go. It gets the peer, and may block. `None` leaves the choice to the system, and an error
+    /// fails this attempt to connect.
+    pub fn source_address(self, choose: fn(SocketAddr) -> std::io::Result<Option<IpAddr>>) -> Mqtt {
+        self.each(|options| options.source_address = Some(choose))
     }
 
     /// The MQTT client id, for brokers that know their clients by it. It is that of the session with the

@@ -1,4 +1,4 @@
-//! The kernel's table of addresses. Each call may wait for a lock of the kernel.
+//! The kernel's tables of addresses and links. Each call may wait for a lock of the kernel.
 
 use std::io;
 use std::net::IpAddr;
@@ -6,14 +6,22 @@ use std::net::IpAddr;
 use netlink_packet_core::{
     DecodeError, DefaultNla, Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR,
     NLM_F_REPLACE, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
-    NetlinkPayload, NetlinkSerializable, Parseable,
+    NetlinkPayload, NetlinkSerializable, NlasIterator, Parseable,
 };
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo,
+};
 use netlink_packet_route::link::LinkHeader;
-use nix::libc::{AF_INET, IFLA_AF_SPEC, RTM_DELADDR, RTM_GETADDR, RTM_NEWADDR, RTM_SETLINK};
+use nix::libc::{
+    AF_INET, IFLA_AF_SPEC, IFLA_LINK, IFLA_LINK_NETNSID, IFLA_MASTER, IFLA_MTU, IFLA_WIRELESS,
+    RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK, RTM_SETLINK,
+};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{SocketFlags, SocketType, socket_with};
+
+use super::lifetime::LONGEST;
+use super::spec::is_in;
 
 /// An address on an interface.
 #[derive(Clone, Copy, Debug)]
@@ -23,16 +31,83 @@ pub(super) struct Assigned {
     pub(super) interface: u32,
     /// The rest of its lifetime.
     pub(super) seconds: u32,
+    /// It comes with a route to its network.
+    pub(super) has_route: bool,
+    /// It is valid beyond its link.
+    pub(super) is_global: bool,
+    /// IPv6 has not found it unique yet.
+    pub(super) is_tentative: bool,
+}
+
+/// An interface, and its place among the others.
+#[derive(Clone, Copy)]
+pub(super) struct Link {
+    pub(super) index: u32,
+    /// The bridge or bond whose port it is.
+    pub(super) master: Option<u32>,
+    /// The link that carries it, if it is a VLAN or the like.
+    pub(super) parent: Option<u32>,
+    pub(super) mtu: Option<u32>,
+}
+
+impl Link {
+    /// `None` also for the scans of a wireless adapter, which change nothing.
+    fn read(message: &[u8]) -> Option<Link> {
+        let header = LinkHeader::parse(message).ok()?;
+        let attributes = message.get(header.buffer_len()..)?;
+        let find = |kind| {
+            NlasIterator::new(attributes)
+                .map_while(Result::ok)
+                .find(|it| it.kind() == kind)
+        };
+        let number = |kind| Some(u32::from_ne_bytes(*find(kind)?.value().first_chunk()?));
+        find(IFLA_WIRELESS).is_none().then(|| Link {
+            index: header.index,
+            master: number(IFLA_MASTER),
+            parent: number(IFLA_LINK).filter(|_| find(IFLA_LINK_NETNSID).is_none()),
+            mtu: number(IFLA_MTU),
+        })
+    }
+}
+
+/// A change that the kernel reports.
+pub(super) enum Notification {
+    Link(Link),
+    Address,
+}
+
+/// `None` for one that changes nothing, such as the refresh of a floating address.
+pub(super) fn notification(datagram: &[u8]) -> io::Result<Option<Notification>> {
+    let message = NetlinkMessage::<Message>::deserialize(datagram).map_err(io::Error::other)?;
+    let NetlinkPayload::InnerMessage(Message(kind, bytes)) = message.payload else {
+        return Ok(None);
+    };
+    let assigned = || Assigned::read(&AddressMessage::parse(&bytes[..]).ok()?);
+    Ok(match kind {
+        RTM_NEWLINK | RTM_DELLINK => Link::read(&bytes).map(Notification::Link),
+        RTM_NEWADDR if assigned().is_some_and(|it| it.is_floating()) => None,
+        _ => Some(Notification::Address),
+    })
+}
+
+/// All links of this machine.
+pub(super) fn links() -> io::Result<Vec<Link>> {
+    let messages = dump(RTM_GETLINK, &LinkHeader::default())?;
+    Ok(messages.iter().filter_map(|it| Link::read(it)).collect())
+}
+
+fn dump(kind: u16, header: &impl Emitable) -> io::Result<Vec<Vec<u8>>> {
+    loop {
+        match request(kind, NLM_F_DUMP, emit(header)) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            listed => return listed,
+        }
+    }
 }
 
 /// All addresses of this machine.
 pub(super) fn list() -> io::Result<Vec<Assigned>> {
-    let messages = loop {
-        match request(RTM_GETADDR, NLM_F_DUMP, emit(&AddressMessage::default())) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            listed => break listed?,
-        }
-    };
+    let messages = dump(RTM_GETADDR, &AddressMessage::default())?;
     let messages = messages
         .iter()
         .map(|bytes| AddressMessage::parse(&bytes[..]));
@@ -65,15 +140,29 @@ pub(super) fn promote_secondaries(interface: u32) -> io::Result<()> {
     request(RTM_SETLINK, NLM_F_ACK, [emit(&header), setting].concat()).map(drop)
 }
 
-fn emit(part: &impl Emitable) -> Vec<u8> {
+pub(super) fn emit(part: &impl Emitable) -> Vec<u8> {
     let mut bytes = vec![0; part.buffer_len()];
     part.emit(&mut bytes);
     bytes
 }
 
 impl Assigned {
-    /// Adds it, or sets its lifetime anew. `own_prefix` is that of the machine's own address in this network.
-    pub(super) fn add(self, own_prefix: Option<u8>) -> io::Result<()> {
+    /// Whether it is the address of a service, and not the machine's own.
+    pub(super) fn is_floating(&self) -> bool {
+        self.seconds <= LONGEST
+    }
+
+    /// Whether it is the machine's own, and a packet to `peer` can start from it.
+    pub(super) fn is_source_for(&self, peer: IpAddr) -> bool {
+        !self.is_floating() && !self.is_tentative && self.ip.is_ipv4() == peer.is_ipv4()
+    }
+
+    pub(super) fn has_in_network(&self, other: IpAddr) -> bool {
+        is_in(other, self.ip, self.prefix)
+    }
+
+    /// Adds it, or sets its lifetime anew.
+    pub(super) fn add(self) -> io::Result<()> {
         let (mut message, mut lifetimes, mut flags) =
             (self.message(), CacheInfo::default(), AddressFlags::empty());
         lifetimes.ifa_valid = self.seconds;
@@ -83,11 +172,7 @@ impl Assigned {
             // the program can bind it at once.
             IpAddr::V6(_) => flags = AddressFlags::Nodad,
         }
-        // A second route would make it the source of connections (IPv4), or pass its lifetime on to the first (IPv6).
-        flags.set(
-            AddressFlags::Noprefixroute,
-            own_prefix.is_some_and(|own| self.ip.is_ipv6() || own != self.prefix),
-        );
+        flags.set(AddressFlags::Noprefixroute, !self.has_route);
         message.attributes.extend([
             AddressAttribute::CacheInfo(lifetimes),
             AddressAttribute::Flags(flags),
@@ -131,13 +216,14 @@ impl Assigned {
     }
 
     fn read(message: &AddressMessage) -> Option<Assigned> {
-        let (mut ip, mut seconds) = (None, u32::MAX);
+        let (mut ip, mut seconds, mut flags) = (None, u32::MAX, AddressFlags::empty());
         for attribute in &message.attributes {
             match attribute {
                 AddressAttribute::Local(local) => ip = Some(*local),
                 // Beside a local address it is the peer's.
                 AddressAttribute::Address(address) => ip = ip.or(Some(*address)),
                 AddressAttribute::CacheInfo(lifetimes) => seconds = lifetimes.ifa_valid,
+                AddressAttribute::Flags(all) => flags = *all,
                 _ => {}
             }
         }
@@ -146,12 +232,15 @@ impl Assigned {
             prefix: message.header.prefix_len,
             interface: message.header.index,
             seconds,
+            has_route: !flags.contains(AddressFlags::Noprefixroute),
+            is_global: message.header.scope == AddressScope::Universe,
+            is_tentative: flags.contains(AddressFlags::Tentative),
         })
     }
 }
 
 /// Sends one request, and returns the messages of the answer. A list that changed meanwhile is `Interrupted`.
-fn request(kind: u16, flags: u16, message: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+pub(super) fn request(kind: u16, flags: u16, message: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
     let socket = socket_with(
         rustix::net::AddressFamily::NETLINK,
         SocketType::RAW,

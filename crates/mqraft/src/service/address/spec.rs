@@ -13,6 +13,8 @@ pub(crate) struct Address {
     pub(super) prefix: u8,
     /// `None`: the interface that is in the address's network.
     pub(super) interface: Option<String>,
+    /// The interface that was chosen at the start.
+    pub(super) first_interface: Option<String>,
 }
 
 impl FromStr for Address {
@@ -52,6 +54,7 @@ impl FromStr for Address {
             ip,
             prefix,
             interface: interface.map(str::to_owned),
+            first_interface: None,
         })
     }
 }
@@ -62,13 +65,11 @@ impl fmt::Display for Address {
     }
 }
 
-impl Address {
-    /// Whether it lies in the network of another address.
-    pub(super) fn is_in(&self, other: IpAddr, prefix: u8) -> bool {
-        let ((own, width), (other, other_width)) = (bits(self.ip), bits(other));
-        width == other_width
-            && (own ^ other).checked_shr(width.saturating_sub(prefix).into()) == Some(0)
-    }
+/// Whether an address lies in the network of another.
+pub(super) fn is_in(ip: IpAddr, other: IpAddr, prefix: u8) -> bool {
+    let ((own, width), (other, other_width)) = (bits(ip), bits(other));
+    width == other_width
+        && (own ^ other).checked_shr(width.saturating_sub(prefix).into()) == Some(0)
 }
 
 /// An address as a number, and how many bits it has.
@@ -109,9 +110,11 @@ mod tests {
     #[test]
     fn a_network_holds_the_addresses_with_its_prefix() {
         let is_in = |own: &str, other: &str, prefix| {
-            own.parse::<Address>()
-                .unwrap()
-                .is_in(other.parse().unwrap(), prefix)
+            is_in(
+                own.parse::<Address>().unwrap().ip,
+                other.parse().unwrap(),
+                prefix,
+            )
         };
         assert!(
             is_in("192.0.2.7/32", "192.0.2.1", 24) && is_in("2001:db8::7/64", "2001:db8::1", 64)

@@ -175,7 +175,7 @@ impl Resources {
                 .as_deref_mut()
                 .map(|files| self.keep_copying(files, fence));
             tokio::join!(
-                if_any(addresses.as_ref().map(Floating::keep)),
+                if_any(addresses.as_ref().map(|it| it.keep(&self.candidate))),
                 if_any(files)
             );
         };
@@ -211,7 +211,7 @@ impl Resources {
                 }
                 if let Some(addresses) = &mut addresses {
                     addresses.await_predecessor(won_at).await?;
-                    addresses.refresh().await.map_err(Error::Refused)?;
+                    addresses.add().await.map_err(Error::Refused)?;
                 }
                 Ok::<(), Error>(())
             };
