@@ -12,7 +12,7 @@ if [ "${1:-}" = --install ]; then
   shift
   scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
     nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
-    node:nodejs python3:python3 xz:xz-utils &
+    node:nodejs python3:python3 xz:xz-utils pgrep:procps &
   installer=$!
 fi
 

@@ -157,9 +157,9 @@ impl Cli {
     /// Parses the commands of which each service keeps a process, with a parser of that command alone: the parser of
     /// all commands takes over 1 MiB, which the allocator does not give back. `None` for other commands, for mistakes
     /// and for `--help`.
-    pub(crate) fn parse_lean(words: &[String]) -> Option<Cli> {
+    pub(crate) fn parse_lean(arguments: &[std::ffi::OsString]) -> Option<Cli> {
         let named = clap::Command::new;
-        let command = match words.first()?.as_str() {
+        let command = match arguments.get(1)?.to_str()? {
             "run" => run::RunArgs::augment_args(named("run")),
             #[cfg(target_os = "linux")]
             reexec::WATCHDOG => watchdog::WatchdogArgs::augment_args(named(reexec::WATCHDOG)),
@@ -168,7 +168,7 @@ impl Cli {
             _ => return None,
         };
         let parser = General::augment_args(named("mqraft")).subcommand(command);
-        Cli::from_arg_matches_mut(&mut parser.try_get_matches().ok()?).ok()
+        Cli::from_arg_matches_mut(&mut parser.try_get_matches_from(arguments).ok()?).ok()
     }
 }
 

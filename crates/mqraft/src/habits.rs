@@ -81,8 +81,8 @@ const OTHERS: [(&[&str], &str); 20] = [
 ];
 
 /// The words of a command line that are mqraft's own: without its name, and without a program after `--`.
-pub(crate) fn own_words() -> Vec<String> {
-    let words = std::env::args_os().skip(1);
+pub(crate) fn own_words(arguments: &[std::ffi::OsString]) -> Vec<String> {
+    let words = arguments.iter().skip(1);
     let words = words.map(|word| word.to_string_lossy().into_owned());
     words.take_while(|word| word != "--").collect()
 }

@@ -6,6 +6,7 @@
 //!
 //! All but the call of [`main`] is a library, so that cargo compiles it in parallel with its dependencies.
 
+mod arguments;
 #[cfg(feature = "demo")]
 mod bench;
 mod cli;
@@ -51,8 +52,9 @@ use output::Format;
 
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
-    let words = habits::own_words();
-    let parsed = Cli::parse_lean(&words).map_or_else(Cli::try_parse, Ok);
+    let arguments = arguments::own();
+    let words = habits::own_words(&arguments);
+    let parsed = Cli::parse_lean(&arguments).map_or_else(|| Cli::try_parse_from(&arguments), Ok);
     let parsed = parsed.map_err(|said| help::in_full(said, Cli::command()));
     let Cli { general, command } = match parsed {
         Ok(cli) => cli,

@@ -5,6 +5,7 @@
 // Most callers supervise services, which exist only on Linux.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
+use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -57,6 +58,16 @@ pub(crate) fn command_line(pid: Pid) -> Option<Vec<OsString>> {
     let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0);
     Some(words.map(|word| OsStr::from_bytes(word).into()).collect())
+}
+
+/// The variables with which a process has started; none if it has ended or is hidden.
+pub(crate) fn environment(pid: Pid) -> HashMap<String, OsString> {
+    let all = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    let variable = |entry: &[u8]| {
+        let mut parts = entry.splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
+        Some((parts.next()?.to_str()?.to_owned(), parts.next()?.to_owned()))
+    };
+    all.split(|byte| *byte == 0).filter_map(variable).collect()
 }
 
 /// Whether a process runs the same executable as this one.

@@ -114,6 +114,7 @@ pub(crate) struct LockArgs {
 impl RunArgs {
     /// The exit code is the program's.
     pub(crate) async fn run(mut self, context: &Context) -> Result<ExitCode, Failure> {
+        self.checks.hide_from_commands();
         let orphaned = Orphaned::from_env();
         if let Some(node) = self.child_of {
             crate::log::name_service(&self.name);

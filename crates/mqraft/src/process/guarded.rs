@@ -22,7 +22,8 @@ use tokio::time::Instant;
 use super::attachment::Attachment;
 use super::descendants;
 use super::protocol::{Instruction, RECORD, Report};
-use crate::process::reexec::{OWN_PROGRAM, WATCHDOG};
+use crate::arguments;
+use crate::process::reexec::WATCHDOG;
 use crate::systemd::VARIABLES;
 
 /// How long the watchdog may take to report the end of what was killed; then it is killed itself,
@@ -56,6 +57,27 @@ pub(crate) struct Launch {
     pub(crate) release: Option<u64>,
 }
 
+impl Launch {
+    fn into_arguments(self, attachment: Attachment) -> Vec<OsString> {
+        let mut words = vec![OsString::from(WATCHDOG)];
+        if let Some(line) = self.on_demote {
+            let grace_us = format!("--grace-us={}", self.grace.as_micros());
+            words.extend([grace_us.into(), "--on-demote".into(), line]);
+            let before = self.before_demotion.into_iter();
+            words.extend(before.map(|word| format!("--before-demotion={word}").into()));
+        }
+        let flags = [
+            self.release.map(|token| format!("--release={token}")),
+            self.follows_daemon.then(|| "--follow-daemon".to_owned()),
+            attachment
+                .shared_group
+                .map(|group| format!("--group={group}")),
+        ];
+        words.extend(flags.into_iter().flatten().map(OsString::from));
+        [words, vec!["--".into()], self.command].concat()
+    }
+}
+
 /// A command under a watchdog. Dropped, it is killed.
 pub(crate) struct Guarded {
     /// `None` once the watchdog is not to be relied on: closing it makes a living one kill.
@@ -87,29 +109,11 @@ impl Guarded {
         ours.set_nonblocking(true)?;
         send_first_limits(&ours, limits, attachment.has_stdin)?;
         let earlier_children = descendants::children()?;
-        let mut watchdog = Command::new(OWN_PROGRAM);
+        let mut watchdog = Command::from(arguments::hidden(&launch.into_arguments(attachment)));
         for variable in VARIABLES {
             watchdog.env_remove(variable);
         }
-        watchdog.arg0("mqraft").arg(WATCHDOG);
-        if let Some(line) = launch.on_demote {
-            let grace_us = format!("--grace-us={}", launch.grace.as_micros());
-            watchdog.arg(grace_us).arg("--on-demote").arg(line);
-            let words = launch.before_demotion.into_iter();
-            watchdog.args(words.map(|word| format!("--before-demotion={word}")));
-        }
-        watchdog.args(launch.release.map(|token| format!("--release={token}")));
-        if launch.follows_daemon {
-            watchdog.arg("--follow-daemon");
-        }
-        watchdog.args(
-            attachment
-                .shared_group
-                .map(|group| format!("--group={group}")),
-        );
         let watchdog = watchdog
-            .arg("--")
-            .args(launch.command)
             .envs(env.iter().map(|(name, value)| (name, value)))
             // A group of its own: what the terminal sends is for mqraft to pass on.
             .process_group(0)

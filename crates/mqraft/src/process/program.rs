@@ -1,9 +1,9 @@
 //! Whether the system can start a program, and whether the shell can read a line.
 
 use std::ffi::{OsStr, OsString};
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
@@ -46,17 +46,19 @@ pub(crate) fn may(path: &Path, access: Access) -> std::io::Result<()> {
 
 /// The shell's message, if it cannot read the line.
 pub(crate) fn shell_syntax_fault(line: &OsStr) -> Option<String> {
-    let parsed = shell(&["-n".as_ref(), "-c".as_ref(), line])?;
+    // On its command line, a check's `pgrep -f` would find the line.
+    let mut shell = Command::new("sh")
+        .arg("-n")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .ok()?;
+    // The shell stops reading at a mistake.
+    let _ = shell.stdin.take()?.write_all(line.as_encoded_bytes());
+    let parsed = shell.wait_with_output().ok()?;
     let message = String::from_utf8_lossy(&parsed.stderr);
     (!parsed.status.success()).then(|| message.trim().to_owned())
-}
-
-fn shell(arguments: &[&OsStr]) -> Option<Output> {
-    Command::new("sh")
-        .args(arguments)
-        .stdin(Stdio::null())
-        .output()
-        .ok()
 }
 
 /// Why the system does not start a script: what stands behind `#!`.

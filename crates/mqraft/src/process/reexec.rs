@@ -1,7 +1,6 @@
 //! The hidden commands, flags and variables with which mqraft starts itself.
 
-/// This program, even if its file has been replaced meanwhile.
-pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+pub(crate) use crate::arguments::OWN_PROGRAM;
 
 /// The command of a watchdog.
 pub(crate) const WATCHDOG: &str = "__watchdog";

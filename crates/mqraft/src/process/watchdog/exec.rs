@@ -1,6 +1,6 @@
 //! The exec stage: a process that asks for the parent-death signal, and then becomes the command.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 
 use super::args::ExecArgs;
 use super::stderr::log_line;
+use crate::arguments::{foreign, hidden};
 use crate::process::reexec::{EXEC, OWN_PROGRAM};
 
 /// A shell's exit codes for a command that cannot be run, and for one that does not exist.
@@ -18,12 +19,7 @@ const NOT_FOUND: u8 = 127;
 /// The process that starts `command` through the exec stage.
 pub(super) fn stage(command: &[OsString]) -> Command {
     let parent = getpid().to_string();
-    let mut stage = Command::new(OWN_PROGRAM);
-    stage
-        .arg0("mqraft")
-        .args([EXEC, &parent, "--"].map(OsStr::new))
-        .args(command);
-    stage
+    hidden(&[&[EXEC, &parent, "--"].map(OsString::from), command].concat())
 }
 
 /// Becomes `command`, which dies if its parent, the watchdog, does. Returns only on failure.
@@ -36,7 +32,10 @@ pub(crate) fn exec(ExecArgs { parent, command }: ExecArgs) -> ExitCode {
     let [program, arguments @ ..] = &command[..] else {
         return ExitCode::from(NOT_FOUND);
     };
-    let error = Command::new(program).args(arguments).exec();
+    let error = match program == OWN_PROGRAM {
+        true => hidden(arguments).exec(),
+        false => foreign(program).args(arguments).exec(),
+    };
     log_line(&format!("cannot run {}: {error}", program.display()));
     ExitCode::from(match error.kind() {
         ErrorKind::NotFound => NOT_FOUND,

@@ -48,10 +48,10 @@ use control::Control;
 use exec::CANNOT_RUN;
 use job::{Job, Setup};
 use releaser::Releaser;
-use stderr::log_line;
 
 pub(crate) use args::{ExecArgs, WatchdogArgs};
 pub(crate) use exec::exec;
+pub(crate) use stderr::log_line;
 
 /// The exit code of a command that SIGTERM has ended.
 const TERMINATED: u8 = 143;

@@ -3,12 +3,13 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, getppid};
 
-use crate::process::reexec::{ORPHANED, OWN_PROGRAM};
+use crate::arguments;
+use crate::process::reexec::ORPHANED;
 use crate::procfs;
 
 /// How long after its socket has closed a process that was killed may still be the parent.
@@ -17,7 +18,7 @@ const DYING: Duration = Duration::from_secs(1);
 pub(super) struct Releaser {
     token: u64,
     parent: Pid,
-    /// mqraft's arguments, which name the broker. On the watchdog's own command line `pkill -f` would find them.
+    /// mqraft's arguments, which name the broker.
     arguments: Vec<OsString>,
 }
 
@@ -25,7 +26,7 @@ impl Releaser {
     /// `None` if mqraft has died already.
     pub(super) fn of_parent(token: u64) -> Option<Releaser> {
         let parent = getppid()?;
-        let arguments = procfs::command_line(parent)?.into_iter().skip(1).collect();
+        let arguments = arguments::of(parent)?.into_iter().skip(1).collect();
         procfs::runs_own_program(parent).then_some(Releaser {
             token,
             parent,
@@ -43,9 +44,7 @@ impl Releaser {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
-        let _ = Command::new(OWN_PROGRAM)
-            .arg0("mqraft")
-            .args(self.arguments)
+        let _ = arguments::shown_as("run", &self.arguments)
             .env(ORPHANED, format!("{},{demotion_code}", self.token))
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -1,4 +1,4 @@
-//! Messages of the watchdog, which has no log.
+//! Messages of the watchdog and of the helper of a check, which have no log.
 
 use std::io::{self, Write};
 
@@ -8,7 +8,7 @@ use crate::escape::printable;
 use crate::log::SERVICE_VARIABLE;
 
 /// A line on stderr, if that takes it at once: a reader that hangs must not keep this process alive.
-pub(super) fn log_line(what: &str) {
+pub(crate) fn log_line(what: &str) {
     let stderr = io::stderr();
     let mut fds = [PollFd::new(&stderr, PollFlags::OUT)];
     let at_once = Timespec {

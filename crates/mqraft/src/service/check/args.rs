@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use raft_over_mqtt::{CheckRules, Mqtt};
 
+use super::shell::warn_of_ancestors;
 use super::spec::Spec;
 use crate::exit::Failure;
 use crate::process::program::shell_syntax_fault;
@@ -118,7 +119,7 @@ impl Checks {
         })
     }
 
-    /// Makes the machine unfit while the link of an address is down. The flags of other checks do not slow this one.
+    /// Makes the machine unfit while it could not take an address. The flags of other checks do not slow this one.
     pub(crate) fn require_links(&mut self, addresses: &[Address], layer: &Layer) {
         let failover = layer.failover.map_or(USUAL_FAILOVER, |span| span.0);
         self.of_machine
@@ -134,6 +135,20 @@ impl CheckArgs {
     /// Whether the user has said how long the program may take to start.
     pub(crate) fn sets_start(&self) -> bool {
         self.check_start.is_some()
+    }
+
+    /// Takes this process's arguments off its command line if a check could find them there. That starts the process
+    /// anew, so it comes before anything else.
+    pub(crate) fn hide_from_commands(&self) {
+        for spec in self.check.iter().chain(&self.requires) {
+            let Spec::Shell(line) = spec else { continue };
+            if let Err(error) = crate::arguments::hide_own("run") {
+                tracing::warn!(
+                    "cannot hide mqraft's arguments, so `pgrep -f` in {spec} would find them: {error}"
+                );
+            }
+            warn_of_ancestors(spec, line);
+        }
     }
 
     /// Whether the program counts as starting until it has passed a check.

@@ -4,8 +4,8 @@
 //! program's processes; also when mqraft has died. Exit codes come to it and not to mqraft, which reaps its children
 //! unread.
 //!
-//! Its stdin is a socket. mqraft writes a line with the timeout in milliseconds, and gets a line back: an empty one if
-//! the command has passed, otherwise the reason.
+//! Its stdin is a socket. mqraft writes a line with the timeout in milliseconds, and gets an [`Attempt`] back as a line
+//! of JSON.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
@@ -15,11 +15,15 @@ use std::time::Duration;
 
 use clap::Args;
 use raft_over_mqtt::short_line;
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
 
+use super::leftovers::{Fate, Leftovers};
+use crate::arguments;
 use crate::process::descendants;
 
 /// How much of the end of the output is kept, in bytes.
@@ -31,13 +35,24 @@ const LAST_LINE: usize = 120;
 /// With so many processes left that SIGKILL does not end, as on a dead NFS mount, no more are started.
 const MAX_STUCK: usize = 8;
 
-/// How often, and at what interval, to look whether killed processes have ended.
-const LOOKS: usize = 10;
-const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+/// The shell takes its line from a variable: on its command line `pgrep -f` would find it.
+const LINE_VARIABLE: &str = "_MQRAFT_LINE";
+
+/// The result of one run of the command.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Attempt {
+    /// The error is the reason for the failure.
+    pub(super) result: Result<(), String>,
+    /// The processes that were left, by name.
+    pub(super) left: Option<(Fate, String)>,
+}
 
 /// The process between `run` and the command of a check.
 #[derive(Args)]
 pub(crate) struct HelperArgs {
+    /// Processes that the command leaves behind may stay.
+    #[arg(long)]
+    keep: bool,
     /// The line for `sh -c`.
     #[arg(last = true, required = true)]
     line: String,
@@ -49,8 +64,9 @@ impl HelperArgs {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let served = runtime.enable_all().build().and_then(|runtime| {
             runtime.block_on(async {
-                let served = serve(&self.line).await;
-                kill_all().await;
+                let mut leftovers = Leftovers::default();
+                let served = serve(&self, &mut leftovers).await;
+                leftovers.end_all().await;
                 served
             })
         });
@@ -58,40 +74,56 @@ impl HelperArgs {
     }
 }
 
-async fn serve(line: &str) -> io::Result<()> {
+async fn serve(args: &HelperArgs, leftovers: &mut Leftovers) -> io::Result<()> {
     descendants::adopt_orphans()?;
     let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.set_nonblocking(true)?;
     let (orders, mut answers) = UnixStream::from_std(socket)?.into_split();
     let mut orders = BufReader::new(orders).lines();
-    let mut stuck = 0;
-    while let Some(order) = orders.next_line().await? {
-        let timeout = Duration::from_millis(order.parse().map_err(io::Error::other)?);
-        let reason = if stuck >= MAX_STUCK {
-            format!("{stuck} processes of earlier attempts cannot be killed")
-        } else {
-            tokio::select! {
-                reason = attempt(line, timeout) => {
-                    reason.unwrap_or_else(|error| format!("cannot run it: {error}"))
-                }
-                _ = orders.next_line() => break,
+    let mut ended_children = signal(SignalKind::child())?;
+    loop {
+        let order = tokio::select! {
+            order = orders.next_line() => order?,
+            // `pgrep` and `kill -0` would take a daemon that is not reaped for a living one.
+            _ = ended_children.recv() => {
+                descendants::reap_orphans(&[]);
+                continue;
             }
         };
-        stuck = kill_all().await;
-        answers.write_all(format!("{reason}\n").as_bytes()).await?;
+        let Some(order) = order else { return Ok(()) };
+        let timeout = Duration::from_millis(order.parse().map_err(io::Error::other)?);
+        let attempt = tokio::select! {
+            attempt = attempt(args, timeout, leftovers) => attempt.unwrap_or_else(|error| Attempt {
+                result: Err(format!("cannot run it: {error}")),
+                left: None,
+            }),
+            _ = orders.next_line() => {
+                leftovers.kill().await;
+                return Ok(());
+            }
+        };
+        let answer = serde_json::to_string(&attempt)? + "\n";
+        answers.write_all(answer.as_bytes()).await?;
     }
-    Ok(())
 }
 
-/// The reason for the failure; empty if there is none.
-async fn attempt(line: &str, timeout: Duration) -> io::Result<String> {
+async fn attempt(
+    args: &HelperArgs,
+    timeout: Duration,
+    leftovers: &mut Leftovers,
+) -> io::Result<Attempt> {
+    if let stuck @ MAX_STUCK.. = leftovers.begin_attempt() {
+        let why = format!("{stuck} processes of earlier attempts cannot be killed");
+        return Err(io::Error::other(why));
+    }
     let (reader, writer) = io::pipe()?;
     let mut output = Output {
         pipe: pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?,
         tail: Vec::new(),
     };
-    let mut shell = Command::new("sh")
-        .args(["-c", line])
+    let mut shell = Command::from(arguments::foreign("sh"))
+        .args(["-c", &format!("eval \"${LINE_VARIABLE}\"")])
+        .env(LINE_VARIABLE, &args.line)
         .stdin(Stdio::null())
         .stdout(writer.try_clone()?)
         .stderr(writer)
@@ -103,17 +135,31 @@ async fn attempt(line: &str, timeout: Duration) -> io::Result<String> {
         status = shell.wait() => Some(status?),
         // It may have ended while this process was held up.
         () = tokio::time::sleep(timeout) => shell.try_wait()?,
-        never = output.follow() => never,
+        never = async {
+            output.follow().await;
+            std::future::pending().await
+        } => never,
     };
-    let what = match status {
-        Some(status) if status.success() => return Ok(String::new()),
-        Some(status) => in_words(status),
-        None => format!("no result within {timeout:?}"),
+    let result = match status {
+        Some(status) if status.success() => Ok(()),
+        Some(status) => Err(in_words(status)),
+        None => Err(format!("no result within {timeout:?}")),
     };
-    Ok(match output.last_line() {
+    let result = result.map_err(|what| match output.last_line() {
         Some(last) => format!("{what}: {last}"),
         None => what,
-    })
+    });
+    let fate = match status {
+        None => Fate::KilledAtTimeout,
+        Some(_) if args.keep => Fate::Kept,
+        Some(_) => Fate::KilledUnderClaim,
+    };
+    let left = leftovers.end_attempt(fate).await;
+    if let Some((Fate::Kept, _)) = left {
+        // A daemon that writes to a closed pipe would die of SIGPIPE.
+        tokio::spawn(async move { output.follow().await });
+    }
+    Ok(Attempt { result, left })
 }
 
 fn in_words(status: ExitStatus) -> String {
@@ -130,8 +176,8 @@ struct Output {
 }
 
 impl Output {
-    /// Reads, so that the command never waits for room.
-    async fn follow<T>(&mut self) -> T {
+    /// Reads to the end, so that the command never waits for room.
+    async fn follow(&mut self) {
         let mut buffer = [0; TAIL];
         while self.pipe.readable().await.is_ok() {
             match self.pipe.try_read(&mut buffer) {
@@ -142,7 +188,6 @@ impl Output {
             // Endless output must not keep the timeout waiting.
             tokio::task::yield_now().await;
         }
-        std::future::pending().await
     }
 
     fn keep(&mut self, bytes: &[u8]) {
@@ -150,7 +195,7 @@ impl Output {
         self.tail.drain(..self.tail.len().saturating_sub(TAIL));
     }
 
-    fn last_line(mut self) -> Option<String> {
+    fn last_line(&mut self) -> Option<String> {
         // One read takes all that a pipe holds.
         let mut rest = vec![0; 64 * 1024];
         let count = rustix::io::read(&self.pipe, &mut rest[..]).unwrap_or_default();
@@ -159,20 +204,4 @@ impl Output {
         let mut lines = text.lines().map(|line| short_line(line, LAST_LINE));
         lines.rfind(|line| !line.is_empty())
     }
-}
-
-/// Kills all descendants, and returns how many children have not ended.
-async fn kill_all() -> usize {
-    let mut left = 0;
-    for _ in 0..LOOKS {
-        descendants::reap_orphans(&[]);
-        let children = descendants::children().unwrap_or_default();
-        left = children.len();
-        if left == 0 {
-            break;
-        }
-        descendants::kill_with_descendants(&children);
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    }
-    left
 }

@@ -7,10 +7,12 @@
 //!  notify.rs ───────────────────▶ Pulse ────────────────────┘
 //! ```
 //!
-//! The rules, `Tally` and `Pulse`, are in `crates/service`. `args.rs` has the flags, `spec.rs` the kinds of check.
+//! The rules, `Tally` and `Pulse`, are in `crates/service`. `args.rs` has the flags, `spec.rs` the kinds of check, and
+//! `leftovers.rs` the processes that a command leaves behind.
 
 mod args;
 mod helper;
+mod leftovers;
 mod network;
 mod notify;
 mod repeat;
@@ -25,9 +27,9 @@ use service::{CheckRules, Finding, Pulse, Verdict};
 pub(crate) use args::{CheckArgs, Checks};
 pub(crate) use helper::HelperArgs;
 pub(super) use notify::NotifySocket;
-use repeat::{Repeated, Subject};
+use repeat::Repeated;
 pub(super) use shell::Environment;
-use spec::Spec;
+use spec::{Spec, Subject};
 
 fn log_verdict(verdict: &Verdict) {
     match verdict {

@@ -1,5 +1,6 @@
 //! Repeating checks, each in a task of its own, so that none waits for another and the supervisor for none.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use raft_over_mqtt::{
@@ -12,18 +13,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::args::Check;
 use super::network;
 use super::shell::{Environment, Shell};
-use super::spec::{Server, Spec};
+use super::spec::{Server, Spec, Subject};
 use crate::service::address::{Address, check_link};
 
 /// How much of a reason is logged, in characters.
 const LOGGED: usize = 200;
-
-/// What is checked.
-#[derive(Clone, Copy)]
-pub(super) enum Subject {
-    Program,
-    Machine,
-}
 
 /// Checks that are being repeated. Dropped, they end.
 pub(super) struct Repeated {
@@ -51,7 +45,7 @@ impl Repeated {
                 outage: None,
                 sender: sender.clone(),
             };
-            tasks.spawn(counter.repeat(check.clone(), environment.clone()));
+            tasks.spawn(counter.repeat(check.clone(), subject, environment.clone()));
         }
         Repeated {
             findings: vec![Finding::Pending; tasks.len()],
@@ -87,9 +81,12 @@ struct Counter {
 }
 
 impl Counter {
-    async fn repeat(self, check: Check, environment: Environment) {
+    async fn repeat(self, check: Check, subject: Subject, environment: Environment) {
         match (check.spec, check.brokers) {
-            (Spec::Shell(line), _) => self.poll(Probe::Shell(Shell::new(line, environment))).await,
+            (Spec::Shell(line), _) => {
+                let shell = Shell::new(self.name.clone(), subject, line, environment);
+                self.poll(Probe::Shell(shell)).await;
+            }
             (Spec::Link(address), _) => self.poll(Probe::Link(address)).await,
             (Spec::Tcp(server), _) => self.poll(Probe::Network(server, None)).await,
             (Spec::Http { server, target }, _) => {
@@ -107,7 +104,7 @@ impl Counter {
                 Ok(()) => self.passed(began.elapsed()).await,
                 Err(why) => self.failed(&why).await,
             }
-            sleep_until(began + self.tally.interval()).await;
+            sleep_until(began + probe.spread(self.tally.interval())).await;
         }
     }
 
@@ -190,6 +187,16 @@ enum Probe {
 }
 
 impl Probe {
+    /// Commands come up to a tenth early. Two checks with the same `pgrep -f` would otherwise keep in step, and find each
+    /// other every time.
+    fn spread(&self, interval: Duration) -> Duration {
+        let thousandths = (RandomState::new().hash_one(()) % 100) as u32;
+        match self {
+            Probe::Shell(_) => interval - interval / 1_000 * thousandths,
+            Probe::Link(_) | Probe::Network(..) => interval,
+        }
+    }
+
     /// The error is the reason for the failure.
     async fn attempt(&mut self, limit: Duration) -> Result<(), String> {
         let answer = match self {

@@ -1,35 +1,55 @@
 //! mqraft's side of a check that is a shell command: `helper.rs` runs it.
 
+use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, getppid};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
+use super::helper::Attempt;
+use super::leftovers::{Fate, MAX_KEPT};
+use super::spec::{Spec, Subject};
 use crate::process::descendants;
-use crate::process::reexec::{CHECK, OWN_PROGRAM};
+use crate::process::reexec::CHECK;
 use crate::systemd::VARIABLES;
+use crate::{arguments, procfs};
 
 /// How long after the timeout the helper may answer: on a busy machine it has to start first.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// How often it is logged that a command keeps leaving processes.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The variables that a command gets beside those of this process.
 pub(crate) type Environment = Vec<(&'static str, String)>;
 
 /// Dropped, the helper kills what runs of the command, and ends.
 pub(super) struct Shell {
+    /// As the log names the check.
+    name: String,
+    subject: Subject,
+    logged: HashMap<Fate, Instant>,
     line: String,
     environment: Environment,
     helper: Option<BufReader<UnixStream>>,
 }
 
 impl Shell {
-    pub(super) fn new(line: String, environment: Environment) -> Shell {
+    pub(super) fn new(
+        name: String,
+        subject: Subject,
+        line: String,
+        environment: Environment,
+    ) -> Shell {
         Shell {
+            name,
+            subject,
+            logged: HashMap::new(),
             line,
             environment,
             helper: None,
@@ -43,14 +63,40 @@ impl Shell {
         if answer.is_err() {
             answer = self.ask(timeout).await;
         }
-        match answer {
-            Ok(reason) if reason.is_empty() => Ok(()),
-            Ok(reason) => Err(reason),
-            Err(error) => Err(format!("cannot run it: {error}")),
+        let Attempt { result, left } = answer.map_err(|error| format!("cannot run it: {error}"))?;
+        if let Some((fate, processes)) = left {
+            self.log(fate, &processes);
+        }
+        result
+    }
+
+    fn log(&mut self, fate: Fate, processes: &str) {
+        let name = &self.name;
+        if self
+            .logged
+            .get(&fate)
+            .is_some_and(|at| at.elapsed() < LOG_INTERVAL)
+        {
+            return tracing::debug!("{name} has again left {processes}");
+        }
+        self.logged.insert(fate, Instant::now());
+        match fate {
+            Fate::Kept => tracing::info!(
+                "{name} has started {processes}, which may stay while this machine offers the service"
+            ),
+            Fate::KilledAtTimeout => tracing::warn!(
+                "{name} took too long, killed {processes}: if it needs longer, set --check-timeout"
+            ),
+            Fate::KilledUnderClaim => tracing::warn!(
+                "{name} has left processes that could outlast the claim, killed {processes}: let the check fail, so that mqraft restarts the program, or start a daemon of all machines from --requires"
+            ),
+            Fate::KilledAsTooMany => tracing::warn!(
+                "{name} has left more than {MAX_KEPT} processes, killed {processes}: let the command wait for them"
+            ),
         }
     }
 
-    async fn ask(&mut self, timeout: Duration) -> io::Result<String> {
+    async fn ask(&mut self, timeout: Duration) -> io::Result<Attempt> {
         let mut helper = match self.helper.take() {
             Some(helper) => helper,
             None => BufReader::new(self.start()?),
@@ -64,20 +110,21 @@ impl Shell {
             return Err(io::Error::other("its helper process has ended"));
         }
         self.helper = Some(helper);
-        Ok(answer)
+        Ok(serde_json::from_str(&answer)?)
     }
 
     /// The helper is reaped with the orphans.
     fn start(&self) -> io::Result<UnixStream> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let mut helper = Command::new(OWN_PROGRAM);
+        let mut helper = match self.subject {
+            Subject::Machine => arguments::hidden(&[CHECK, "--keep", "--", &self.line]),
+            Subject::Program => arguments::hidden(&[CHECK, "--", &self.line]),
+        };
         for variable in VARIABLES {
             helper.env_remove(variable);
         }
         let helper = helper
-            .arg0("mqraft")
-            .args([CHECK, "--", &self.line])
             .envs(self.environment.iter().cloned())
             // What the terminal sends is for mqraft.
             .process_group(0)
@@ -87,4 +134,30 @@ impl Shell {
         descendants::helpers().push(Pid::from_child(&helper));
         UnixStream::from_std(ours)
     }
+}
+
+/// Warns if a line searches command lines, and stands on that of `sudo` or another process that has started this one.
+pub(super) fn warn_of_ancestors(spec: &Spec, line: &str) {
+    let parent = |pid: &Pid| procfs::pid_of(procfs::stat(*pid).ok()??.ppid);
+    let shows_line = |pid: &Pid| {
+        let words = procfs::command_line(*pid).unwrap_or_default();
+        words
+            .iter()
+            .any(|word| word.to_string_lossy().contains(line))
+    };
+    if searches_command_lines(line)
+        && let Some(pid) = std::iter::successors(getppid(), parent).find(shows_line)
+    {
+        let name = procfs::name(pid).unwrap_or_default();
+        tracing::warn!(
+            "{spec} may always find process {pid} {name:?}, which has mqraft's arguments on its command line: use `pgrep -x`, begin the pattern with ^, or put the service in a configuration file"
+        );
+    }
+}
+
+fn searches_command_lines(line: &str) -> bool {
+    let words = || line.split(|c: char| c.is_whitespace() || "/(`;|&".contains(c));
+    let has = |program| words().any(|word| word == program);
+    let is_full = words().any(|word| word.starts_with('-') && word.contains('f'));
+    !line.contains('^') && (has("ps") && has("grep") || is_full && (has("pgrep") || has("pkill")))
 }

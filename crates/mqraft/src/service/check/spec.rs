@@ -13,6 +13,13 @@ const SHOWN: usize = 60;
 
 const KINDS: &str = "a shell command, http://HOST:PORT/PATH, tcp://HOST:PORT or mqtt:TOPIC";
 
+/// What is checked.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    Program,
+    Machine,
+}
+
 /// One check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Spec {
@@ -26,7 +33,7 @@ pub(crate) enum Spec {
     Mqtt(String),
     /// The program must report through `sd_notify`.
     Notify,
-    /// The link of an `--address` must be up.
+    /// This machine must be able to take an `--address`.
     Link(Address),
 }
 

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
+use crate::arguments;
 use crate::log::SERVICE_VARIABLE;
 use crate::node_socket::{NodeSocket, SOCKET_VARIABLE};
 use crate::settings::{Layer, client_variables, setting_variables};
@@ -90,20 +91,21 @@ async fn await_turn(setup: &Setup) {
 }
 
 fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io::Result<Child> {
-    // This program, even if its file has been replaced meanwhile.
-    let mut run = Command::new("/proc/self/exe");
+    let own = [
+        "run".to_owned(),
+        format!("--name={}", service.name),
+        format!("--child-of={}", std::process::id()),
+    ];
+    let log = setup.log.iter().map(|filter| format!("--log={filter}"));
+    let barred = service.barred.iter().map(|why| format!("--barred={why}"));
+    let own = own.into_iter().chain(log).chain(barred).map(OsString::from);
+    let words: Vec<_> = own.chain(service.arguments.iter().cloned()).collect();
+    let mut run = Command::from(arguments::hidden(&words));
     let of_systemd = systemd::VARIABLES.map(OsString::from);
     for variable in setting_variables().map(OsString::from).chain(of_systemd) {
         run.env_remove(variable);
     }
-    run.arg0("mqraft")
-        .arg("run")
-        .arg(format!("--name={}", service.name))
-        .arg(format!("--child-of={}", std::process::id()))
-        .args(setup.log.iter().map(|filter| format!("--log={filter}")))
-        .args(service.barred.iter().map(|why| format!("--barred={why}")))
-        .args(&service.arguments)
-        .envs(client_variables(&setup.node))
+    run.envs(client_variables(&setup.node))
         .env(SERVICE_VARIABLE, &service.name)
         .env_remove(SOCKET_VARIABLE)
         .envs(socket.map(|socket| (SOCKET_VARIABLE, socket.to_variable())))

@@ -1,6 +1,8 @@
 //! Services: where they run, their checks and resources, and what an operator sees of them.
 
 mod address;
+mod address_watch;
+mod check_commands;
 mod checks;
 mod commands;
 mod fence_examples;

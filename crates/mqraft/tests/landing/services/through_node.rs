@@ -25,8 +25,8 @@ fn client_sessions(bench: &Bench, nodes: usize) -> usize {
 
 fn child_for(node: &Process, service: &str) -> Pid {
     let is_it = |pid: &Pid| {
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
-        line.is_ok_and(|line| line.contains(&format!("--name={service}\0")))
+        let line = std::fs::read_to_string(format!("/proc/{pid}/environ"));
+        line.is_ok_and(|line| line.contains(&format!("_MQRAFT_SERVICE={service}\0")))
     };
     children_of(node.child.id())
         .into_iter()
