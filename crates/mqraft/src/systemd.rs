@@ -9,6 +9,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 use raft_over_mqtt::{RaftNode, Role, Status};
 use sd_notify::NotifyState;
@@ -18,6 +19,9 @@ use crate::escape::printable;
 
 /// The variable with systemd's socket.
 const SOCKET: &str = "NOTIFY_SOCKET";
+
+/// The time to release claims and to hand over the lead.
+const END_AFTER_SERVICES: Duration = Duration::from_secs(45);
 
 /// Variables that systemd set for this process alone: a program that it starts must not answer in its place.
 pub(crate) const VARIABLES: [&str; 3] = [SOCKET, "WATCHDOG_USEC", "WATCHDOG_PID"];
@@ -47,6 +51,14 @@ pub(crate) fn status(text: &str) {
 /// This process has begun to end.
 pub(crate) fn stopping() {
     notify(&[NotifyState::Stopping]);
+}
+
+/// Asks for this time to stop services, and for the usual time after it, whatever `TimeoutStopSec=` says.
+pub(crate) fn extend_stop(services: Duration) {
+    let micros = (services + END_AFTER_SERVICES).as_micros();
+    notify(&[NotifyState::Custom(&format!(
+        "EXTEND_TIMEOUT_USEC={micros}"
+    ))]);
 }
 
 /// Tells of each change of the node's part in its cluster, as long as the node is there.

@@ -47,7 +47,8 @@ pub(crate) struct RunArgs {
     /// machine gives up the election, cannot renew it or is killed; its time is limited by --grace.
     #[arg(long, value_name = "CMD")]
     on_demote: Option<OsString>,
-    /// Time for the program to end after SIGTERM, before it is killed [default: 5s; with --failover less after a failure]
+    /// Time for the program to end after SIGTERM, before it is killed [default: 5s; with --failover less after a failure;
+    /// in a move, a unit or container has its own stop time]
     #[arg(long, value_name = "TIME")]
     grace: Option<Span>,
     /// How long other machines wait at most for a machine that disappeared [default: 14.5s with a grace of 5s,
@@ -213,7 +214,8 @@ impl RunArgs {
             blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(&self.kind),
             kind: self.kind,
             resources: self.resources,
-            control_group: None,
+            stop_time: None,
+            blocks_on_unconfirmed_stop: self.service.blocks_on_unconfirmed_stop(),
             candidacy: Some(candidacy),
             checks,
             failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
@@ -260,7 +262,8 @@ impl LockArgs {
             on_demote: None,
             kind: KindArgs::default(),
             resources: ResourceArgs::default(),
-            control_group: None,
+            stop_time: None,
+            blocks_on_unconfirmed_stop: false,
             blocks_on_failed_demotion: false,
             candidacy: None,
             checks: Checks::default(),

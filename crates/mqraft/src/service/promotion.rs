@@ -93,7 +93,7 @@ impl Promotion {
 
     /// Runs `--on-demote`. Returns an input where that fails at once.
     pub(super) fn demote(&mut self) -> Option<Input> {
-        let kill_at = self.enter_demotion(raft_over_mqtt::now() + self.settings.grace());
+        let kill_at = self.enter_demotion(raft_over_mqtt::now() + self.settings.demotion_limit());
         let error = self.ensure_watchdog().err();
         self.order(Instruction::Demote { kill_at });
         error.map(|error| {

@@ -363,6 +363,7 @@ impl Runner {
         if text != self.systemd_status {
             if self.machine.state().is_ending() {
                 systemd::stopping();
+                systemd::extend_stop(self.settings.stopping_time().unwrap_or_default());
             }
             systemd::status(&text);
             self.systemd_status = text;

@@ -10,6 +10,7 @@ use service::{GRACE, Repeat, Timing};
 use super::args::kind::KindArgs;
 use super::args::resources::ResourceArgs;
 use super::check::{Checks, Environment};
+use super::kind;
 use crate::exit::Failure;
 use crate::process::guarded::Launch;
 
@@ -18,6 +19,9 @@ pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
 
 /// How long a node waits for a service that stores its files at its end. Its unit has 90 s for everything.
 const LAST_COPY: Duration = Duration::from_secs(45);
+
+/// The time for `mqraft __stop` to start and to report.
+const STAGE_MARGIN: Duration = Duration::from_secs(2);
 
 /// The program, its claim and its deadlines.
 #[derive(Clone)]
@@ -30,12 +34,14 @@ pub(crate) struct Settings {
     pub(crate) command: Vec<OsString>,
     pub(crate) kind: KindArgs,
     pub(crate) resources: ResourceArgs,
-    /// The name by which the processes of a unit or a container are found, to pause them.
-    pub(crate) control_group: Option<String>,
+    /// The time that a unit or a container takes to stop by its own rules, once it is known.
+    pub(crate) stop_time: Option<Duration>,
     /// Empty where the demotion only ends a unit or a container.
     pub(crate) on_demote: Option<OsString>,
     /// A failed demotion stops the service on all machines.
     pub(crate) blocks_on_failed_demotion: bool,
+    /// So does a unit that may still be at work.
+    pub(crate) blocks_on_unconfirmed_stop: bool,
     /// The place of an election's program; `None` for a lock.
     pub(crate) candidacy: Option<Candidacy>,
     pub(crate) checks: Checks,
@@ -83,8 +89,8 @@ impl Settings {
             // A single run must come to an end, even if it leaves something like ssh's control master behind.
             follows_daemon: self.repeat == Repeat::Always,
             on_demote: self.on_demote.clone(),
-            before_demotion: self.kind.before_demotion(),
-            grace: self.grace(),
+            before_demotion: kind::before_demotion(self),
+            grace: self.demotion_limit(),
             release: self.candidacy.as_ref().map(|_| token),
         }
     }
@@ -106,19 +112,35 @@ impl Settings {
     }
 
     pub(super) fn timing(&self, drift_ppm: u32) -> Result<Timing, Failure> {
+        // The claim has no room for the stop time of a unit or container: it is renewed meanwhile.
+        let grace = self.grace.unwrap_or(GRACE);
         match (self.failover, self.on_demote.is_some()) {
             (Some(failover), demotes) => {
                 Timing::for_failover(failover, self.grace, self.ttl, demotes, drift_ppm)
             }
-            (None, true) => Timing::with_demotion(self.grace(), self.ttl, drift_ppm),
-            (None, false) => Timing::new(self.grace(), self.ttl, drift_ppm),
+            (None, true) => Timing::with_demotion(grace, self.ttl, drift_ppm),
+            (None, false) => Timing::new(grace, self.ttl, drift_ppm),
         }
+        .map(|timing| Timing {
+            grace: self.grace(),
+            ..timing
+        })
         .map_err(Failure::usage)
     }
 
-    /// The time for the program, and as much for its demotion, to end in order.
+    /// The time for the program to end in order.
     pub(super) fn grace(&self) -> Duration {
-        self.grace.unwrap_or(GRACE)
+        self.grace
+            .unwrap_or(GRACE.max(self.stop_time.unwrap_or_default()))
+    }
+
+    /// The time after which the demotion is killed. That of a unit or container limits its two steps by itself, so that
+    /// it can say which one has failed.
+    pub(super) fn demotion_limit(&self) -> Duration {
+        match self.kind.is_outside() {
+            true => self.grace() + self.grace.unwrap_or(GRACE) + STAGE_MARGIN,
+            false => self.grace(),
+        }
     }
 
     /// Whether the time to live grows on a slow link: the user has not set it, by either flag.
@@ -146,6 +168,14 @@ impl Settings {
     /// The reason to block the service after a demotion with this exit code, if there is one.
     pub(super) fn blocking_fault(&self, code: u8) -> Option<String> {
         let (machine, demotion) = (&self.node, self.demotion_in_words());
+        if let Some(unit) = &self.kind.unit
+            && self.blocks_on_unconfirmed_stop
+            && code == kind::STOP_UNCONFIRMED
+        {
+            return Some(format!(
+                "{unit} could not be stopped on {machine}, and may still be at work"
+            ));
+        }
         (self.blocks_on_failed_demotion && code != 0)
             .then(|| format!("{demotion} ended with exit code {code} on {machine}"))
     }
@@ -168,7 +198,12 @@ impl Settings {
     /// From SIGTERM until the program and its demotion have certainly ended, with time to store its files.
     pub(crate) fn stopping_time(&self) -> Result<Duration, Failure> {
         let last_copy = LAST_COPY * u32::from(self.resources.has_files());
-        Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time() + last_copy)
+        // A node does not know the stop time of its child's unit or container.
+        let outside = match self.kind.is_outside() {
+            true => self.grace.or(self.stop_time).unwrap_or(kind::LONGEST_STOP),
+            false => Duration::ZERO,
+        };
+        Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time() + outside + last_copy)
     }
 
     /// Warns if `--on-demote` lacks time. The program can run all the same, so nothing is refused.

@@ -34,8 +34,8 @@ pub(crate) struct ServiceArgs {
     /// What becomes of the program when this machine loses the broker or the majority of the cluster.
     #[arg(long, value_name = "WHAT", value_enum, default_value_t = OnOutage::Stop)]
     on_outage: OnOutage,
-    /// What becomes of the service when --on-demote fails, or a container cannot be stopped [default: continue;
-    /// block with --container]
+    /// What becomes of the service when --on-demote fails, or a unit or container cannot be stopped [default: continue;
+    /// block with --container, and for a unit that may still be at work]
     #[arg(long, value_name = "WHAT", value_enum)]
     on_demote_failure: Option<OnDemoteFailure>,
     /// A setting, such as command, in which this machine differs from the others on purpose; may be repeated.
@@ -67,6 +67,10 @@ impl ServiceArgs {
         candidacy.failback = self.failback.as_ref().map(|time| time.0);
         candidacy.keeps_running = self.on_outage == OnOutage::Keep;
         candidacy
+    }
+
+    pub(crate) fn blocks_on_unconfirmed_stop(&self) -> bool {
+        self.on_demote_failure != Some(OnDemoteFailure::Continue)
     }
 
     pub(crate) fn blocks_on_failed_demotion(&self, kind: &KindArgs) -> bool {

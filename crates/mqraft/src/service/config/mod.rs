@@ -131,6 +131,9 @@ impl Services {
 
     /// Stops all services at once, and waits until each has released its claim.
     pub(crate) async fn stop(mut self) {
+        if let Some(longest) = self.wanted.iter().map(|it| it.stopping_time).max() {
+            crate::systemd::extend_stop(longest);
+        }
         for (name, kept) in &mut self.children {
             if kept.running.take().is_some() {
                 tracing::info!(service = name, "stopping it, since the node ends");

@@ -1,10 +1,25 @@
-//! An existing container of Docker or Podman. Its engine runs it, so only a request to the engine ends it.
+//! An existing container of Docker or Podman. Its engine runs and ends it. Root can also end it, and see that it
+//! has ended, without the engine.
 
 use std::fmt;
+use std::time::Duration;
 
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use super::cgroup;
+use super::record::RunRecord;
+use super::stopping::{ENGINE_TIME, LONGEST_STOP};
 use super::tool::call;
 use crate::process::program::must_exist;
 use crate::service::args::kind::ENGINES;
+
+/// The stop time of both engines, unless a container has its own.
+const USUAL_STOP: Duration = Duration::from_secs(10);
+
+/// How often the kill is tried, and the pause between two tries.
+const KILL_TRIES: u32 = 3;
+const KILL_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Container {
     engine: String,
@@ -72,9 +87,38 @@ impl Container {
         Ok(())
     }
 
+    /// The time between the signal and the kill that the container was created with.
+    pub(super) async fn stop_time(&self) -> Duration {
+        let seconds = self
+            .inspect("{{json .Config.StopTimeout}}")
+            .await
+            .unwrap_or_default();
+        match seconds.parse::<i64>().map(u64::try_from) {
+            Ok(Ok(seconds)) => Duration::from_secs(seconds).min(LONGEST_STOP),
+            // A negative time means no limit.
+            Ok(Err(_)) => LONGEST_STOP,
+            Err(_) => USUAL_STOP,
+        }
+    }
+
     /// Starts the container, and returns its exit code when it has ended.
-    pub(super) async fn run(&self) -> Result<u8, String> {
+    pub(super) async fn run(&self, started: impl FnOnce()) -> Result<u8, String> {
+        RunRecord::remove(&self.to_string());
         call(&self.engine, &["start", &self.name]).await?;
+        started();
+        // Only if its processes show here does their absence prove anything later.
+        if let Some(id) = self
+            .id()
+            .await
+            .filter(|id| !cgroup::processes([id]).is_empty())
+        {
+            let record = RunRecord {
+                containers: [id].into(),
+                ..RunRecord::default()
+            };
+            // Fails for a user other than root, who depends on the engine.
+            let _ = record.write(&self.to_string());
+        }
         let code = call(&self.engine, &["wait", &self.name]).await?;
         Ok(code.parse().unwrap_or(1))
     }
@@ -89,8 +133,31 @@ impl Container {
         call(&self.engine, &arguments).await.map(drop)
     }
 
-    /// Succeeds once the engine says that the container does not run.
+    /// Succeeds once the engine says that the container does not run; without its answer, once the kernel does.
     pub(super) async fn kill(&self) -> Result<(), String> {
+        let ids = RunRecord::read(&self.to_string()).containers;
+        cgroup::signal(&ids, Signal::KILL);
+        if !ids.is_empty() {
+            if timeout(ENGINE_TIME, self.kill_by_engine()).await == Ok(Ok(())) {
+                return Ok(());
+            }
+            sleep(KILL_PAUSE).await;
+            if cgroup::processes(&ids).is_empty()
+                && timeout(ENGINE_TIME, self.is_running()).await != Ok(Ok(true))
+            {
+                return Ok(());
+            }
+        }
+        for _ in 1..KILL_TRIES {
+            if self.kill_by_engine().await.is_ok() {
+                return Ok(());
+            }
+            sleep(KILL_PAUSE).await;
+        }
+        self.kill_by_engine().await
+    }
+
+    async fn kill_by_engine(&self) -> Result<(), String> {
         if !self.is_running().await? {
             return Ok(());
         }
@@ -107,7 +174,7 @@ impl Container {
         self.inspect("{{.Id}}")
             .await
             .ok()
-            .filter(|id| id.len() == 64)
+            .filter(|id| cgroup::is_container_id(id))
     }
 
     async fn is_running(&self) -> Result<bool, String> {

@@ -8,16 +8,24 @@
 //!  the demotion   mqraft __stop    kills the unit or container if it is still there; then runs --on-demote
 //! ```
 //!
-//! `stages.rs` has these two commands. `unit.rs` and `container.rs` speak to systemd and the engine, through `tool.rs`.
+//! `stages.rs` has these two commands. `unit` and `container.rs` speak to systemd and the engine, through `tool.rs`.
+//! `selector.rs` and `cgroup.rs` find the containers and processes of a run, and `record.rs` keeps them for its end.
 
+mod cgroup;
 mod container;
+mod members;
 mod outside;
+mod record;
+mod selector;
 mod stages;
+mod stopping;
 mod tool;
 mod unit;
 
 use std::ffi::OsString;
 use std::time::Duration;
+
+use service::GRACE;
 
 use super::args::kind::KindArgs;
 use super::settings::{Settings, USUAL_DRIFT_PPM};
@@ -26,10 +34,12 @@ use crate::process::reexec::{OWN_PROGRAM, START, STOP};
 use container::Container;
 use unit::{Control, Unit};
 
+pub(super) use members::Members;
 pub(crate) use stages::{StageArgs, start, stop};
+pub(super) use stopping::{LONGEST_STOP, STOP_UNCONFIRMED};
 
-/// What an engine should have at least to kill a container.
-const ENGINE_TIME: Duration = Duration::from_secs(1);
+/// How long systemd or an engine may take to show that a start is possible.
+const OBSTACLE_LIMIT: Duration = Duration::from_secs(10);
 
 impl KindArgs {
     /// The command that the watchdog starts, for the user's `command`.
@@ -47,14 +57,6 @@ impl KindArgs {
         [words, vec!["--".into()], command.to_vec()].concat()
     }
 
-    /// The words before the command of `--on-demote`.
-    pub(super) fn before_demotion(&self) -> Vec<String> {
-        match self.is_outside() {
-            true => [self.stage(STOP), vec!["--".into()]].concat(),
-            false => Vec::new(),
-        }
-    }
-
     fn stage(&self, name: &str) -> Vec<String> {
         let unit = self.unit.iter().map(|unit| format!("--unit={unit}"));
         let container = self
@@ -63,6 +65,55 @@ impl KindArgs {
             .map(|name| format!("--container={name}"));
         let words = [OWN_PROGRAM, name].map(str::to_owned).into_iter();
         words.chain(unit).chain(container).collect()
+    }
+}
+
+/// The words before the command of `--on-demote`.
+pub(super) fn before_demotion(settings: &Settings) -> Vec<String> {
+    if !settings.kind.is_outside() {
+        return Vec::new();
+    }
+    let patience = settings
+        .timing(USUAL_DRIFT_PPM)
+        .map(stopping::patience)
+        .unwrap_or_default();
+    let limits = vec![
+        format!("--grace-s={}", whole_seconds(settings.grace())),
+        format!("--patience-ms={}", patience.as_millis()),
+        format!(
+            "--demotion-ms={}",
+            settings.grace.unwrap_or(GRACE).as_millis()
+        ),
+        "--".into(),
+    ];
+    [settings.kind.stage(STOP), limits].concat()
+}
+
+/// Why the unit or container could not be started now, with the remedy. Changes nothing.
+pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
+    let kind = &settings.kind;
+    let provided = match kind.on_promote {
+        Some(_) => Some("/".into()),
+        None => settings
+            .resources
+            .sync_settings()
+            .and_then(|it| std::path::absolute(it.dir).ok()),
+    };
+    let check = async {
+        match &kind.unit {
+            Some(name) => {
+                Unit::named(name)
+                    .must_be_startable(provided.as_deref())
+                    .await
+            }
+            None => find(kind).await.map_err(|failure| failure.message),
+        }
+    };
+    match tokio::time::timeout(OBSTACLE_LIMIT, check).await {
+        Ok(checked) => checked.err(),
+        Err(_) => Some(format!(
+            "systemd or the container engine has not answered within {OBSTACLE_LIMIT:?}: see whether it hangs"
+        )),
     }
 }
 
@@ -83,26 +134,25 @@ pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Fail
     let kind = &mut settings.kind;
     if let Some(name) = &mut kind.container {
         let container = Container::find(name).await.map_err(Failure::usage)?;
-        let stopped = container.take_over(whole_seconds(timing.grace)).await;
+        let stop_time = container.stop_time().await;
+        settings.stop_time = Some(stop_time);
+        let stopped = container
+            .take_over(whole_seconds(settings.grace.unwrap_or(stop_time)))
+            .await;
         stopped.map_err(Failure::usage)?;
-        if timing.demotion < ENGINE_TIME {
-            tracing::warn!(
-                "after a failure the engine has only {:?} to kill the container, so it may still run when another machine starts: set --grace {ENGINE_TIME:?} or more, and a --failover or --ttl that has room for it",
-                timing.demotion
-            );
-        }
+        stopping::warn_of_slow_engine(timing);
         *name = container.to_string();
-        if settings.resources.has_files() {
-            settings.control_group = container.id().await;
-        }
     }
     let Some(name) = &mut kind.unit else {
         return Ok(TakenOver(None));
     };
     let unit = Unit::find(name).await.map_err(Failure::usage)?;
     name.clone_from(&unit.name);
-    settings.control_group = Some(unit.name.clone());
-    let control = unit.take_over(timing).await.map_err(Failure::usage)?;
+    let control = unit
+        .take_over(timing, settings.grace)
+        .await
+        .map_err(Failure::usage)?;
+    settings.stop_time = Some(control.stop_time);
     Ok(TakenOver(Some(control)))
 }
 

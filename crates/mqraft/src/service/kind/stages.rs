@@ -1,7 +1,7 @@
 //! The hidden commands that the watchdog runs in place of the program and of `--on-demote`.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
@@ -9,27 +9,38 @@ use std::time::Duration;
 use clap::Args;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::outside::Outside;
+use super::stopping::{STOP_UNCONFIRMED, StopFault};
+use super::tool::log_line;
+use crate::process::descendants;
 use crate::service::args::kind::KindArgs;
 use crate::service::steps;
 
 /// The default of `--promote-timeout`.
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the kill is tried, and the pause between two tries.
-const KILL_TRIES: u32 = 3;
-const KILL_PAUSE: Duration = Duration::from_millis(50);
+/// How long after the end of a tool the signal may arrive that has ended it.
+const SIGNAL_DELAY: Duration = Duration::from_millis(50);
+
+/// How often the processes that `--on-demote` has left are looked for.
+const POLL_BACKGROUND: Duration = Duration::from_millis(20);
 
 /// A step between the watchdog and what the user has named.
 #[derive(Args)]
 pub(crate) struct StageArgs {
     #[command(flatten)]
     kind: KindArgs,
-    /// How long an engine waits before it kills a container, in seconds.
+    /// How long a unit or container may take to stop, in seconds.
     #[arg(long, default_value_t = 1)]
     grace_s: u64,
+    /// How long stop commands and engines may go on once the work is killed, in milliseconds.
+    #[arg(long, default_value_t = 0)]
+    patience_ms: u64,
+    /// How long the command of the demotion may take, in milliseconds.
+    #[arg(long, default_value_t = 5_000)]
+    demotion_ms: u64,
     /// The program, or the command of the demotion.
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -59,23 +70,55 @@ pub(crate) fn start(args: StageArgs) -> ExitCode {
 pub(crate) fn stop(args: StageArgs) -> ExitCode {
     finish(async {
         let killed = match Outside::of(&args.kind) {
-            Some(outside) => kill(&outside).await,
+            Some(outside) => {
+                outside
+                    .kill(
+                        Duration::from_millis(args.patience_ms),
+                        Duration::from_secs(args.grace_s),
+                    )
+                    .await
+            }
             None => Ok(()),
         };
-        if let Err(why) = &killed {
-            log_line(&format!(
+        match &killed {
+            Err(StopFault::Unconfirmed(why)) => log_line(&format!(
                 "it may still run on this machine, end it by hand: {why}"
-            ));
+            )),
+            Err(StopFault::Command(why)) => log_line(why),
+            Ok(()) => {}
         }
-        let code = match &args.command[..] {
-            [program, arguments @ ..] => {
-                let status = Command::new(program).args(arguments).status().await;
-                code_of(status.map_err(|error| format!("cannot run --on-demote: {error}"))?)
-            }
-            [] => 0,
-        };
-        Ok(code.max(killed.is_err().into()))
+        let demoted = demote(&args.command, Duration::from_millis(args.demotion_ms)).await;
+        let code = demoted.inspect_err(|why| log_line(why)).unwrap_or(1);
+        Ok(match killed {
+            Err(StopFault::Unconfirmed(_)) if args.kind.unit.is_some() => STOP_UNCONFIRMED,
+            _ if code == STOP_UNCONFIRMED => 1,
+            _ => code.max(killed.is_err().into()),
+        })
     })
+}
+
+/// Has a limit of its own, since the watchdog's includes the stop time of the unit.
+async fn demote(command: &[OsString], limit: Duration) -> Result<u8, String> {
+    let [program, arguments @ ..] = command else {
+        return Ok(0);
+    };
+    let failed = |error| format!("cannot run --on-demote: {error}");
+    let end = Instant::now() + limit;
+    descendants::adopt_orphans().map_err(failed)?;
+    let status = timeout_at(end, Command::new(program).args(arguments).status()).await;
+    // What it has left in the background has the rest of the time.
+    loop {
+        descendants::reap_orphans(&[]);
+        let left = descendants::children().unwrap_or_default();
+        if left.is_empty() || Instant::now() >= end {
+            descendants::kill_with_descendants(&left);
+            break;
+        }
+        sleep(POLL_BACKGROUND).await;
+    }
+    let status =
+        status.map_err(|_| "killed the --on-demote command: it took longer than --grace")?;
+    status.map(code_of).map_err(failed)
 }
 
 /// What is left of a command that takes too long is ended by the watchdog.
@@ -105,7 +148,7 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
     let mut second = signal(SignalKind::user_defined2())?;
     let mut run = std::pin::pin!(async {
         match &outside {
-            Some(outside) => outside.run().await,
+            Some(outside) => outside.run(|| ()).await,
             None => std::future::pending().await,
         }
     });
@@ -119,9 +162,17 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
             _ = hang_up.recv() => "HUP",
             _ = first.recv() => "USR1",
             _ = second.recv() => "USR2",
-            ended = &mut run => match timeout(KILL_PAUSE, terminate.recv()).await {
+            ended = &mut run => match timeout(SIGNAL_DELAY, terminate.recv()).await {
                 Ok(_) => break,
-                Err(_) => return Ok(ended),
+                Err(_) => {
+                    // Its parts and containers may still be stopping, as in a shutdown.
+                    if let Some(Outside::Unit(unit)) = &outside
+                        && let Err(why) = unit.stop(false).await
+                    {
+                        log_line(&why);
+                    }
+                    return Ok(ended);
+                }
             },
         };
         if let Some(outside) = &outside
@@ -134,16 +185,6 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
         Some(outside) => outside.stop(grace_s).await.map(|()| 0),
         None => Ok(0),
     })
-}
-
-async fn kill(outside: &Outside) -> Result<(), String> {
-    for _ in 1..KILL_TRIES {
-        if outside.kill().await.is_ok() {
-            return Ok(());
-        }
-        sleep(KILL_PAUSE).await;
-    }
-    outside.kill().await
 }
 
 /// As a shell gives it.
@@ -171,10 +212,4 @@ fn finish(stage: impl Future<Output = Result<u8, String>>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-fn log_line(words: &str) {
-    let name = std::env::var("MQRAFT_NAME").unwrap_or_default();
-    let line = format!("mqraft: service {name}: {words}\n");
-    let _ = io::stderr().write_all(crate::escape::lines(&line).as_bytes());
 }

@@ -1,10 +1,21 @@
-//! Calls of `systemctl`, `docker` and `podman`.
+//! Calls of `systemctl`, `docker` and `podman`, and messages about them.
 
+use std::io::{self, Write};
 use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::process::Command;
 
 use crate::systemd::VARIABLES;
+
+/// How long an answer may take that needs no work.
+const ANSWER_TIME: Duration = Duration::from_secs(3);
+
+/// As [`call`], for a question: an engine that hangs is an error.
+pub(super) async fn ask(tool: &str, arguments: &[&str]) -> Result<String, String> {
+    let answer = tokio::time::timeout(ANSWER_TIME, call(tool, arguments)).await;
+    answer.unwrap_or_else(|_| Err(format!("{tool} has not answered within {ANSWER_TIME:?}")))
+}
 
 /// Runs a tool to its end, and returns its output. An error has the command and what the tool said.
 pub(super) async fn call(tool: &str, arguments: &[&str]) -> Result<String, String> {
@@ -27,4 +38,14 @@ pub(super) async fn call(tool: &str, arguments: &[&str]) -> Result<String, Strin
     let verbs = arguments.iter().take_while(|word| !word.starts_with('-'));
     let verbs: Vec<&str> = verbs.copied().collect();
     Err(format!("`{tool} {}` failed: {why}", verbs.join(" ")))
+}
+
+/// The hidden commands have no log of their own.
+pub(super) fn log_line(words: &str) {
+    if tracing::dispatcher::has_been_set() {
+        return tracing::warn!("{words}");
+    }
+    let name = std::env::var("MQRAFT_NAME").unwrap_or_default();
+    let line = format!("mqraft: service {name}: {words}\n");
+    let _ = io::stderr().write_all(crate::escape::lines(&line).as_bytes());
 }

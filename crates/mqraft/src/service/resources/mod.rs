@@ -228,7 +228,7 @@ impl Resources {
     async fn keep_copying(&self, files: &mut SyncedDir, fence: &Fence) -> Infallible {
         let program = Processes {
             activity: self.activity.clone(),
-            control_group: self.settings.control_group.clone(),
+            members: super::kind::Members::of(&self.settings.kind),
         };
         let mut told = None;
         let report = |fault: Option<String>| {

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use crate::process::descendants::{self, Process};
 use crate::procfs;
+use crate::service::kind::Members;
 
 /// After this time the program goes on, whether or not its files have been read. The rest of 100 ms is for a late timer.
 const LONGEST: Duration = Duration::from_millis(70);
@@ -31,18 +32,15 @@ pub(crate) enum Activity {
 /// The processes of the program.
 pub(super) struct Processes {
     pub(super) activity: watch::Receiver<Activity>,
-    /// Of a unit or a container: the name of the unit, or the id of the container.
-    pub(super) control_group: Option<String>,
+    /// Of a unit or a container.
+    pub(super) members: Option<Members>,
 }
 
 impl Processes {
     fn list(&self) -> Vec<Process> {
         let activity = *self.activity.borrow();
-        let found = match (&self.control_group, activity) {
-            (Some(name), _) => descendants::processes().map(|mut all| {
-                all.retain(|process| is_in_group(&procfs::cgroups(process.pid), name));
-                all
-            }),
+        let found = match (&self.members, activity) {
+            (Some(members), _) => Ok(members.processes()),
             (None, Activity::Promoted(Some(watchdog))) => descendants::below(watchdog),
             (None, _) => Ok(Vec::new()),
         };
@@ -139,41 +137,4 @@ fn stop(processes: &[Process]) -> bool {
 /// Whether every thread of a process is stopped or dead.
 fn stands_still(pid: Pid) -> bool {
     procfs::threads(pid).all(|thread| matches!(thread.state, 'T' | 't' | 'Z' | 'X'))
-}
-
-/// A unit of the same name may run in a container or for a user: ours has only slices above it.
-fn is_in_group(groups: &str, name: &str) -> bool {
-    groups.lines().any(|line| {
-        let mut path = line.split('/').skip(1);
-        match name.ends_with(".service") {
-            true => path.find(|part| !part.ends_with(".slice")) == Some(name),
-            false => path.any(|part| part.contains(name) && !part.contains("conmon")),
-        }
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_processes_of_the_unit_or_the_container_are_found() {
-        assert!(is_in_group(
-            "3:cpu:/\n0::/system.slice/door.service/worker\n",
-            "door.service"
-        ));
-        assert!(!is_in_group(
-            "0::/system.slice/backdoor.service",
-            "door.service"
-        ));
-        assert!(!is_in_group(
-            "0::/user.slice/user@1000.service/app.slice/door.service",
-            "door.service"
-        ));
-        assert!(is_in_group("0::/system.slice/docker-4f2a.scope", "4f2a"));
-        assert!(!is_in_group(
-            "0::/machine.slice/libpod-conmon-4f2a.scope",
-            "4f2a"
-        ));
-    }
 }
