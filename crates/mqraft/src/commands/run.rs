@@ -150,7 +150,8 @@ impl RunArgs {
             if self.child_of.is_some() {
                 let settings = self.clone().settings(&layer)?;
                 service::await_usable(&settings, &connection(&layer)?, async || {
-                    self.find_program().await
+                    self.find_program().await?;
+                    service::kind::must_be_free(&self.kind).await
                 })
                 .await?;
             }

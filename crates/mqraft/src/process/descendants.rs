@@ -39,6 +39,29 @@ pub(crate) fn helpers() -> MutexGuard<'static, Vec<Pid>> {
     HELPERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// A helper whose starter waits for its exit code. [`reap`] leaves it alone until this is dropped.
+pub(crate) struct Awaited(Pid);
+
+impl Awaited {
+    pub(crate) fn new(pid: Pid) -> Awaited {
+        helpers().push(pid);
+        Awaited::all().push(pid);
+        Awaited(pid)
+    }
+
+    fn all() -> MutexGuard<'static, Vec<Pid>> {
+        static AWAITED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+        AWAITED.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        helpers().retain(|pid| *pid != self.0);
+        Awaited::all().retain(|pid| *pid != self.0);
+    }
+}
+
 /// Makes every orphan below this process its child.
 ///
 /// # Errors
@@ -187,6 +210,9 @@ pub(crate) fn any_exited() -> bool {
 
 /// Reaps a child and returns its exit code; `None` if the child has not ended.
 pub(crate) fn reap(pid: Pid) -> Option<u8> {
+    if Awaited::all().contains(&pid) {
+        return None;
+    }
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
     let status = waitid(WaitId::Pid(pid), options).ok()??;
     helpers().retain(|helper| *helper != pid);

@@ -2,13 +2,14 @@
 //! has ended, without the engine.
 
 use std::fmt;
+use std::fs::File;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::cgroup;
-use super::record::RunRecord;
+use super::record::{RunRecord, try_own};
 use super::stopping::{ENGINE_TIME, LONGEST_STOP};
 use super::tool::call;
 use crate::process::program::must_exist;
@@ -71,6 +72,18 @@ impl Container {
         Err(format!("--container {name}: {}", faults.join("; ")))
     }
 
+    /// Keeps any other mqraft from taking the container while the file is open. Only root gets one.
+    pub(super) async fn own(&self) -> Result<Option<File>, String> {
+        match self.id().await.map(|id| try_own(&id)) {
+            Some(Ok(None)) => Err(format!(
+                "--container {}: another mqraft on this machine runs this container: end one of them",
+                self.name
+            )),
+            Some(Ok(owner)) => Ok(owner),
+            Some(Err(_)) | None => Ok(None),
+        }
+    }
+
     /// Stops a container that runs without a claim, and names what would start it again.
     pub(super) async fn take_over(&self, grace_s: u64) -> Result<(), String> {
         let Container { engine, name } = self;
@@ -83,6 +96,13 @@ impl Container {
         if self.is_running().await? {
             tracing::warn!("container {name} runs without a claim: stopping it");
             self.stop(grace_s).await?;
+        }
+        if self.id().await.is_some() {
+            let _ = RunRecord {
+                is_stopped: true,
+                ..RunRecord::default()
+            }
+            .write(&self.to_string());
         }
         Ok(())
     }
@@ -103,15 +123,13 @@ impl Container {
 
     /// Starts the container, and returns its exit code when it has ended.
     pub(super) async fn run(&self, started: impl FnOnce()) -> Result<u8, String> {
+        // An engine that is down starts nothing, so the evidence of the last stop still holds.
+        let id = self.inspect("{{.Id}}").await?;
         RunRecord::remove(&self.to_string());
         call(&self.engine, &["start", &self.name]).await?;
         started();
         // Only if its processes show here does their absence prove anything later.
-        if let Some(id) = self
-            .id()
-            .await
-            .filter(|id| !cgroup::processes([id]).is_empty())
-        {
+        if cgroup::is_container_id(&id) && !cgroup::processes([&id]).is_empty() {
             let record = RunRecord {
                 containers: [id].into(),
                 ..RunRecord::default()
@@ -135,9 +153,10 @@ impl Container {
 
     /// Succeeds once the engine says that the container does not run; without its answer, once the kernel does.
     pub(super) async fn kill(&self) -> Result<(), String> {
-        let ids = RunRecord::read(&self.to_string()).containers;
+        let record = RunRecord::read(&self.to_string());
+        let ids = record.containers;
         cgroup::signal(&ids, Signal::KILL);
-        if !ids.is_empty() {
+        if record.is_stopped || !ids.is_empty() {
             if timeout(ENGINE_TIME, self.kill_by_engine()).await == Ok(Ok(())) {
                 return Ok(());
             }

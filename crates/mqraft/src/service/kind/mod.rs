@@ -23,6 +23,7 @@ mod tool;
 mod unit;
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::time::Duration;
 
 use service::GRACE;
@@ -89,6 +90,14 @@ pub(super) fn before_demotion(settings: &Settings) -> Vec<String> {
     [settings.kind.stage(STOP), limits].concat()
 }
 
+/// Stops the containers of a unit that run although the unit has no claim.
+pub(super) async fn stop_unclaimed(kind: &KindArgs) {
+    if let Some(unit) = kind.unit.as_deref().map(Unit::named) {
+        // An engine that hangs shows as an obstacle.
+        let _ = tokio::time::timeout(OBSTACLE_LIMIT, unit.stop_unclaimed_containers()).await;
+    }
+}
+
 /// Why the unit or container could not be started now, with the remedy. Changes nothing.
 pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
     let kind = &settings.kind;
@@ -97,7 +106,7 @@ pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
         None => settings
             .resources
             .sync_settings()
-            .and_then(|it| std::path::absolute(it.dir).ok()),
+            .and_then(|it| std::path::absolute(it.path).ok()),
     };
     let check = async {
         match &kind.unit {
@@ -127,6 +136,18 @@ pub(crate) async fn find(kind: &KindArgs) -> Result<(), Failure> {
     found.map_err(Failure::usage)
 }
 
+/// Fails if another mqraft on this machine has the unit or container, or if we could not take it.
+pub(crate) async fn must_be_free(kind: &KindArgs) -> Result<(), Failure> {
+    let free = async {
+        match (&kind.unit, &kind.container) {
+            (Some(name), _) => Unit::find(name).await?.own().map(drop),
+            (_, Some(name)) => Container::find(name).await?.own().await.map(drop),
+            (None, None) => Ok(()),
+        }
+    };
+    free.await.map_err(Failure::usage)
+}
+
 /// Finds the unit or container, completes its name, and makes sure that it does not run: this machine has no claim
 /// yet. Fails with the remedy for whatever is missing.
 pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Failure> {
@@ -134,6 +155,7 @@ pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Fail
     let kind = &mut settings.kind;
     if let Some(name) = &mut kind.container {
         let container = Container::find(name).await.map_err(Failure::usage)?;
+        let _owner = container.own().await.map_err(Failure::usage)?;
         let stop_time = container.stop_time().await;
         settings.stop_time = Some(stop_time);
         let stopped = container
@@ -142,9 +164,10 @@ pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Fail
         stopped.map_err(Failure::usage)?;
         stopping::warn_of_slow_engine(timing);
         *name = container.to_string();
+        return Ok(TakenOver::Container { _owner });
     }
     let Some(name) = &mut kind.unit else {
-        return Ok(TakenOver(None));
+        return Ok(TakenOver::Nothing);
     };
     let unit = Unit::find(name).await.map_err(Failure::usage)?;
     name.clone_from(&unit.name);
@@ -153,7 +176,7 @@ pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Fail
         .await
         .map_err(Failure::usage)?;
     settings.stop_time = Some(control.stop_time);
-    Ok(TakenOver(Some(control)))
+    Ok(TakenOver::Unit(control))
 }
 
 /// Rounded up: an engine takes no fractions.
@@ -162,12 +185,16 @@ fn whole_seconds(time: Duration) -> u64 {
 }
 
 /// What was changed on this machine to run the program.
-pub(super) struct TakenOver(Option<Control>);
+pub(super) enum TakenOver {
+    Nothing,
+    Unit(Control),
+    Container { _owner: Option<File> },
+}
 
 impl TakenOver {
     /// Undoes the changes, at the orderly end of `mqraft run`.
     pub(super) async fn give_back(self) {
-        if let Some(control) = self.0
+        if let TakenOver::Unit(control) = self
             && let Err(why) = control.give_back().await
         {
             tracing::warn!("{why}");

@@ -2,7 +2,7 @@
 //! it. It is a file below `/run`, so it outlasts them all, but not a boot. Only root has one.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub(super) struct RunRecord {
     pub(super) opaque: Vec<String>,
     /// How a stop command has failed in an orderly stop.
     pub(super) failed_stop: Option<String>,
-    /// An orderly stop has left nothing.
+    /// A stop has left nothing.
     pub(super) is_stopped: bool,
 }
 
@@ -56,6 +56,16 @@ impl RunRecord {
 
 fn path(name: &str, extension: &str) -> PathBuf {
     Path::new(RUN_DIR).join(format!("{name}.{extension}"))
+}
+
+/// Locks a file, so that no second mqraft takes the same unit or container. `None` if another has it.
+pub(super) fn try_own(name: &str) -> io::Result<Option<File>> {
+    let file = open_private(&path(name, "lock"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
 }
 
 /// A file that only root can open, and so only root can lock.

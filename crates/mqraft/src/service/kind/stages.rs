@@ -7,6 +7,7 @@ use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use service::GRACE;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -53,7 +54,9 @@ pub(crate) fn start(args: StageArgs) -> ExitCode {
             let limit = args.kind.promote_timeout.map(|span| span.0);
             promote(line, limit.unwrap_or(PROMOTE_TIMEOUT)).await?;
         }
-        steps::report_done();
+        if !args.kind.is_outside() {
+            steps::report_done();
+        }
         let [program, arguments @ ..] = &args.command[..] else {
             let held = hold(Outside::of(&args.kind), args.grace_s).await;
             return held.map_err(|error| format!("cannot listen to signals: {error}"))?;
@@ -148,7 +151,7 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
     let mut second = signal(SignalKind::user_defined2())?;
     let mut run = std::pin::pin!(async {
         match &outside {
-            Some(outside) => outside.run(|| ()).await,
+            Some(outside) => outside.run(steps::report_done).await,
             None => std::future::pending().await,
         }
     });
@@ -166,10 +169,12 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
                 Ok(_) => break,
                 Err(_) => {
                     // Its parts and containers may still be stopping, as in a shutdown.
-                    if let Some(Outside::Unit(unit)) = &outside
-                        && let Err(why) = unit.stop(false).await
-                    {
-                        log_line(&why);
+                    if let Some(Outside::Unit(unit)) = &outside {
+                        tokio::select! {
+                            stopped = unit.stop(false) => stopped.unwrap_or_else(|why| log_line(&why)),
+                            () = sleep(GRACE), if ended.is_err() => {}
+                            _ = terminate.recv() => return Ok(unit.stop(false).await.and(ended)),
+                        }
                     }
                     return Ok(ended);
                 }

@@ -4,12 +4,14 @@ use std::io::{self, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::Pid;
 use tokio::process::Command;
 
+use crate::process::descendants::Awaited;
 use crate::systemd::VARIABLES;
 
 /// How long an answer may take that needs no work.
-const ANSWER_TIME: Duration = Duration::from_secs(3);
+const ANSWER_TIME: Duration = Duration::from_secs(4);
 
 /// As [`call`], for a question: an engine that hangs is an error.
 pub(super) async fn ask(tool: &str, arguments: &[&str]) -> Result<String, String> {
@@ -24,8 +26,18 @@ pub(super) async fn call(tool: &str, arguments: &[&str]) -> Result<String, Strin
         command.env_remove(variable);
     }
     let command = command.args(arguments).stdin(Stdio::null());
-    let output = command.kill_on_drop(true).output().await;
-    let output = output.map_err(|error| format!("cannot run {tool}: {error}"))?;
+    let failed = |error| format!("cannot run {tool}: {error}");
+    let child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(failed)?;
+    let _awaited = child
+        .id()
+        .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+        .map(Awaited::new);
+    let output = child.wait_with_output().await.map_err(failed)?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }

@@ -1,6 +1,6 @@
 //! Whether this machine could start the service, as far as that shows without starting it.
 //!
-//! - this file examines the program, the hooks and the checks again and again;
+//! - this file examines the program, unit or container, the hooks and the checks again and again;
 //! - `needs`: the files that a command or a shell line needs;
 //! - `waiting`: a section that cannot even be set up is listed with its reason until it can.
 
@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use super::kind;
 use super::settings::Settings;
 use crate::exit::Failure;
 use crate::process::program::{must_exist, shell_syntax_fault};
@@ -26,6 +27,9 @@ pub(crate) use waiting::await_usable;
 
 /// The pause between two examinations.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// systemd or the engine is asked at one of so many examinations, since that starts processes.
+const ASK_EVERY: u32 = 3;
 
 /// A disk that does not answer for so long hangs.
 const DISK_LIMIT: Duration = Duration::from_secs(10);
@@ -95,9 +99,21 @@ async fn repeat(
     sender: mpsc::Sender<Input>,
 ) -> Result<(), mpsc::error::SendError<Input>> {
     let (mut reported, mut changed_at) = (None, first.changed_at);
-    report(&mut reported, first.obstacle, &sender).await?;
+    // The start of a unit may provide what it lacks.
+    let weigh = match subject.settings.kind.unit {
+        Some(_) => Obstacle::Likely,
+        None => Obstacle::Certain,
+    };
+    let ask = || async { kind::obstacle(&subject.settings).await.map(weigh) };
+    let (mut outside, mut round) = (ask().await, 0);
+    report(&mut reported, first.obstacle.or(outside.clone()), &sender).await?;
     loop {
         sleep(INTERVAL).await;
+        round = (round + 1) % ASK_EVERY;
+        if round == 0 {
+            kind::stop_unclaimed(&subject.settings.kind).await;
+            outside = ask().await;
+        }
         let shared = Arc::clone(&subject);
         let mut examining = spawn_blocking(move || shared.examine());
         let examined = match timeout(DISK_LIMIT, &mut examining).await {
@@ -109,7 +125,12 @@ async fn repeat(
             }
         };
         let Ok(examined) = examined else { continue };
-        report(&mut reported, examined.obstacle, &sender).await?;
+        report(
+            &mut reported,
+            examined.obstacle.or(outside.clone()),
+            &sender,
+        )
+        .await?;
         if changed_at != examined.changed_at {
             changed_at = examined.changed_at;
             sender.send(Input::ProgramChanged).await?;

@@ -10,7 +10,7 @@
 //! The guard and the unit's drop-in are files below `/run`, written once at the start of `mqraft run`, so that a
 //! failover does not wait for a reload of systemd. The locked file has the unit's variables.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,9 +19,9 @@ use service::Timing;
 use tokio::time::timeout;
 
 use super::properties::{Properties, names, show, show_with_parts, started_together, systemctl};
-use super::{AS_ROOT, RUNTIME_UNITS, Unit};
+use super::{AS_ROOT, RUNTIME_UNITS, Unit, containers};
 use crate::process::reexec::STOP;
-use crate::service::kind::record::{RUN_DIR, RunRecord, open_private};
+use crate::service::kind::record::{RUN_DIR, RunRecord, open_private, try_own};
 use crate::service::kind::stopping::{
     LONGEST_STOP, StopFault, failover_for, patience, warn_of_slow_engine,
 };
@@ -48,18 +48,8 @@ impl Unit {
         grace: Option<Duration>,
     ) -> Result<Control, String> {
         let name = &self.name;
-        let cannot_write =
-            |error| format!("--unit {name}: cannot write below /run: {error}; {AS_ROOT}");
-        let owner = open_private(&self.lock_file("lock")).map_err(cannot_write)?;
-        match owner.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::Error(error)) => return Err(cannot_write(error)),
-            Err(TryLockError::WouldBlock) => {
-                return Err(format!(
-                    "--unit {name}: another mqraft on this machine runs this unit: end one of them"
-                ));
-            }
-        }
+        let cannot_write = |error| self.cannot_write(&error);
+        let owner = self.own()?;
         let units = show_with_parts(name).await?;
         let bound = started_together(&units);
         bound.iter().copied().for_each(Unit::warn_of_others);
@@ -102,6 +92,24 @@ impl Unit {
         })
     }
 
+    /// Keeps any other mqraft from taking the unit while the file is open.
+    pub(crate) fn own(&self) -> Result<File, String> {
+        let owner = try_own(&self.stem()).map_err(|error| self.cannot_write(&error))?;
+        owner.ok_or_else(|| {
+            format!(
+                "--unit {}: another mqraft on this machine runs this unit: end one of them",
+                self.name
+            )
+        })
+    }
+
+    fn cannot_write(&self, error: &io::Error) -> String {
+        format!(
+            "--unit {}: cannot write below /run: {error}; {AS_ROOT}",
+            self.name
+        )
+    }
+
     fn warn_of_others(shown: &Properties) {
         let name = shown.name();
         if shown.get("UnitFileState") == "enabled" {
@@ -115,6 +123,32 @@ impl Unit {
                 "{triggers} can start {name} while mqraft does not run: `systemctl disable --now {triggers}`"
             );
         }
+    }
+
+    /// Stops containers of the unit while it has no claim. After a boot the engine may come up later than mqraft, and
+    /// restart them.
+    pub(crate) async fn stop_unclaimed_containers(&self) {
+        let keep_from_starting = || {
+            open_private(&self.lock_file("env"))
+                .ok()
+                .filter(|file| file.try_lock_shared().is_ok())
+        };
+        if keep_from_starting().is_none() {
+            return;
+        }
+        let found = containers::running(&RunRecord::read(&self.name))
+            .await
+            .unwrap_or_default();
+        let Some(_lock) = keep_from_starting() else {
+            return;
+        };
+        for it in &found {
+            tracing::warn!(
+                "container {} runs without a claim: stopping it",
+                it.container.name()
+            );
+        }
+        containers::stop(&found, &["-t", "1"]).await;
     }
 
     /// Takes the lock for which the guard waits, and writes the variables.

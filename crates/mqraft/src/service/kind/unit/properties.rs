@@ -123,8 +123,11 @@ impl Properties {
 
     /// A unit that is being restarted is inactive for a moment, but has a job.
     pub(super) fn has_ended(&self) -> bool {
-        matches!(self.get("ActiveState"), "inactive" | "failed")
-            && matches!(self.get("Job"), "" | "0")
+        matches!(self.get("ActiveState"), "inactive" | "failed") && !self.has_job()
+    }
+
+    pub(super) fn has_job(&self) -> bool {
+        !matches!(self.get("Job"), "" | "0")
     }
 
     pub(super) fn is_stopping(&self) -> bool {

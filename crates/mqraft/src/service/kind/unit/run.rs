@@ -89,6 +89,10 @@ impl Run<'_> {
             started();
         }
         loop {
+            // After a crash, what is left of the unit does not get its whole stop time.
+            if units[0].is_stopping() && !units[0].has_job() {
+                result_of(&units[0])?;
+            }
             if let Some(ended) = units.iter().find(|unit| unit.has_ended()) {
                 return result_of(ended);
             }
