@@ -9,7 +9,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{RaftNode, Role, Status};
 use sd_notify::NotifyState;
@@ -54,11 +54,16 @@ pub(crate) fn stopping() {
 }
 
 /// Asks for this time to stop services, and for the usual time after it, whatever `TimeoutStopSec=` says.
+/// The request is repeated, since systemd forgets it in a reload; and so a process that hangs is still killed soon.
 pub(crate) fn extend_stop(services: Duration) {
-    let micros = (services + END_AFTER_SERVICES).as_micros();
-    notify(&[NotifyState::Custom(&format!(
-        "EXTEND_TIMEOUT_USEC={micros}"
-    ))]);
+    let begun = Instant::now();
+    let request = format!("EXTEND_TIMEOUT_USEC={}", END_AFTER_SERVICES.as_micros());
+    tokio::spawn(async move {
+        while begun.elapsed() < services {
+            notify(&[NotifyState::Custom(&request)]);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    });
 }
 
 /// Tells of each change of the node's part in its cluster, as long as the node is there.

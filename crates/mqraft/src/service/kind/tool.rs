@@ -1,10 +1,11 @@
 //! Calls of `systemctl`, `docker` and `podman`, and messages about them.
 
 use std::io::{self, Write};
-use std::process::Stdio;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 use tokio::process::Command;
 
 use crate::process::descendants::Awaited;
@@ -21,23 +22,13 @@ pub(super) async fn ask(tool: &str, arguments: &[&str]) -> Result<String, String
 
 /// Runs a tool to its end, and returns its output. An error has the command and what the tool said.
 pub(super) async fn call(tool: &str, arguments: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(tool);
-    for variable in VARIABLES {
-        command.env_remove(variable);
-    }
-    let command = command.args(arguments).stdin(Stdio::null());
     let failed = |error| format!("cannot run {tool}: {error}");
-    let child = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(failed)?;
-    let _awaited = child
-        .id()
-        .and_then(|id| Pid::from_raw(id.try_into().ok()?))
-        .map(Awaited::new);
-    let output = child.wait_with_output().await.map_err(failed)?;
+    let mut output = run(tool, arguments).await.map_err(failed)?;
+    // A service manager and the watchdog may both send SIGTERM. The second one must not cut a stop short.
+    if output.status.signal() == Some(Signal::TERM.as_raw()) && arguments.first() != Some(&"start")
+    {
+        output = run(tool, arguments).await.map_err(failed)?;
+    }
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
@@ -50,6 +41,26 @@ pub(super) async fn call(tool: &str, arguments: &[&str]) -> Result<String, Strin
     let verbs = arguments.iter().take_while(|word| !word.starts_with('-'));
     let verbs: Vec<&str> = verbs.copied().collect();
     Err(format!("`{tool} {}` failed: {why}", verbs.join(" ")))
+}
+
+async fn run(tool: &str, arguments: &[&str]) -> io::Result<Output> {
+    let mut command = Command::new(tool);
+    for variable in VARIABLES {
+        command.env_remove(variable);
+    }
+    command
+        .args(arguments)
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    let child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()?;
+    let _awaited = child
+        .id()
+        .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+        .map(Awaited::new);
+    child.wait_with_output().await
 }
 
 /// The hidden commands have no log of their own.

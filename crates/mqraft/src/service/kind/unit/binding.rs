@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::properties::{Properties, names, show, show_with_parts, started_together, systemctl};
 use super::{AS_ROOT, RUNTIME_UNITS, Unit, containers};
 use crate::process::reexec::STOP;
+use crate::service::kind::cgroup;
 use crate::service::kind::record::{RUN_DIR, RunRecord, open_private, try_own};
 use crate::service::kind::stopping::{
     LONGEST_STOP, StopFault, failover_for, patience, warn_of_slow_engine,
@@ -278,8 +279,23 @@ impl Control {
             let removed = fs::remove_file(&file);
             removed.map_err(|error| format!("cannot remove {}: {error}", file.display()))?;
         }
-        systemctl(&["daemon-reload"]).await.map(drop)
+        reload_when_harmless().await
     }
+}
+
+/// In a reload systemd forgets that mqraft has asked for more time to stop, and would end the other services. So while a
+/// packaged unit stops, the reload is left to its last command.
+async fn reload_when_harmless() -> Result<(), String> {
+    for own in show(cgroup::own_unit().as_slice()).await? {
+        let marker = format!("{RUN_DIR}/{}.reload", own.name());
+        if own.is_stopping()
+            && own.all("ExecStopPost").any(|line| line.contains(&marker))
+            && open_private(Path::new(&marker)).is_ok()
+        {
+            return Ok(());
+        }
+    }
+    systemctl(&["daemon-reload"]).await.map(drop)
 }
 
 fn stop_time(units: &[Properties]) -> Duration {

@@ -16,7 +16,7 @@ use crate::service::kind::record::RunRecord;
 use crate::service::kind::stopping::{ENGINE_TIME, StopFault};
 use crate::service::kind::tool::log_line;
 
-/// How often a stop that takes time is looked at: an orderly one, and a kill.
+/// How often a stop that takes time is looked at, at first: an orderly one, and a kill.
 const POLL_STOP: Duration = Duration::from_millis(250);
 const POLL_KILL: Duration = Duration::from_millis(20);
 
@@ -85,10 +85,15 @@ impl Unit {
 
 /// Returns the units once all have ended.
 async fn stop_in_order(names: &[String]) -> Result<Vec<Properties>, String> {
+    let begun = Instant::now();
     loop {
         // The jobs outlast a client that is dropped, or that a signal for mqraft has ended.
         if !matches!(
-            timeout(POLL_STOP, on_units(&["stop"], names)).await,
+            timeout(
+                begun.elapsed().clamp(POLL_STOP, 8 * POLL_STOP),
+                on_units(&["stop"], names)
+            )
+            .await,
             Ok(Ok(_))
         ) {
             let _ = on_units(&["stop", "--no-block"], names).await;
