@@ -10,7 +10,6 @@ use service::{GRACE, Repeat, Timing};
 use super::args::kind::KindArgs;
 use super::args::resources::ResourceArgs;
 use super::check::{Checks, Environment};
-use super::kind;
 use crate::exit::Failure;
 use crate::process::guarded::Launch;
 
@@ -19,6 +18,12 @@ pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
 
 /// How long a node waits for a service that stores its files at its end. Its unit has 90 s for everything.
 const LAST_COPY: Duration = Duration::from_secs(45);
+
+/// The longest stop time of its own that a unit or container is given.
+pub(super) const LONGEST_STOP: Duration = Duration::from_secs(3600);
+
+/// The exit code of `mqraft __stop` for a unit that may still be at work.
+pub(super) const STOP_UNCONFIRMED: u8 = 125;
 
 /// The time for `mqraft __stop` to start and to report.
 const STAGE_MARGIN: Duration = Duration::from_secs(2);
@@ -89,7 +94,7 @@ impl Settings {
             // A single run must come to an end, even if it leaves something like ssh's control master behind.
             follows_daemon: self.repeat == Repeat::Always,
             on_demote: self.on_demote.clone(),
-            before_demotion: kind::before_demotion(self),
+            before_demotion: self.before_demotion(),
             grace: self.demotion_limit(),
             release: self.candidacy.as_ref().map(|_| token),
         }
@@ -170,7 +175,7 @@ impl Settings {
         let (machine, demotion) = (&self.node, self.demotion_in_words());
         if let Some(unit) = &self.kind.unit
             && self.blocks_on_unconfirmed_stop
-            && code == kind::STOP_UNCONFIRMED
+            && code == STOP_UNCONFIRMED
         {
             return Some(format!(
                 "{unit} could not be stopped on {machine}, and may still be at work"
@@ -200,7 +205,7 @@ impl Settings {
         let last_copy = LAST_COPY * u32::from(self.resources.has_files());
         // A node does not know the stop time of its child's unit or container.
         let outside = match self.kind.is_outside() {
-            true => self.grace.or(self.stop_time).unwrap_or(kind::LONGEST_STOP),
+            true => self.grace.or(self.stop_time).unwrap_or(LONGEST_STOP),
             false => Duration::ZERO,
         };
         Ok(self.timing(USUAL_DRIFT_PPM)?.stopping_time() + outside + last_copy)

@@ -37,7 +37,6 @@ use unit::{Control, Unit};
 
 pub(super) use members::Members;
 pub(crate) use stages::{StageArgs, start, stop};
-pub(super) use stopping::{LONGEST_STOP, STOP_UNCONFIRMED};
 
 /// How long systemd or an engine may take to show that a start is possible.
 const OBSTACLE_LIMIT: Duration = Duration::from_secs(10);
@@ -69,25 +68,24 @@ impl KindArgs {
     }
 }
 
-/// The words before the command of `--on-demote`.
-pub(super) fn before_demotion(settings: &Settings) -> Vec<String> {
-    if !settings.kind.is_outside() {
-        return Vec::new();
+impl Settings {
+    /// The words before the command of `--on-demote`.
+    pub(super) fn before_demotion(&self) -> Vec<String> {
+        if !self.kind.is_outside() {
+            return Vec::new();
+        }
+        let patience = self
+            .timing(USUAL_DRIFT_PPM)
+            .map(stopping::patience)
+            .unwrap_or_default();
+        let limits = vec![
+            format!("--grace-s={}", whole_seconds(self.grace())),
+            format!("--patience-ms={}", patience.as_millis()),
+            format!("--demotion-ms={}", self.grace.unwrap_or(GRACE).as_millis()),
+            "--".into(),
+        ];
+        [self.kind.stage(STOP), limits].concat()
     }
-    let patience = settings
-        .timing(USUAL_DRIFT_PPM)
-        .map(stopping::patience)
-        .unwrap_or_default();
-    let limits = vec![
-        format!("--grace-s={}", whole_seconds(settings.grace())),
-        format!("--patience-ms={}", patience.as_millis()),
-        format!(
-            "--demotion-ms={}",
-            settings.grace.unwrap_or(GRACE).as_millis()
-        ),
-        "--".into(),
-    ];
-    [settings.kind.stage(STOP), limits].concat()
 }
 
 /// Stops the containers of a unit that run although the unit has no claim.

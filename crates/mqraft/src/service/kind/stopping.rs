@@ -5,12 +5,7 @@ use std::time::Duration;
 use service::Timing;
 
 use crate::service::settings::USUAL_DRIFT_PPM;
-
-/// The longest stop time of its own that a unit or container is given.
-pub(crate) const LONGEST_STOP: Duration = Duration::from_secs(3600);
-
-/// The exit code of `mqraft __stop` for a unit that may still be at work.
-pub(crate) const STOP_UNCONFIRMED: u8 = 125;
+pub(super) use crate::service::settings::{LONGEST_STOP, STOP_UNCONFIRMED};
 
 /// What an engine should have at least to kill a container.
 pub(super) const ENGINE_TIME: Duration = Duration::from_secs(1);
