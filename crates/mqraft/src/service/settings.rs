@@ -188,8 +188,12 @@ impl Settings {
     /// Logs the times that follow from `--failover`, and the risk of `--on-outage keep`.
     pub(super) fn log_choices(&self, timing: Timing) {
         if let Some(failover) = self.failover {
+            let own_time = match self.kind.is_outside() && self.grace.is_none() {
+                true => "; in a move, a unit or container has its own stop time instead",
+                false => "",
+            };
             tracing::info!(
-                "--failover {failover:?}: {}",
+                "--failover {failover:?}: {}{own_time}",
                 timing.in_words(USUAL_DRIFT_PPM)
             );
         }

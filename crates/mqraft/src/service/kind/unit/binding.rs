@@ -206,7 +206,7 @@ impl Unit {
              UMask=0077\n\
              ExecStartPre=/bin/sh -c 'flock -n -s {lock} true; test $$? = 1'\n\
              ExecStart=/bin/sh -c 'exec flock -s {lock} true'\n\
-             ExecStopPost=-/bin/sh -c '[ -z \"$$EXIT_CODE\" ] || {{ timeout {seconds:.3} systemctl stop \"$$@\"; \
+             ExecStopPost=-/bin/sh -c '[ -z \"$$EXIT_CODE\" ] || [ -e {lock} -a ! -s {lock} ] || {{ timeout {seconds:.3} systemctl stop \"$$@\"; \
              \"$$0\" {STOP} --unit \"$$1\" --grace-s {limit} --patience-ms {patience} || systemctl kill --signal KILL \"$$@\"; }}' {program} {units}\n\
              TimeoutStopSec=infinity\n"
         )

@@ -16,7 +16,7 @@ use crate::service::kind::record::RunRecord;
 use crate::service::kind::stopping::{ENGINE_TIME, StopFault};
 use crate::service::kind::tool::log_line;
 
-/// How often a stop that takes time is looked at, at first: an orderly one, and a kill.
+/// The pauses between two looks at a stop, which grow with the time that it takes.
 const POLL_STOP: Duration = Duration::from_millis(250);
 const POLL_KILL: Duration = Duration::from_millis(20);
 
@@ -48,6 +48,10 @@ impl Unit {
         containers::stop(left.as_deref().unwrap_or_default(), &[]).await;
         record.is_stopped = left.is_ok_and(|left| left.is_empty())
             && cgroup::processes(record.units.iter().chain(&record.containers)).is_empty();
+        if let Some(claim) = self.claim.get().filter(|_| record.is_stopped) {
+            // An empty file tells the guard that it has nothing to do.
+            let _ = claim.set_len(0);
+        }
         record.write(&self.name)
     }
 
@@ -75,7 +79,7 @@ impl Unit {
         }
         // A guard that is still at work would end the next run.
         if cgroup::own_unit() != Some(self.guard()) {
-            on_units(&["stop"], &[self.guard()]).await?;
+            on_units(&["stop", "--job-mode=ignore-dependencies"], &[self.guard()]).await?;
         }
         record
             .failed_stop
@@ -84,27 +88,25 @@ impl Unit {
 }
 
 /// Returns the units once all have ended.
-async fn stop_in_order(names: &[String]) -> Result<Vec<Properties>, String> {
+async fn stop_in_order(all: &[String]) -> Result<Vec<Properties>, String> {
     let begun = Instant::now();
-    loop {
-        // The jobs outlast a client that is dropped, or that a signal for mqraft has ended.
-        if !matches!(
-            timeout(
-                begun.elapsed().clamp(POLL_STOP, 8 * POLL_STOP),
-                on_units(&["stop"], names)
-            )
-            .await,
-            Ok(Ok(_))
-        ) {
-            let _ = on_units(&["stop", "--no-block"], names).await;
-            sleep(POLL_KILL).await;
-        }
-        let units = show(names).await?;
-        if units.iter().all(Properties::has_ended) {
-            return Ok(units);
-        }
+    // The jobs outlast a client that is dropped.
+    let _ = timeout(POLL_STOP, on_units(&["stop"], all)).await;
+    let mut units = show(all).await?;
+    let mut to_stop = names(units.iter().filter(|unit| !unit.has_ended()));
+    while !units.iter().all(Properties::has_ended) {
+        let _ = on_units(&["stop", "--no-block"], &to_stop).await;
         break_deadlock(&units).await?;
+        sleep((begun.elapsed() / 10).clamp(POLL_KILL, 4 * POLL_STOP)).await;
+        units = show(all).await?;
+        // Not the others: a unit that has just ended would get a new job, which may be held back again.
+        to_stop = names(
+            units
+                .iter()
+                .filter(|unit| !unit.has_ended() && !unit.has_job()),
+        );
     }
+    Ok(units)
 }
 
 /// If mqraft's own unit is ordered after a unit, directly or not, systemd holds back the stop of that unit until mqraft
