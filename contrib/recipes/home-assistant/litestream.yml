@@ -2,6 +2,9 @@ dbs:
   # with_litestream.py sets both variables.
   - path: ${DATABASE}
     meta-path: ${DATABASE_META}
+    # Few checkpoints: in Litestream 0.5.10, one that overlaps a snapshot or a write can damage the replica.
+    checkpoint-interval: 6h
+    min-checkpoint-page-count: 10000
     replica:
       # A bucket that is on neither of the service's machines.
       url: s3://litestream/${MQRAFT_NAME}

@@ -24,10 +24,9 @@ fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
     let start = |(seed, mode)| std::thread::spawn(move || lane(mode, kills, seed));
     let modes = (0..lanes).flat_map(|_| ["wal", "delete"]);
     let running: Vec<_> = (seed..).zip(modes).map(start).collect();
-    let mut ages: Vec<Duration> = running
-        .into_iter()
-        .flat_map(|lane| lane.join().unwrap())
-        .collect();
+    // All lanes end first, so that a failure leaves no process behind.
+    let ended: Vec<_> = running.into_iter().map(|lane| lane.join()).collect();
+    let mut ages: Vec<Duration> = ended.into_iter().flat_map(Result::unwrap).collect();
     ages.sort();
     println!(
         "{} kills; age of the successor's files: median {:.2?}, at most {:.2?}",
