@@ -75,11 +75,6 @@ pub(crate) fn runs_own_program(pid: Pid) -> bool {
     fs::read_link(format!("/proc/{pid}/exe")).ok() == fs::read_link("/proc/self/exe").ok()
 }
 
-/// The variables with which a process was started, each ended by a NUL.
-pub(crate) fn environment_text(pid: Pid) -> Option<String> {
-    text(&format!("/proc/{pid}/environ"))
-}
-
 pub(crate) fn working_dir(pid: Pid) -> Option<std::path::PathBuf> {
     fs::read_link(format!("/proc/{pid}/cwd")).ok()
 }

@@ -110,7 +110,8 @@ fn common_part(key: &str, value: &str) -> String {
 }
 
 fn without_addresses(word: &str) -> String {
-    let is_address = |part: &&str| *part == "localhost" || part.parse::<core::net::IpAddr>().is_ok();
+    let is_address =
+        |part: &&str| *part == "localhost" || part.parse::<core::net::IpAddr>().is_ok();
     let parts = word.split(['[', ']']).filter(|part| !is_address(part));
     let parts = parts.flat_map(|part| part.split([':', '/', '@']));
     parts.filter(|part| !is_address(part)).collect()

@@ -52,6 +52,9 @@ oneshot script 'ExecStart=sh /srv/script'
 oneshot umbrella ExecStart=true '[Unit]' Wants=part.service
 unit part 'ExecStart=sh /srv/work part 7' KillMode=mixed '[Unit]' PartOf=umbrella.service Before=umbrella.service
 oneshot opaque 'ExecStart=systemd-run sh /srv/work opaque' ExecStop=false TimeoutStopSec=20
+oneshot dies 'ExecStart=docker run -d --rm --network none app busybox false'
+oneshot job 'ExecStart=docker run --rm --network none app busybox sleep 2'
+unit unnamed "ExecStart=docker run --rm --network none app busybox sleep 998"
 unit untidy@ 'ExecStart=sh /srv/work %i' ExecStop=false
 
 systemctl daemon-reload

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: crates/mqraft/tests/units/test.sh [--install] PROGRAM [failovers|stops|readiness|checks…]
+# usage: crates/mqraft/tests/units/test.sh [--install] PROGRAM [failovers|stops|readiness|checks|strangers…]
 #
 # Runs real units and containers under this build of mqraft and the units of contrib/systemd, on two copies of this
 # machine that systemd boots in containers. Their network is the test's own, and nothing of them is left. Needs root on
@@ -16,7 +16,7 @@ fi
 [ -n "${IS_APART:-}" ] || IS_APART=1 exec unshare --mount --net "$0" "$@"
 program=$(realpath "${1:?name the program mqraft}")
 shift
-[ $# -gt 0 ] || set -- checks failovers stops readiness
+[ $# -gt 0 ] || set -- checks failovers stops readiness strangers
 
 # shellcheck source=crates/mqraft/tests/units/site.sh
 . "$here/site.sh"
@@ -170,6 +170,21 @@ scenario_readiness() {
   await logged gw-2 'runs without a claim: stopping it'
   await on gw-2 '! docker ps --quiet | grep .'
   passed "containers of a unit that come up on a standby are stopped"
+}
+
+scenario_strangers() {
+  for id in gw-2 gw-1; do on $id 'systemctl stop mqraft'; done
+  on gw-1 'docker run -d --name look_alike --network none app busybox sleep 998' >/dev/null
+  configure gw-1 "dies:unit = 'dies'" "job:unit = 'job'" "unnamed:unit = 'unnamed'"
+  on gw-1 'systemctl start mqraft'
+  await listed '^dies +failing'
+  await listed '^job +running'
+  await listed '^unnamed +running'
+  on gw-1 '! pgrep -f "[u]nnamed"'
+  mqraft service stop unnamed >/dev/null
+  on gw-1 'docker kill look_alike' >/dev/null
+  if logged gw-1 'no container of job'; then return 1; fi
+  passed "a container that dies at once fails its unit, one that does a job does not, and a look-alike runs on"
 }
 
 for scenario; do "scenario_$scenario"; done

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_over_mqtt::{Candidate, Error, Held, Kv, LockToken, MoveReason, Time};
-use service::{Grant, Input, Timing};
+use service::{GRACE, Grant, Input, Timing};
 
 use super::{ReceiverGone, Task};
 use crate::service::contact::AGAIN;
@@ -53,7 +53,16 @@ impl Task {
             {
                 // The program has been told to stop already. The session stays until it has.
                 self.send(Input::Lost).await?;
-                tokio::time::sleep(self.timing.stopping_time()).await;
+                // It is killed, so a unit's own stop time does not count.
+                let grace = self.settings.grace.unwrap_or(GRACE);
+                tokio::time::sleep(
+                    Timing {
+                        grace,
+                        ..self.timing
+                    }
+                    .stopping_time(),
+                )
+                .await;
                 return Ok(());
             }
             let input = match is_granted {

@@ -131,13 +131,19 @@ impl Container {
         // Only if its processes show here does their absence prove anything later.
         if cgroup::is_container_id(&id) && !cgroup::processes([&id]).is_empty() {
             let record = RunRecord {
-                containers: [id].into(),
+                containers: [id.clone()].into(),
                 ..RunRecord::default()
             };
             // Fails for a user other than root, who depends on the engine.
             let _ = record.write(&self.to_string());
         }
-        let code = call(&self.engine, &["wait", &self.name]).await?;
+        // By its id, so that a check's `pgrep -f NAME` does not find this command.
+        let which = if cgroup::is_container_id(&id) {
+            &id
+        } else {
+            &self.name
+        };
+        let code = call(&self.engine, &["wait", which]).await?;
         Ok(code.parse().unwrap_or(1))
     }
 

@@ -23,6 +23,8 @@ pub(super) struct RunRecord {
     pub(super) selectors: BTreeSet<Selector>,
     /// The ids of the containers that were seen to run.
     pub(super) containers: BTreeSet<String>,
+    /// The ids of containers that look like one without a name, and ran before the start.
+    pub(super) foreign: BTreeSet<String>,
     /// Units that are active without a process or container, so that only their stop command can end their work.
     pub(super) opaque: Vec<String>,
     /// How a stop command has failed in an orderly stop.

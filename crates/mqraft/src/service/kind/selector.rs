@@ -99,6 +99,10 @@ impl Inspected {
 }
 
 impl Target {
+    pub(super) fn has_name(&self) -> bool {
+        !matches!(self, Target::Unnamed { .. })
+    }
+
     pub(super) fn matches(&self, container: &Inspected) -> bool {
         let label = |key| container.compose_label(key);
         match self {

@@ -19,11 +19,16 @@ const INTERPRETERS: [&str; 8] = [
     "sh", "bash", "dash", "python", "perl", "ruby", "php", "node",
 ];
 
+/// The extensions of configuration files.
+const CONFIGURATIONS: [&str; 6] = [".conf", ".cfg", ".ini", ".toml", ".yaml", ".yml"];
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Need {
     /// A path, or a name to look for in `PATH`.
     Program(PathBuf),
     Script(PathBuf),
+    /// The file after `-c` or `--config`.
+    Configuration(PathBuf),
     Directory(PathBuf),
 }
 
@@ -65,7 +70,10 @@ impl Need {
     pub(super) fn path(&self) -> Option<PathBuf> {
         match self {
             Need::Program(name) if self.is_in_path() => locate(name.as_os_str()),
-            Need::Program(path) | Need::Script(path) | Need::Directory(path) => Some(path.clone()),
+            Need::Program(path)
+            | Need::Script(path)
+            | Need::Configuration(path)
+            | Need::Directory(path) => Some(path.clone()),
         }
     }
 
@@ -75,13 +83,19 @@ impl Need {
                 Err(failure) => return Some(failure.message),
                 Ok(()) => (self.path()?, Ok(())),
             },
-            Need::Script(path) => (path.clone(), may(path, Access::READ_OK)),
+            Need::Script(path) | Need::Configuration(path) => {
+                (path.clone(), may(path, Access::READ_OK))
+            }
             Need::Directory(path) => (path.clone(), may(path, Access::EXEC_OK)),
         };
         let why = match usable.and_then(|()| path.metadata()) {
             Err(error) => error.to_string(),
             // A power cut leaves such files.
-            Ok(file) if file.is_file() && file.len() == 0 => "the file is empty".to_owned(),
+            Ok(file)
+                if file.is_file() && file.len() == 0 && !matches!(self, Need::Configuration(_)) =>
+            {
+                "the file is empty".to_owned()
+            }
             Ok(_) => return None,
         };
         Some(format!("{}: {why}", path.display()))
@@ -149,7 +163,21 @@ fn of_words(words: &[String], dir: &Path) -> Vec<Need> {
     [Need::Program(program)]
         .into_iter()
         .chain(script.map(|script| Need::Script(dir.join(script))))
+        .chain(configuration(arguments))
         .collect()
+}
+
+/// Only an absolute path counts, since a program may look for another anywhere. The file of a program that runs
+/// another, as `docker run` and `ssh` do, may be elsewhere, so only options and paths may come before.
+fn configuration(arguments: &[String]) -> Option<Need> {
+    let mut words = arguments
+        .iter()
+        .flat_map(|word| word.splitn(2, '='))
+        .take_while(|word| word.starts_with(['-', '/']));
+    words.find(|word| ["-c", "--config"].contains(word))?;
+    let is_file =
+        |path: &&str| !path.contains(' ') && CONFIGURATIONS.iter().any(|end| path.ends_with(end));
+    Some(Need::Configuration(words.next().filter(is_file)?.into()))
 }
 
 #[test]
@@ -170,11 +198,15 @@ fn a_line_needs_the_files_of_its_first_pipeline() {
         ("PATH=/opt app", ""),
         (": ; /mnt/app", ""),
         ("node server", "node"),
+        ("nginx -c /etc/a.conf -g 'daemon off;'", "nginx,/etc/a.conf"),
+        ("docker run app --config=/a.yml", "docker"),
         ("python3 -m http.server", "python3"),
     ] {
-        let shown = |(Need::Program(path) | Need::Script(path) | Need::Directory(path)): Need| {
-            path.display().to_string()
-        };
+        let shown =
+            |(Need::Program(path)
+             | Need::Script(path)
+             | Need::Configuration(path)
+             | Need::Directory(path)): Need| { path.display().to_string() };
         let needs: Vec<String> = Need::of_line(line).into_iter().map(shown).collect();
         assert_eq!(needs.join(","), files, "{line}");
     }

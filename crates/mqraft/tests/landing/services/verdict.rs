@@ -129,3 +129,53 @@ fn a_directory_stays_with_its_service_and_the_second_waits() {
     reload(&bench, &node, "gw-1", &with_files("door"));
     expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);
 }
+
+#[test]
+fn a_renamed_service_begins_with_the_newest_files_under_each_machines_owner() {
+    use std::os::unix::fs::{MetadataExt, chown};
+    let bench = bench_or_skip!();
+    let section = |name, dir| {
+        format!(
+            "[service.{name}]\ncommand = 'echo $MQRAFT_NODE >> ./{dir}/log; exec sleep 999'\nsync-dir = '{dir}'"
+        )
+    };
+    let owner = |path: &str| bench.path(path).metadata().unwrap().uid();
+    let [owner_of_a, _] = [("a", 1234), ("b", 4321)].map(|(dir, user)| {
+        std::fs::create_dir(bench.path(dir)).unwrap();
+        // Only root can give a directory away.
+        let _ = chown(bench.path(dir), Some(user), None);
+        owner(dir)
+    });
+    let order = |words: &str| bench.run_ok(&format!("service {words} {}", bench.insecure()));
+    let first = node(&bench, "gw-1", &section("door", "a"));
+    first.expect_soon(|| bench.path("a/log").exists());
+    let second = node(&bench, "gw-2", &section("door", "b"));
+    expect_status(&bench, " gw-2\n");
+    order("move door --to gw-2");
+    order("stop door");
+    first.expect_soon(|| bench.path("a/.mqraft/outdated").exists());
+    reload(&bench, &first, "gw-1", &section("gate", "a"));
+    expect_status(
+        &bench,
+        "gw-1 is unfit (its directory has a standby's old files",
+    );
+    reload(&bench, &second, "gw-2", &section("gate", "b"));
+    second.expect_soon(|| {
+        std::fs::read_to_string(bench.path("b/log"))
+            .unwrap()
+            .lines()
+            .count()
+            == 3
+    });
+    expect_status(&bench, "ago  gw-1");
+    eventually!(|| bench
+        .run(&format!("service move gate --to gw-1 {}", bench.insecure()))
+        .code
+        == Some(0));
+    assert_eq!(
+        std::fs::read_to_string(bench.path("a/log")).unwrap(),
+        "gw-1\ngw-2\ngw-2\ngw-1\n"
+    );
+    assert_eq!(owner("a"), owner_of_a);
+    assert_ne!(owner("b"), 1234);
+}

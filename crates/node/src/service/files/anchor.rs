@@ -12,7 +12,9 @@ use cap_std::fs::OpenOptions;
 use service::files::{MAX_SYNCED_ENTRIES, OWN_FOLDER, Proof, latest_change};
 
 use super::exclude::ExcludePattern;
-use super::listing::{KEEP, Listing, MARKER, PROOF, Root, UNSAVED, as_path, open, wall_ns};
+use super::listing::{
+    KEEP, Listing, MARKER, OUTDATED, PROOF, Root, UNSAVED, as_path, open, wall_ns,
+};
 use super::restore::{give_to, make_own_folder};
 use crate::error::{Error, Result};
 use crate::service::to_json;
@@ -56,6 +58,7 @@ impl Anchor {
         if root.stamp(MARKER).is_none() {
             create(&root, MARKER)?;
         }
+        root.remove_mark(OUTDATED)?;
         let marker_ns = root.with("read", MARKER, |_, _| {
             root.marker_ns().ok_or(ErrorKind::NotFound.into())
         })?;
@@ -106,7 +109,7 @@ impl Anchor {
             return Ok(());
         }
         Err(Error::Refused(format!(
-            "{} was wiped or replaced: stop and start the service to get the stored files back, or create .mqraft/keep there to keep these",
+            "{} was wiped or replaced: stop and start the service to get the stored files back, or create .mqraft/keep there, with its folder, to keep these",
             now.path.display()
         )))
     }
@@ -261,7 +264,7 @@ fn mounts_in(listing: &Listing) -> BTreeSet<Vec<u8>> {
 }
 
 /// Makes an empty file in `.mqraft` that outlasts a power cut.
-fn create(root: &Root, path: &[u8]) -> Result<()> {
+pub(super) fn create(root: &Root, path: &[u8]) -> Result<()> {
     make_own_folder(root)?;
     let file = root
         .with("create", path, |dir, path| dir.create(path))?

@@ -26,6 +26,9 @@ pub(super) const PROOF: &[u8] = b".mqraft/generation";
 /// An empty file by which an operator says that the directory counts as it is.
 pub(super) const KEEP: &[u8] = b".mqraft/keep";
 
+/// Present on a standby whose files are older than the service's.
+pub(super) const OUTDATED: &[u8] = b".mqraft/outdated";
+
 pub(super) const STAGED: &[u8] = b".mqraft/new";
 pub(super) const REPLACED: &[u8] = b".mqraft/replaced";
 pub(super) const SET_ASIDE: &[u8] = b".mqraft/set-aside";

@@ -65,7 +65,7 @@ pub(super) fn restore(
         attic,
         moved: plan.in_place.len(),
         changed: BTreeSet::new(),
-        owners: Owners::default(),
+        owners: Owners::restoring(copy, root.stamp(b"").map(|top| top.owner)),
     };
     let restored = restore.stage(chunks).and_then(|()| restore.swap());
     restored.and(remove_all(root, STAGED))?;

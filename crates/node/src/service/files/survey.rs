@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use service::files::{Content, Custody, Evidence, Local, Manifest, Proof, Takeover, Wait};
 
-use super::anchor::{mount_of, read_proof};
+use super::anchor::{create, mount_of, read_proof};
 use super::custodian::Versioned;
 use super::download::Outline;
 use super::exclude::{parse_all, without_excluded};
-use super::listing::{KEEP, Root, UNSAVED};
+use super::listing::{KEEP, OUTDATED, Root, UNSAVED};
 use super::plan::{Needs, Plan};
 use super::shadow::Shadow;
 use crate::error::{Error, Result};
@@ -110,6 +110,7 @@ impl Survey {
             marker_ns: marks.marker_ns,
             is_unsaved: marks.is_unsaved,
             is_vouched_for: marks.is_vouched_for,
+            is_outdated: root.stamp(OUTDATED).is_some(),
             proof: marks.proof.clone(),
             mount: mount_of(&root, shadow.id),
             ..Local::default()
@@ -126,6 +127,10 @@ impl Survey {
             accepts_stale: records.accepts_stale,
         };
         let takeover = evidence.takeover();
+        if evidence.is_outdated() && !local.is_outdated {
+            // A disk that cannot be written shows in `check`.
+            let _ = create(&root, OUTDATED);
+        }
         Ok(Survey {
             needs: match takeover {
                 Ok(Takeover::Keep) | Err(_) => Needs::default(),

@@ -28,6 +28,8 @@ pub struct Local {
     pub marker_ns: Option<u64>,
     /// It has had changes that were not stored in time. All that the copy has of it is on its disk.
     pub is_unsaved: bool,
+    /// As a standby, it has seen that the service has newer files.
+    pub is_outdated: bool,
     /// An operator has said that its files count as they are.
     pub is_vouched_for: bool,
     /// `None` unless this version has run the service in it.
@@ -58,6 +60,8 @@ pub enum Wait {
     Elsewhere(String),
     /// It had the newest files, and its directory is another one now, or an earlier state.
     Unproven,
+    /// The cluster knows of no files, as after a change of the service's name, and the directory was a standby's.
+    Outdated,
     /// It has the newest files, but a power cut seems to have emptied this one.
     Emptied(Vec<u8>),
 }
@@ -68,6 +72,9 @@ impl fmt::Display for Wait {
             Wait::Elsewhere(machine) => write!(f, "only {machine} has the newest files"),
             Wait::Unproven => f.write_str(
                 "its directory is not the one that had the newest files: mount or put back that one, or create .mqraft/keep in this one to use it as it is",
+            ),
+            Wait::Outdated => f.write_str(
+                "its directory has a standby's old files, and no copy is stored: start the service on the machine that ran it last, or create .mqraft/keep in this directory to use it as it is",
             ),
             Wait::Emptied(path) => write!(
                 f,
@@ -102,6 +109,14 @@ impl Evidence<'_> {
         if self.local.is_vouched_for && self.own_custody().is_some() {
             return Ok(Takeover::Keep);
         }
+        let is_unknown = self.copy.is_none() && self.custody.is_none();
+        if is_unknown
+            && self.local.is_outdated
+            && self.differs()
+            && !(self.local.is_vouched_for || self.accepts_stale)
+        {
+            return Err(Wait::Outdated);
+        }
         let custody = self.valid_custody();
         let Some(custody) = custody.filter(|it| it.behind.is_some() || self.is_unreported()) else {
             return Ok(self.against_copy());
@@ -119,6 +134,15 @@ impl Evidence<'_> {
     pub fn differs(&self) -> bool {
         let differs = |(_, copy)| self.local.differences(copy).next().is_some();
         self.local.manifest.has_files() && self.copy.is_none_or(differs)
+    }
+
+    /// Whether another machine has run the service since, and has other files. The directory remembers that, because
+    /// the cluster forgets it when the service is renamed or removed.
+    pub fn is_outdated(&self) -> bool {
+        let ran_elsewhere = self
+            .valid_custody()
+            .is_some_and(|it| it.machine != self.machine);
+        ran_elsewhere && self.takeover() != Ok(Takeover::Keep) && self.differs()
     }
 
     /// Whether the next copy comes from another machine, or from files that an operator has put in. Only then does the

@@ -137,9 +137,12 @@ impl Unit {
         if keep_from_starting().is_none() {
             return;
         }
-        let found = containers::running(&RunRecord::read(&self.name))
-            .await
-            .unwrap_or_default();
+        if RunRecord::read(&self.name).selectors.is_empty() {
+            return;
+        }
+        // Not those that a script has started once: an operator may have started them since.
+        let units = show_with_parts(&self.name).await.unwrap_or_default();
+        let found = containers::selected(Vec::from_iter(super::named_containers(&units))).await;
         let Some(_lock) = keep_from_starting() else {
             return;
         };
@@ -205,7 +208,7 @@ impl Unit {
              [Service]\n\
              UMask=0077\n\
              ExecStartPre=/bin/sh -c 'flock -n -s {lock} true; test $$? = 1'\n\
-             ExecStart=/bin/sh -c 'exec flock -s {lock} true'\n\
+             ExecStart=/bin/sh -c 'exec flock -s 9 9<{lock}'\n\
              ExecStopPost=-/bin/sh -c '[ -z \"$$EXIT_CODE\" ] || [ -e {lock} -a ! -s {lock} ] || {{ timeout {seconds:.3} systemctl stop \"$$@\"; \
              \"$$0\" {STOP} --unit \"$$1\" --grace-s {limit} --patience-ms {patience} || systemctl kill --signal KILL \"$$@\"; }}' {program} {units}\n\
              TimeoutStopSec=infinity\n"

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::procfs;
 use crate::service::kind::cgroup;
 use crate::service::kind::record::RunRecord;
-use crate::service::kind::selector::{self, Inspected, Selector, parse_variables};
+use crate::service::kind::selector::{self, Inspected, Selector};
 use crate::service::kind::tool::{ask, call};
 
 /// A container that runs, is paused, or is about to be restarted.
@@ -37,10 +37,11 @@ pub(super) async fn running(record: &RunRecord) -> Result<Vec<Running>, String> 
     for engine in BTreeSet::from_iter(record.selectors.iter().map(|it| &it.engine)) {
         let is_ours = |container: &Inspected| {
             record.containers.contains(&container.id)
-                || record
-                    .selectors
-                    .iter()
-                    .any(|it| it.engine == *engine && it.target.matches(container))
+                || record.selectors.iter().any(|it| {
+                    it.engine == *engine
+                        && it.target.matches(container)
+                        && (it.target.has_name() || !record.foreign.contains(&container.id))
+                })
         };
         let ours = inspect_all(engine).await?.into_iter().filter(is_ours);
         found.extend(ours.map(|container| Running {
@@ -49,6 +50,15 @@ pub(super) async fn running(record: &RunRecord) -> Result<Vec<Running>, String> 
         }));
     }
     Ok(found)
+}
+
+/// The containers that these selectors match; none if the engine does not answer.
+pub(super) async fn selected(selectors: impl IntoIterator<Item = Selector>) -> Vec<Running> {
+    let record = RunRecord {
+        selectors: selectors.into_iter().collect(),
+        ..RunRecord::default()
+    };
+    running(&record).await.unwrap_or_default()
 }
 
 async fn inspect_all(engine: &str) -> Result<Vec<Inspected>, String> {
@@ -145,7 +155,10 @@ fn of_process(pid: Pid) -> Option<Vec<Selector>> {
     if words.iter().any(|word| ["stop", "down"].contains(word)) {
         return None;
     }
-    let variables = parse_variables(procfs::environment_text(pid)?.split('\0'));
+    let variables = procfs::environment(pid)
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value.into_string().ok()?)))
+        .collect();
     Some(selector::of_command(
         &words,
         &procfs::working_dir(pid)?,

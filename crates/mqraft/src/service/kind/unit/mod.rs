@@ -18,6 +18,7 @@ use std::sync::OnceLock;
 use rustix::process::geteuid;
 
 use super::record::RunRecord;
+use super::selector::Selector;
 use crate::process::program::must_exist;
 use properties::{Properties, names, show, systemctl};
 
@@ -90,11 +91,17 @@ impl Unit {
     fn record(&self, units: &[Properties]) -> RunRecord {
         let mut record = RunRecord::read(&self.name);
         record.units = names(units);
-        record
-            .selectors
-            .extend(units.iter().flat_map(Properties::selectors));
+        record.selectors.extend(named_containers(units));
         record
     }
+}
+
+/// The containers that the lines of these units name. One without a name could be anyone's, until a run starts it.
+fn named_containers(units: &[Properties]) -> impl Iterator<Item = Selector> {
+    units
+        .iter()
+        .flat_map(Properties::selectors)
+        .filter(|it| it.target.has_name())
 }
 
 fn must_be_loaded(name: &str, unit: &Properties) -> Result<(), String> {

@@ -189,6 +189,19 @@ impl Properties {
             .flat_map(|command| selector::of_line(command.line(), &dir, &variables))
             .collect()
     }
+
+    /// Whether its own lines leave a container running in root's engine.
+    pub(super) fn detaches_container(&self) -> bool {
+        let detaches = |command: Exec<'_>| {
+            command
+                .line()
+                .split(' ')
+                .any(|word| matches!(word, "-d" | "--detach"))
+        };
+        self.get("User").is_empty()
+            && !self.selectors().is_empty()
+            && self.commands("ExecStart").any(detaches)
+    }
 }
 
 impl Exec<'_> {

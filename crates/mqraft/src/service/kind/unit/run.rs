@@ -44,7 +44,17 @@ impl Unit {
         let claim = self.lock_claim();
         let claim = claim.map_err(|error| format!("cannot write below {RUN_DIR}: {error}"))?;
         let _ = self.claim.set(claim);
-        let record = self.record(&show_with_parts(&self.name).await?);
+        let units = show_with_parts(&self.name).await?;
+        let mut record = self.record(&units);
+        let unnamed = Vec::from_iter(
+            units
+                .iter()
+                .flat_map(Properties::selectors)
+                .filter(|it| !it.target.has_name()),
+        );
+        let lookalikes = containers::selected(unnamed.clone()).await;
+        record.foreign = lookalikes.into_iter().map(|it| it.container.id).collect();
+        record.selectors.extend(unnamed);
         record.write(&self.name)?;
         let run = Run {
             name: &self.name,
@@ -76,6 +86,7 @@ impl Run<'_> {
             ));
         }
         self.list_containers().await;
+        self.forget_jobs(&units[0]).await?;
         self.record_opaque(&units);
         // A unit without a process of its own works only through its parts and containers.
         let is_umbrella = units[0].get("SubState") == "exited";
@@ -106,6 +117,27 @@ impl Run<'_> {
             changed(&units[0]).await;
             units = show(&watched).await?;
         }
+    }
+
+    /// Forgets the containers that only did a job during the start. Fails if the unit was to leave one running.
+    async fn forget_jobs(&self, unit: &Properties) -> Result<(), String> {
+        let record = self.record.borrow().clone();
+        if unit.get("SubState") != "exited"
+            || self.stands_for_containers()
+            || !containers::running(&record)
+                .await
+                .is_ok_and(|it| it.is_empty())
+        {
+            return Ok(());
+        }
+        if unit.detaches_container() {
+            return Err(format!(
+                "no container of {} runs: see their logs",
+                self.name
+            ));
+        }
+        self.update(|record| record.containers.clear());
+        Ok(())
     }
 
     fn record_opaque(&self, units: &[Properties]) {

@@ -68,7 +68,13 @@ impl Unit {
             };
             let mut left = format!("{} has not ended within {limit:?}", self.name);
             let killed = timeout(limit, kill_all(&mut record, patience, &mut left)).await;
-            killed.unwrap_or(Err(left))?;
+            // An engine that hangs may have used up the time, and then the kernel's word counts.
+            let is_gone = || {
+                record.opaque.is_empty()
+                    && !record.containers.is_empty()
+                    && cgroup::processes(record.units.iter().chain(&record.containers)).is_empty()
+            };
+            killed.unwrap_or_else(|_| is_gone().then_some(()).ok_or(left))?;
         }
         if let Some(why) = show(&record.opaque)
             .await?
