@@ -103,6 +103,7 @@ impl Disk {
         );
         let file_if = |holds: bool| holds.then(|| FILE.to_vec()).into_iter().collect();
         Local {
+            is_outdated: false,
             manifest: manifest(content.data),
             changed_ns: [(FILE.to_vec(), content.changed_ns)].into(),
             marker_ns: content.marker_ns,
