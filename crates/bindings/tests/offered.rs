@@ -203,6 +203,7 @@ client/mod.rs set_keys            - a new client takes a new key
 client/mod.rs close               close
 connection.rs new                 broker
 connection.rs and                 broker
+connection.rs source_address      - for `mqraft run --address`
 connection.rs split               - of use only where brokers are examined one by one
 connection.rs credentials         username
 connection.rs login               password
