@@ -62,7 +62,8 @@ def suites(scratch: Scratch, mutant: Mutant) -> list[Suite]:
 
 def scripts(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
     for suite in suites(scratch, mutant):
-        built = scratch.cargo(mutant, "test", "--no-run", "-p", scratch.package(suite.crate), "--lib", *suite.words)
+        own = "--lib" if (scratch.tree / suite.crate / "src/lib.rs").exists() else "--bins"
+        built = scratch.cargo(mutant, "test", "--no-run", "-p", scratch.package(suite.crate), own, *suite.words)
         crate, targets = suite.crate.name, suite.targets or sorted(built)
         listed = {target: built[target].must_pass_unmutated(["--list"], SHORT) for target in targets}
         found = [(target, name) for target in targets for name in re.findall(r"^(\S+): test$", listed[target], re.M)]

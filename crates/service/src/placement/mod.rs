@@ -249,8 +249,13 @@ impl Placement {
         self.files_fault = why.map(one_line);
     }
 
-    /// The machine has a directory that follows the service, and this is its state.
+    /// The machine has a directory that follows the service, and this is its state. On a standby, the end of an
+    /// obstacle is a repair.
     pub fn set_files(&mut self, report: FilesReport) {
+        let had_obstacle = self.files.as_ref().is_some_and(|it| it.obstacle.is_some());
+        if had_obstacle && report.obstacle.is_none() && self.run.is_none() {
+            self.back_off.repaired();
+        }
         self.files = Some(report);
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::Time;
 
 use super::{Candidacy, Placement};
-use crate::back_off::{CRASHES, LEAST_PROOF, STARTED_WELL, doubled};
+use crate::back_off::{CRASHES, LEAST_PROOF, STABLE, STARTED_WELL, doubled};
 use crate::lifespan::ENDS_EARLY;
 use crate::record::{Fitness, Health};
 use crate::view::ServiceView;
@@ -88,6 +88,12 @@ impl Placement {
         let has_worked = run.health.works()
             && lasted.min(now.since(run.since)) >= LEAST_PROOF.max(run.since.since(run.started));
         run.restarts_until = has_worked.then(|| now + STARTED_WELL);
+        if run.health.works() && lasted < STABLE {
+            // On another machine, the check of a job may pass only after a whole run.
+            self.ready_in = self
+                .ready_in
+                .max(Some(Duration::from_secs(lasted.as_secs())));
+        }
         run.clean_exits = run.clean_exits.saturating_add(1);
         if run.health == Health::Starting
             && run.clean_exits >= CRASHES

@@ -39,6 +39,19 @@ fn a_failback_to_a_program_that_never_gets_ready_is_short_and_ever_rarer() {
 }
 
 #[test]
+fn a_job_on_trial_has_time_for_its_runs() {
+    let mut plant = Plant::default();
+    plant.boot("b", checked(100));
+    plant.tell("b", Placement::healthy);
+    plant.tell("b", |it, now| assert!(it.ended_cleanly(15 * SECOND, now)));
+    plant.boot("a", checked(150));
+    assert_eq!(
+        (plant.seconds_until_move(), plant.seconds_until_move()),
+        (1, 75)
+    );
+}
+
+#[test]
 fn a_start_after_a_loss_gets_its_whole_time() {
     let mut plant = Plant::default();
     plant.boot("a", checked(100));
