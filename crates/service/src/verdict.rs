@@ -79,7 +79,15 @@ impl ServiceView {
 
     /// The problem of a program that has no fault, and has yet to show that it works.
     fn unsettled(&self, status: &ServiceStatus) -> Option<String> {
-        let CandidateRecord { machine, why, .. } = &self.queue.first()?.record;
+        let CandidateRecord {
+            machine,
+            why,
+            obstacle,
+            ..
+        } = &self.queue.first()?.record;
+        if let (ServiceState::Starting, Some(why)) = (status.state, obstacle) {
+            return Some(format!("is starting on {machine}: {why}"));
+        }
         match (status.state, why) {
             (state @ (ServiceState::Starting | ServiceState::Stopping), _) => {
                 Some(format!("is {state} on {machine}"))

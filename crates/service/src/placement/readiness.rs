@@ -20,12 +20,14 @@ pub enum Obstacle {
     Certain(String),
     /// A shell line names something that is missing. The line may cope with that, so the machine only comes last.
     Likely(String),
+    /// As `Likely`, for the line of a check, whose failure then says nothing about the program.
+    Check(String),
 }
 
 impl Obstacle {
     /// The cause, in words.
     pub fn why(&self) -> &str {
-        let (Obstacle::Certain(why) | Obstacle::Likely(why)) = self;
+        let (Obstacle::Certain(why) | Obstacle::Likely(why) | Obstacle::Check(why)) = self;
         why
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::{Candidacy, Placement};
+use super::{Candidacy, Obstacle, Placement};
 use crate::back_off::{CRASHES, LEAST_PROOF, STABLE, STARTED_WELL, doubled};
 use crate::lifespan::ENDS_EARLY;
 use crate::record::{Fitness, Health};
@@ -108,10 +108,15 @@ impl Placement {
         !self.is_failing()
     }
 
-    /// A check has failed. Returns whether that is excused because the program is restarting, and so begins a new run.
+    /// A check has failed. Returns whether that is excused, and so begins a new run: the program is restarting, or
+    /// the check itself is broken and no other machine is fit.
     pub(crate) fn excuses_check(&mut self, now: Time) -> bool {
+        let is_broken = matches!(self.obstacle, Some(Obstacle::Check(_)))
+            && self.fit_since.is_empty()
+            && self.run.is_some()
+            && !self.is_failing();
         let until = self.run.and_then(|run| run.restarts_until);
-        let is_excused = until.is_some_and(|until| now < until);
+        let is_excused = is_broken || until.is_some_and(|until| now < until);
         if is_excused {
             self.has_passed_check = false;
             self.run = Some(self.new_run(now));

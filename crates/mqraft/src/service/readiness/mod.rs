@@ -223,9 +223,14 @@ impl Subject {
             .err()
             .map(|failure| Obstacle::Certain(failure.message));
         let missing = || {
-            self.needs
-                .iter()
-                .find_map(|(key, need)| Some(format!("`{key}`: {}", need.fault()?)))
+            self.needs.iter().find_map(|(key, need)| {
+                let why = format!("`{key}`: {}", need.fault()?);
+                Some(if *key == "check" {
+                    Obstacle::Check(why)
+                } else {
+                    Obstacle::Likely(why)
+                })
+            })
         };
         let files = self
             .needs
@@ -237,8 +242,8 @@ impl Subject {
             obstacle: certain.or_else(|| {
                 self.syntax_fault
                     .clone()
-                    .or_else(missing)
                     .map(Obstacle::Likely)
+                    .or_else(missing)
             }),
             changed_at: files
                 .filter(|file| file.is_file())

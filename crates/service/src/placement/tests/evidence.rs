@@ -52,6 +52,21 @@ fn a_job_on_trial_has_time_for_its_runs() {
 }
 
 #[test]
+fn a_check_that_cannot_run_ends_the_program_only_for_a_fit_standby() {
+    let mut plant = Plant::default();
+    plant.boot("a", checked(100));
+    plant.boot("b", checked(100));
+    plant.tell("a", Placement::healthy);
+    for (name, is_excused) in [("a", false), ("b", true)] {
+        plant.tell(name, |it, _| {
+            it.set_obstacle(Some(Obstacle::Check("gone".into())))
+        });
+        plant.tell("a", |it, now| assert_eq!(it.excuses_check(now), is_excused));
+    }
+    assert_eq!(plant.status().problems, ["is starting on a: gone"]);
+}
+
+#[test]
 fn a_start_after_a_loss_gets_its_whole_time() {
     let mut plant = Plant::default();
     plant.boot("a", checked(100));
