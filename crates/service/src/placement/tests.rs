@@ -303,15 +303,18 @@ fn a_program_that_fails_everywhere_is_tried_on_each_machine_in_turn() {
 #[test]
 fn a_machine_that_failed_is_tried_again_once_the_program_has_worked_elsewhere_but_takes_nothing_back()
  {
-    let mut plant = Plant::default();
-    plant.boot("a", preferred(Some(SECOND)));
-    plant.boot("b", |_| {});
-    plant.run(SETTLE);
-    plant.tell("a", |placement, now| placement.unhealthy("no answer", now));
-    plant.run(50 * SECOND);
-    assert_eq!(plant.starts, "ab");
-    plant.crash("b", 3, Duration::ZERO);
-    assert_eq!(plant.starts, "aba");
+    // Before and after its turn has come by time alone.
+    for seconds in [10, 50] {
+        let mut plant = Plant::default();
+        plant.boot("a", preferred(Some(SECOND)));
+        plant.boot("b", |_| {});
+        plant.run(SETTLE);
+        plant.tell("a", |placement, now| placement.unhealthy("no answer", now));
+        plant.run(seconds * SECOND);
+        assert_eq!(plant.starts, "ab");
+        plant.crash("b", 3, Duration::ZERO);
+        assert_eq!(plant.starts, "aba");
+    }
 }
 
 #[test]
