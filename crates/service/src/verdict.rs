@@ -59,7 +59,7 @@ impl ServiceView {
                 .push(format!("has no ready standby: {}", causes.join(", ")));
         }
         ready.remove(&holder.machine);
-        // A machine that waits for its failback would be tried first.
+        // A machine that waits for its failback stands first, and the service is about to be tried there.
         let is_next_ready = status
             .standbys
             .first()

@@ -496,8 +496,11 @@ impl Placement {
         let gives_back = |other: &CandidateRecord| {
             other.priority < *priority && (failback.is_some() || other.failback_ms.is_some())
         };
-        self.is_wanted_back =
-            view.is_target(machine) || self.holder.iter().any(|seen| gives_back(&seen.record));
+        // After a loss a sound standby comes first, even if a failback was about to begin.
+        let is_lost = |seen: &Holder| !view.has_entry(seen.token) && seen.record.leaving.is_none();
+        let holder = self.holder.as_ref();
+        self.is_wanted_back = !holder.is_some_and(is_lost)
+            && (view.is_target(machine) || holder.is_some_and(|seen| gives_back(&seen.record)));
     }
 
     /// Whether no other standby has waited longer since the program failed there.
@@ -571,6 +574,12 @@ impl Placement {
             return Decision::Leave;
         }
         if at > 0 || self.is_superseded(view) {
+            return Decision::Stay;
+        }
+        // The others rank this machine by its record, which has yet to say that it stays behind.
+        let is_overrated =
+            self.back_off.failed_token.is_some() && view.queue[at].record.fitness > self.fitness();
+        if is_overrated && view.queue[at].has_record && view.queue.len() > 1 {
             return Decision::Stay;
         }
         if now < self.settles_at && self.expects_better(view) {

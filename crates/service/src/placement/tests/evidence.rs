@@ -67,6 +67,20 @@ fn a_check_that_cannot_run_ends_the_program_only_for_a_fit_standby() {
 }
 
 #[test]
+fn after_a_loss_a_sound_standby_comes_before_a_failed_one_that_waits_for_its_failback() {
+    let mut plant = Plant::default();
+    plant.boot("a", preferred(Some(600 * SECOND)));
+    plant.boot("b", |_| {});
+    plant.boot("c", |_| {});
+    plant.run(SETTLE);
+    plant.crash("a", 3, Duration::ZERO);
+    plant.run(100 * SECOND);
+    assert_eq!(plant.status().standbys[0].machine, "a");
+    plant.power_off("b");
+    assert_eq!(plant.starts, "abc");
+}
+
+#[test]
 fn a_start_after_a_loss_gets_its_whole_time() {
     let mut plant = Plant::default();
     plant.boot("a", checked(100));
