@@ -39,7 +39,7 @@ mod trouble;
 mod utc;
 mod wire;
 
-pub use channel::endpoint::Publish;
+pub use channel::endpoint::{Announced, Publish};
 pub use channel::frame::{FrameError, HEADER, MAX_FRAME, VERSION};
 pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing, hex};
 pub use channel::link::{Link, Session};

@@ -238,6 +238,11 @@ impl Topics {
         self.below(["/pair/", node.as_str(), "", ""])
     }
 
+    /// The branch of all flags, with its last `/`.
+    pub fn flags(&self) -> String {
+        format!("{}/pair/", self.root)
+    }
+
     /// The node whose flag stands on this topic.
     pub(crate) fn flag_of(&self, topic: &str) -> Option<Name> {
         name_in(topic.strip_prefix(&*self.root)?.strip_prefix("/pair/")?)

@@ -40,6 +40,8 @@ pub(super) struct Contact {
     pub(super) not_formed: BTreeMap<String, Vec<String>>,
     /// The last status of each node's tiebreaker.
     pub(super) pairs: BTreeMap<String, replica::PairStatus>,
+    /// The nodes that each node last had direct paths to, if it may have any.
+    pub(super) direct_peers: BTreeMap<String, Vec<String>>,
 }
 
 /// The values that a client's task keeps current for its handles. Clones share them.
@@ -248,6 +250,13 @@ impl Engine {
                         None => contact.pairs.remove(node.as_str()),
                     };
                     before != *pair
+                });
+                true
+            }
+            ClientEvent::Direct { node, peers } => {
+                self.contact.send_if_modified(|contact| {
+                    let before = contact.direct_peers.insert(node.to_string(), peers.clone());
+                    before.as_ref() != Some(peers)
                 });
                 true
             }

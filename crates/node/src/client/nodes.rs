@@ -225,6 +225,12 @@ impl Client {
         Ok(statuses.into_values().collect())
     }
 
+    /// The nodes that `node` has direct paths to, as of its last answer to [`Client::statuses`] or
+    /// [`Client::status_of`]. `None` for a node without direct paths.
+    pub fn direct_peers(&self, node: &str) -> Option<Vec<String>> {
+        self.contact.borrow().direct_peers.get(node).cloned()
+    }
+
     /// How long to wait for a status: `least`, or on a slow link as much more as the timeout allows.
     pub fn status_wait(&self, least: Duration) -> Duration {
         let needed = STATUS_COMMITS * self.commit_time.get();

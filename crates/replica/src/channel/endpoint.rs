@@ -43,6 +43,17 @@ pub(crate) struct TooLarge {
     pub(crate) receiver: Name,
 }
 
+/// What an admitted process has said of its listener for direct connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Announced {
+    /// Its name.
+    pub node: Name,
+    /// Its node id.
+    pub key: NodeKey,
+    /// Each as `ADDRESS:PORT`, unchecked. `None`: it has no listener.
+    pub addresses: Option<Vec<String>>,
+}
+
 /// One process's end of the conversation.
 pub(crate) struct Endpoint {
     pub(crate) name: Name,
@@ -60,6 +71,9 @@ pub(crate) struct Endpoint {
     lease_ms: Option<u32>,
     /// The number of this node's tiebreaker.
     pub(crate) tiebreaker: Option<u8>,
+    /// Where this node listens for direct connections.
+    pub(crate) addresses: Option<Vec<String>>,
+    announced: Vec<Announced>,
     /// The frame version that all receivers of broadcasts read.
     broadcast_version: u8,
     broadcast_topic: String,
@@ -130,6 +144,8 @@ impl Endpoint {
             gathered: BTreeMap::new(),
             lease_ms: None,
             tiebreaker: None,
+            addresses: None,
+            announced: Vec::new(),
             admitted: Vec::new(),
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! cluster key ─┬─ HKDF(cluster id, sender, node key, incarnation) ─► frame key of one process
-//!              └─ HKDF("presence")                                ─► tags of births and wills
+//!              ├─ HKDF("presence")                                ─► tags of births and wills
+//!              └─ HKDF("direct")                                  ─► logins on direct paths
 //! ```
 //!
 //! A shared key keeps out every process that does not hold it, the broker included. It does not protect
@@ -172,6 +173,21 @@ impl KeyRing {
         insecure.into_iter().chain(keys.map(Some))
     }
 
+    /// Proves that this process holds the key that seals, in the login on a direct path that began with `transcript`.
+    pub fn prove_login(&self, transcript: &[u8]) -> [u8; 32] {
+        let proof = hmac::sign(&login_key(self.sealing()), transcript);
+        proof.as_ref().try_into().expect("SHA-256 has 32 bytes")
+    }
+
+    /// Whether `proof` is that of [`KeyRing::prove_login`] under any of the keys.
+    pub fn verify_login(&self, transcript: &[u8], proof: &[u8]) -> bool {
+        let fits = |key| hmac::verify(&login_key(key), transcript, proof).is_ok();
+        match self.keys.as_slice() {
+            [] => fits(None),
+            keys => keys.iter().any(|key| fits(Some(key))),
+        }
+    }
+
     /// The tag of a birth or a will, under the key that seals.
     pub(crate) fn tag(&self, message: &[u8]) -> String {
         tag(&presence_key(self.sealing()), message)
@@ -203,6 +219,11 @@ impl From<Option<ClusterKey>> for KeyRing {
 /// What births and wills are tagged with; all zero without a key.
 fn presence_key(key: Option<&ClusterKey>) -> [u8; 32] {
     key.map_or([0; 32], |key| key.derive(&[b"presence"]))
+}
+
+fn login_key(key: Option<&ClusterKey>) -> hmac::Key {
+    let bytes = key.map_or([0; 32], |key| key.derive(&[b"direct"]));
+    hmac::Key::new(hmac::HMAC_SHA256, &bytes)
 }
 
 fn tag(key: &[u8; 32], message: &[u8]) -> String {

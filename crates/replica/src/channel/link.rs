@@ -4,6 +4,8 @@
 //! link is a process's own number for a broker; a session is named by its process, link and epoch.
 //!
 //! Brokers may be bridged. A message that a bridge brings back is recognised by its session.
+//!
+//! All direct connections with other nodes together are one more link, [`Link::DIRECT`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +23,11 @@ impl Link {
     /// The only broker, or the first of several.
     pub const FIRST: Link = Link(0);
 
-    /// How many brokers a process uses at most.
+    /// The direct connections with other nodes. They carry frames and statuses as a broker does, and retain nothing.
+    /// The statuses of this link never pass a broker, where a node of an earlier release would refuse them.
+    pub const DIRECT: Link = Link(Link::MAX as u8);
+
+    /// How many links a process uses at most, the direct one included.
     pub const MAX: usize = Sessions::MAX;
 
     /// The broker at this place; `None` beyond [`Link::MAX`].
@@ -30,7 +36,17 @@ impl Link {
         (usize::from(place) < Link::MAX).then_some(Link(place))
     }
 
-    /// Its place in the list.
+    /// The link that a status names.
+    pub(crate) fn in_status(place: u8) -> Option<Link> {
+        Some(Link(place)).filter(|link| *link <= Link::DIRECT)
+    }
+
+    /// Whether this is [`Link::DIRECT`], and no broker.
+    pub fn is_direct(self) -> bool {
+        self == Link::DIRECT
+    }
+
+    /// Its place in the list. That of the direct link is behind all brokers.
     pub fn place(self) -> usize {
         self.0.into()
     }
@@ -100,9 +116,13 @@ impl Live {
         self.0.remove(&link).is_some()
     }
 
-    /// No broker is reachable.
+    /// No broker is reachable, and no node directly.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn has_broker(&self) -> bool {
+        self.0.keys().any(|link| !link.is_direct())
     }
 
     pub(crate) fn contains(&self, session: Session) -> bool {
@@ -117,7 +137,7 @@ impl Live {
         self.0.iter().map(session)
     }
 
-    /// Any of them; before the first, one that never was.
+    /// Any of them, that with a broker first; before the first, one that never was.
     pub(crate) fn any(&self) -> Session {
         self.iter().next().unwrap_or_default()
     }

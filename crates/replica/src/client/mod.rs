@@ -162,6 +162,13 @@ pub enum ClientEvent {
         /// The status of its tiebreaker, if it has one.
         pair: Option<PairStatus>,
     },
+    /// The direct paths of a node that may have any; this comes before its status.
+    Direct {
+        /// The node.
+        node: Name,
+        /// The nodes that it is connected with.
+        peers: Vec<String>,
+    },
     /// A node said what its own copy says of a key; it may be behind.
     Stale {
         /// Which node.
@@ -473,7 +480,11 @@ impl Client {
         } = incoming;
         match (body, lobby) {
             (Body::Hello(hello), true) => self.on_hello(from, hello),
-            (Body::Status(status, pair), _) => {
+            (Body::Status(status, pair, peers), _) => {
+                if let Some(peers) = peers {
+                    let node = from.clone();
+                    self.event(ClientEvent::Direct { node, peers });
+                }
                 let node = from.clone();
                 self.event(ClientEvent::Pair { node, pair });
                 self.on_status(from, status);

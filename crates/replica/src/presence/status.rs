@@ -205,7 +205,7 @@ impl Status {
             online: status.state == State::Online,
             incarnation,
             session: Session {
-                link: Link::new(status.link.into()).ok_or(Refused::Status)?,
+                link: Link::in_status(status.link).ok_or(Refused::Status)?,
                 epoch: status.epoch,
             },
             count: status.count,

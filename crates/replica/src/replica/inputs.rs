@@ -96,9 +96,11 @@ impl Replica {
     }
 
     fn on_connected(&mut self, session: Session) {
-        let was_cut_off = self.live.is_empty();
+        let (was_cut_off, had_broker) = (self.live.is_empty(), self.reaches_broker());
         self.live.open(session);
-        self.on_pair_session(was_cut_off);
+        if self.is_broker(session.link) {
+            self.on_pair_session(!had_broker);
+        }
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
@@ -112,6 +114,7 @@ impl Replica {
         self.board.hint.published = None;
         self.board.next_at = self.now;
         self.probe();
+        self.announce_addresses();
         if self.phase == Phase::Running {
             self.await_namesakes(was_cut_off);
             if was_cut_off {
@@ -135,7 +138,9 @@ impl Replica {
         if !self.live.close(link) {
             return;
         }
-        self.on_pair_session(false);
+        if self.is_broker(link) {
+            self.on_pair_session(false);
+        }
         if !self.live.is_empty() {
             self.doubt_link(link);
             self.measure_anew();
@@ -161,6 +166,9 @@ impl Replica {
             return Ok(());
         }
         if let Some(node) = self.endpoint.topics.flag_of(topic) {
+            if over.is_direct() {
+                return Err(Refused::Topic);
+            }
             self.on_flag(&node, payload, retained);
             return Ok(());
         }
@@ -174,7 +182,7 @@ impl Replica {
         if payload.is_empty() && matches!(&topic, Topic::Unicast { to, from } if to == from) {
             return Ok(()); // A node that starts under our name tests whether the broker carries it.
         }
-        self.time_probe(payload);
+        self.time_probe(payload, over);
         let received = self.endpoint.receive(&topic, payload, self.now);
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
@@ -343,7 +351,7 @@ impl Replica {
         status
             .leader
             .take_if(|_| self.split_brain.senior().is_some());
-        let answer = Body::Status(status, self.pair_status());
+        let answer = Body::Status(status, self.pair_status(), self.direct.peers.clone());
         self.answer_where_asked(from, lobby, &answer);
     }
 

@@ -12,6 +12,7 @@
 //! before it runs.
 
 mod consensus;
+mod direct;
 mod disk;
 mod identity;
 mod inputs;
@@ -38,6 +39,7 @@ use crate::state::store::Store;
 use crate::topic::Topics;
 use crate::wire::{Body, Holds, from_slice, name};
 use consensus::ConsensusState;
+use direct::DirectPaths;
 use disk::compaction::Compaction;
 use disk::hung_disk::DiskProgress;
 use identity::duplicates::Duplicates;
@@ -89,8 +91,9 @@ pub struct Replica {
     consensus: ConsensusState,
     options: raft::Options,
     phase: Phase,
-    /// The sessions that are up; none while no broker is reachable.
+    /// The sessions that are up; none while no broker is reachable, and no node directly.
     live: Live,
+    direct: DirectPaths,
     metric: Metric,
     /// The node holds the log for others and applies nothing.
     witness: bool,
@@ -186,6 +189,7 @@ impl Replica {
             frame_version,
             witness,
             brokers,
+            has_broker,
             bounds,
             ..
         } = config;
@@ -224,6 +228,7 @@ impl Replica {
             },
             phase: Phase::Waiting,
             live: Live::default(),
+            direct: DirectPaths::new(has_broker),
             metric,
             witness,
             outdated: Outdated {

@@ -232,6 +232,7 @@ fn handshake(challenge: Option<u64>, echo: Option<u64>) -> Body {
         several: false,
         lease_ms: None,
         tiebreaker: None,
+        addresses: None,
     })
 }
 
@@ -245,6 +246,7 @@ fn handshake_without_parts() -> Body {
         several: false,
         lease_ms: None,
         tiebreaker: None,
+        addresses: None,
     })
 }
 
@@ -258,6 +260,7 @@ fn handshake_with_parts() -> Body {
         several: false,
         lease_ms: None,
         tiebreaker: None,
+        addresses: None,
     })
 }
 
@@ -271,6 +274,7 @@ fn handshake_of_this_build() -> Body {
         several: true,
         lease_ms: None,
         tiebreaker: None,
+        addresses: None,
     })
 }
 
@@ -603,9 +607,12 @@ fn bodies() -> Vec<(&'static str, Body)> {
             }),
         ),
         ("status-request", Body::StatusRequest),
-        ("status", Body::Status(node_status(), None)),
-        ("status-trouble", Body::Status(node_in_trouble(), None)),
-        ("status-keys", Body::Status(rotating(), None)),
+        ("status", Body::Status(node_status(), None, None)),
+        (
+            "status-trouble",
+            Body::Status(node_in_trouble(), None, None),
+        ),
+        ("status-keys", Body::Status(rotating(), None, None)),
         ("stale-read", Body::StaleRead(StaleRead { key: "k".into() })),
         (
             "stale",
@@ -940,12 +947,29 @@ fn frames_of_a_pair() {
         (
             "status-of-a-pair",
             OLDEST,
-            Body::Status(node_status(), Some(status)),
+            Body::Status(node_status(), Some(status), None),
         ),
         ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
     ] {
         assert_eq!(body.version(), version, "{label}");
         assert_pinned(VERSION, version, label, &body);
+    }
+}
+
+/// Both are added fields, which any version may skip.
+#[test]
+fn frames_about_direct_paths() {
+    let handshake = Body::Handshake(Handshake {
+        addresses: Some(vec!["192.0.2.1:7374".into(), "[2001:db8::1]:7374".into()]),
+        ..Handshake::default()
+    });
+    let status = Body::Status(node_status(), None, Some(vec!["gw-2".into()]));
+    for (label, body) in [
+        ("handshake-with-addresses", handshake),
+        ("status-with-direct-paths", status),
+    ] {
+        assert_eq!(body.version(), OLDEST, "{label}");
+        assert_pinned(VERSION, OLDEST, label, &body);
     }
 }
 
@@ -1251,7 +1275,7 @@ fn closed_arrays(body: &Body) -> usize {
             // The names of voters, and the keys of witnesses.
             1 + usize::from(hello.holds == Holds::Nothing) + usize::from(hello.witness)
         }
-        Body::Status(status, _) => 1 + usize::from(status.keys.is_some()),
+        Body::Status(status, ..) => 1 + usize::from(status.keys.is_some()),
         Body::Probe | Body::StatusRequest | Body::Save(Save::Busy) | Body::Several(_) => 1,
         Body::Request(request) => {
             usize::from(matches!(
@@ -1308,7 +1332,7 @@ fn added_fields_are_skipped() {
         let bytes = to_vec(&body);
         let mut refused = 0;
         for place in arrays(&bytes) {
-            let versions = [0, 1, 2, 3, 4, 5, 6, 7].map(|absent| extended(&bytes, place, absent));
+            let versions: [_; 11] = std::array::from_fn(|absent| extended(&bytes, place, absent));
             let read = versions
                 .iter()
                 .flatten()

@@ -290,6 +290,7 @@ fn other_lies() {
             several: true,
             lease_ms: Some(u32::MAX),
             tiebreaker: Some(u8::MAX),
+            addresses: Some(vec![String::new(), "[::1]:0".to_owned()]),
         }),
         Body::Several(Vec::new()),
         Body::Several(vec![Value(huge.clone())]),

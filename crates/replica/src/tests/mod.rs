@@ -5,6 +5,7 @@ mod auto;
 mod clients;
 mod compaction;
 mod delays;
+mod direct;
 mod export;
 mod failover;
 mod fleet;

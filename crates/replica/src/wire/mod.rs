@@ -70,9 +70,14 @@ pub(crate) enum Body {
     /// "Tell me how you are."
     #[n(7)]
     StatusRequest,
-    /// The answer, with the status of the node's tiebreaker if it has one.
+    /// The answer, with the status of the node's tiebreaker if it has one, and the nodes that it has direct paths to if
+    /// it may have any.
     #[n(8)]
-    Status(#[n(0)] NodeStatus, #[n(1)] Option<PairStatus>),
+    Status(
+        #[n(0)] NodeStatus,
+        #[n(1)] Option<PairStatus>,
+        #[n(2)] Option<Vec<String>>,
+    ),
     /// "What does your own copy say of this key?"
     #[n(9)]
     StaleRead(#[n(0)] StaleRead),
@@ -121,7 +126,7 @@ pub(crate) enum Body {
 }
 
 /// Challenges the receiver and answers its challenge, either or both.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Handshake {
     /// A number that the receiver is to send back.
     #[n(0)]
@@ -148,6 +153,10 @@ pub(crate) struct Handshake {
     /// The number of the sender's tiebreaker, if it has one.
     #[n(7)]
     pub(crate) tiebreaker: Option<u8>,
+    /// Where the sender listens for direct connections, each as `ADDRESS:PORT`; `None`: nowhere. The list is empty
+    /// while its machine has no address.
+    #[n(8)]
+    pub(crate) addresses: Option<Vec<String>>,
 }
 
 /// A part of a body; see `parts.rs`.

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use raft::{NodeKey, Time};
 
-use super::Endpoint;
 use super::send::is_gathered;
+use super::{Announced, Endpoint};
 use crate::channel::frame::{Destination, FrameError, Header, OLDEST, Opener};
 use crate::channel::keys::{ClusterId, Incarnation};
 use crate::channel::peers::{Echo, Envelope, Received};
@@ -17,6 +17,9 @@ use crate::wire::{Body, Handshake, Part, Value, from_slice, several};
 /// How many topics are remembered as they were read. Beyond it all are forgotten: a sender that publishes
 /// under ever new names costs time, not memory.
 const MAX_PARSED: usize = 1_024;
+
+/// How many announcements of addresses may wait to be taken. Further ones are dropped, and repeated by their senders.
+const MAX_ANNOUNCED: usize = 256;
 
 /// A frame that is authentic and fresh.
 #[derive(Debug)]
@@ -59,6 +62,10 @@ impl Endpoint {
     /// The processes admitted since the last call.
     pub(crate) fn take_admitted(&mut self) -> Vec<(Name, NodeKey, Incarnation)> {
         std::mem::take(&mut self.admitted)
+    }
+
+    pub(crate) fn take_announced(&mut self) -> Vec<Announced> {
+        std::mem::take(&mut self.announced)
     }
 
     /// Reads a topic; `None` for any that is none of ours.
@@ -329,9 +336,25 @@ impl Endpoint {
             let answer = self.handshake(own, Some(challenge));
             self.send_in_lobby(&incoming.from, &answer);
         }
+        self.hear_addresses(incoming.from, header, handshake);
         Delivery {
             kept,
             incoming: None,
+        }
+    }
+
+    /// Only an admitted process is believed: any other frame may be played back. An echo without addresses says that
+    /// its sender has none.
+    fn hear_addresses(&mut self, node: Name, header: &Header, handshake: Handshake) {
+        let (key, addresses) = (header.node_key, handshake.addresses);
+        let is_wanted = self.addresses.is_some() && self.announced.len() < MAX_ANNOUNCED;
+        let tells = addresses.is_some() || handshake.echo.is_some();
+        if is_wanted && tells && self.peers.is_admitted(key, header.incarnation) {
+            self.announced.push(Announced {
+                node,
+                key,
+                addresses,
+            });
         }
     }
 

@@ -242,7 +242,18 @@ impl Endpoint {
             several: is_new,
             lease_ms: self.lease_ms.filter(|_| is_new),
             tiebreaker: self.tiebreaker,
+            addresses: self.addresses.clone(),
         })
+    }
+
+    /// Tells all nodes where this one listens for direct connections, if it does.
+    pub(crate) fn announce_addresses(&mut self) {
+        if self.addresses.is_some() {
+            self.broadcast_in_lobby(&Body::Handshake(Handshake {
+                addresses: self.addresses.clone(),
+                ..Handshake::default()
+            }));
+        }
     }
 
     /// Tells all peers that this process ends, so that they need not remember it.

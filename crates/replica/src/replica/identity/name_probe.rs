@@ -8,6 +8,7 @@ use bytes::Bytes;
 use raft::{Raft, Time};
 
 use crate::channel::keys::Incarnation;
+use crate::channel::link::Link;
 use crate::name::Name;
 use crate::replica::{Phase, Replica, StopReason};
 use crate::wire::{Body, Occupied};
@@ -106,6 +107,8 @@ impl Replica {
     pub(crate) fn measure(&mut self) {
         if self.measures() && self.now >= self.name_probe.probe_at {
             self.probe();
+            // An earlier announcement may have been lost.
+            self.announce_addresses();
         }
     }
 
@@ -139,7 +142,12 @@ impl Replica {
 
     /// If this frame is one of our probes, it has made a round trip to the quickest broker. The first copy tells; a
     /// broker may bring it back as often as it likes.
-    pub(crate) fn time_probe(&mut self, frame: &Bytes) {
+    ///
+    /// A direct path counts only while no broker is there: the tiebreaker and some nodes may be as far as the broker.
+    pub(crate) fn time_probe(&mut self, frame: &Bytes, over: Link) {
+        if over.is_direct() && self.live.has_broker() {
+            return;
+        }
         let Some(place) = self
             .name_probe
             .probes
@@ -154,7 +162,9 @@ impl Replica {
             self.pace.broker = took;
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
-            self.on_broker_answered();
+            if self.is_broker(over) {
+                self.on_broker_answered();
+            }
         }
     }
 
@@ -208,7 +218,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::channel::endpoint::Publish;
-    use crate::channel::link::{Link, Session};
+    use crate::channel::link::Session;
     use crate::replica::{Config, Effect, Input};
     use raft::{Durable, NodeKey};
 

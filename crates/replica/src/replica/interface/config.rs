@@ -65,6 +65,9 @@ pub struct Config {
     /// The brokers that it uses at once, in the order of their [`Link`](crate::Link)s, as people write them; its
     /// status names those that are out of reach.
     pub brokers: Vec<String>,
+    /// False for a node that has direct paths alone. [`Link::DIRECT`](crate::Link::DIRECT) then stands for the broker
+    /// whose answer a fence waits for.
+    pub has_broker: bool,
     /// How much the replicated state holds. For tests: see [`Bounds`].
     pub bounds: Bounds,
 }
@@ -99,6 +102,7 @@ impl Config {
             frame_version: VERSION,
             witness: false,
             brokers: Vec::new(),
+            has_broker: true,
             bounds: Bounds::default(),
         }
     }

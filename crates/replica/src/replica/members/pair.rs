@@ -124,7 +124,10 @@ impl Replica {
             .and(self.raft.as_ref())
             .and_then(Raft::partner);
         let fails = self.pair.as_ref().is_some_and(|pair| pair.tiebreak.fails());
-        !fails && partner.is_some_and(|partner| self.is_armed_against(partner))
+        let has_only_direct_paths = !self.live.is_empty() && !self.reaches_broker();
+        !fails
+            && !has_only_direct_paths
+            && partner.is_some_and(|partner| self.is_armed_against(partner))
     }
 
     /// Whether this node is to be silent, so that its peer goes on: with a disk that hangs it would hold up every write.
@@ -204,7 +207,7 @@ impl Replica {
         }
     }
 
-    /// A session has begun or ended, or the cluster key has changed.
+    /// A session with a broker has begun or ended, or the cluster key has changed.
     pub(crate) fn on_pair_session(&mut self, was_cut_off: bool) {
         let Some(pair) = &mut self.pair else { return };
         pair.tiebreak.on_session();
@@ -218,6 +221,9 @@ impl Replica {
         let pair = self.pair.as_mut().filter(|pair| pair.is_peer(from));
         if let Some(pair) = pair.filter(|pair| pair.contact_at == Time(0)) {
             (pair.contact_at, pair.heard_at, pair.is_gone) = (self.now, self.now, false);
+        }
+        if !self.reaches_broker() {
+            return; // It came over a direct path, and an epoch needs the broker.
         }
         self.with_tiebreak(|pair, at, endpoint| {
             if pair.is_peer(from) {
@@ -286,7 +292,7 @@ impl Replica {
             (pair.contact_at, pair.is_gone) = (at, false);
             pair.grace_until = Time(0);
         }
-        if !self.live.is_empty() {
+        if self.reaches_broker() {
             self.with_tiebreak(|pair, at, endpoint| {
                 pair.tiebreak.on_time(at, &mut endpoint.nonces);
             });
@@ -295,7 +301,7 @@ impl Replica {
     }
 
     pub(crate) fn pair_deadline(&self) -> Option<Time> {
-        let pair = self.pair.as_ref().filter(|_| !self.live.is_empty())?;
+        let pair = self.pair.as_ref().filter(|_| self.reaches_broker())?;
         pair.tiebreak.deadline(self.tiebreak_situation()?)
     }
 

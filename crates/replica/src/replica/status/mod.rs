@@ -208,9 +208,17 @@ impl Replica {
         let mut lost: Vec<&str> = lost.map(|(_, broker)| broker.as_str()).collect();
         // Nodes may list them in different orders, and a status shows equal words once.
         lost.sort_unstable();
-        (!reached.is_empty() && !lost.is_empty()).then(|| {
+        let has_other_way = !reached.is_empty() || self.direct.peers.is_some();
+        (has_other_way && !lost.is_empty()).then(|| {
             let (count, lost) = (all - lost.len(), lost.join(" and "));
-            format!("connected to {count} of {all} brokers, not to {lost}")
+            let meanwhile = match self.is_in_pair() {
+                true => ", and the pair survives no loss until it is back",
+                false => "",
+            };
+            match (count, all) {
+                (0, 1) => format!("the broker {lost} is away{meanwhile}"),
+                _ => format!("connected to {count} of {all} brokers, not to {lost}"),
+            }
         })
     }
 

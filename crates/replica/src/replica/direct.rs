@@ -1,0 +1,69 @@
+//! A node's side of direct paths: it tells them from brokers, announces its addresses, and hears those of others.
+//!
+//! The runtime makes the connections, and presents them all as [`Link::DIRECT`]. They carry the same frames as a broker,
+//! so exclusion does not rest on them. A tiebreaker does rest on the broker, and must never take one for the other.
+//!
+//! Addresses travel in handshakes, which a node of an earlier release reads without them. Each handshake has them, so
+//! an announcement to all nodes also brings back the addresses of those that had not admitted this process yet.
+
+use crate::channel::endpoint::Announced;
+use crate::channel::link::Link;
+use crate::replica::Replica;
+
+/// What a node knows of its direct paths.
+pub(super) struct DirectPaths {
+    has_broker: bool,
+    /// The nodes that it is connected with; `None` for a node without direct paths.
+    pub(super) peers: Option<Vec<String>>,
+}
+
+impl DirectPaths {
+    pub(super) fn new(has_broker: bool) -> DirectPaths {
+        let peers = None;
+        DirectPaths { has_broker, peers }
+    }
+}
+
+impl Replica {
+    /// Sets the addresses at which other nodes may connect to this one. The next step announces a change.
+    pub fn set_direct_addresses(&mut self, addresses: Vec<String>) {
+        // A client on this machine speaks through the broker and through this node's listener at once.
+        self.endpoint.has_several = true;
+        self.direct.peers.get_or_insert_default();
+        if self.endpoint.addresses.as_ref() != Some(&addresses) {
+            self.endpoint.addresses = Some(addresses);
+            self.announce_addresses();
+        }
+    }
+
+    /// Sets the nodes that this one is connected with directly, for its status.
+    pub fn set_direct_peers(&mut self, peers: Vec<String>) {
+        self.direct.peers = Some(peers);
+    }
+
+    /// The addresses that other nodes have announced since the last call, if this node has any itself.
+    pub fn take_announced(&mut self) -> Vec<Announced> {
+        self.endpoint.take_announced()
+    }
+
+    /// Whether the cluster has a member with this node id; `None` while this node is in no cluster.
+    pub fn has_member(&self, key: raft::NodeKey) -> Option<bool> {
+        self.raft.is_some().then(|| self.is_member(key))
+    }
+
+    pub(crate) fn announce_addresses(&mut self) {
+        if !self.live.is_empty() {
+            self.endpoint.announce_addresses();
+        }
+    }
+
+    /// Whether a session with a broker is up. A direct path counts only on a node that was given no broker.
+    pub(crate) fn reaches_broker(&self) -> bool {
+        self.live.iter().any(|session| self.is_broker(session.link))
+    }
+
+    /// Whether this link is a broker, or stands for one on a node that was given none.
+    pub(crate) fn is_broker(&self, link: Link) -> bool {
+        !link.is_direct() || !self.direct.has_broker
+    }
+}
