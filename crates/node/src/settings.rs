@@ -98,6 +98,12 @@ macro_rules! settings_table {
             /// with 0 only once that machine is off; MQRAFT_PEER names its node
             fence: String { value: "COMMAND", default: "none", verbatim: true }
                 option fence => |node, command| node.fence(command);
+            /// Lets a machine of a pair go on when no tiebreaker can decide, as after a power cut: once it has reached
+            /// the broker for this long without a sign of its peer. Writes that only the peer had are set aside when it
+            /// returns. Assumes that both have the same time and the same one broker, and that the broker delivers
+            /// the peer's messages. A machine that is alone then needs the broker, and waits this long after a start
+            take_over_after: Time { value: "TIME", default: "off" }
+                option take_over_after => |node, time| node.take_over_after(time.0);
         }
         NODE {
             /// Label shown with the node in `mqraft nodes`; repeatable

@@ -54,7 +54,7 @@ pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use hash::{digest, sha256};
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
-pub use pair::{PairEvent, PairStatus, Tiebreaker};
+pub use pair::{OutdateFiles, PairEvent, PairStatus, Tiebreaker};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;

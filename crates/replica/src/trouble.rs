@@ -1,5 +1,7 @@
 //! Problems for an operator, in words that name the remedy.
 
+use std::time::Duration;
+
 use crate::name::Name;
 use crate::pair::Tiebreaker;
 use crate::utc::utc;
@@ -256,6 +258,40 @@ pub enum Trouble {
         why: Undecided,
         /// When the peer went, in seconds since the Unix epoch, as far as is known.
         since: Option<u64>,
+    },
+    /// A node with `--take-over-after` misses its peer, and no tiebreaker can decide.
+    #[error(
+        "{node} waits for {peer}: it takes over by itself once it has reached the broker for {after:?} without a sign of {peer}"
+    )]
+    TakesOverLater {
+        /// This node.
+        node: Name,
+        /// The missing node.
+        peer: Name,
+        /// The time of `--take-over-after`.
+        after: Duration,
+    },
+    /// A node with `--take-over-after` votes alone, and has just started or has lost the broker.
+    #[error(
+        "{node} runs no services, because {peer} may have taken over: it goes on when {peer} answers, or once it has reached the broker for {after:?} without a sign of {peer}. If {peer} is off, `mqraft take-over {node}` ends the wait; if it is gone for good, `mqraft member remove {peer}` does: docs/pair.md"
+    )]
+    NoPermit {
+        /// This node.
+        node: Name,
+        /// The missing node.
+        peer: Name,
+        /// The time of `--take-over-after`.
+        after: Duration,
+    },
+    /// The other node of a pair has another `--take-over-after`, or none.
+    #[error(
+        "a take-over by time is not safe: {other} was not started with --take-over-after {after:?}, as this node was. Give both the same"
+    )]
+    OtherTakeOverTime {
+        /// The other node.
+        other: Name,
+        /// This node's time.
+        after: Duration,
     },
     /// The peer has lost its vote to the tiebreaker, and is not back.
     #[error(

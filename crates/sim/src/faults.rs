@@ -133,6 +133,11 @@ pub(crate) enum Fault {
     BrokerFlaps,
     BrokerLimit,
     BridgeCut,
+    LongAbsence,
+    BlackoutOfOne,
+    LongPause,
+    LongCut,
+    LongBrokerOutage,
     UserWrites,
     UserWritesLate,
     UserHoldsLease,
@@ -260,6 +265,22 @@ impl Fault {
         Fault::UserWrites,
     ];
 
+    /// The faults of a pair that takes over by time.
+    pub(crate) const OF_TAKE_OVERS: [Fault; 12] = [
+        Fault::Kill,
+        Fault::Leave,
+        Fault::LongAbsence,
+        Fault::LongAbsence,
+        Fault::BlackoutOfOne,
+        Fault::LongPause,
+        Fault::LongCut,
+        Fault::LongCut,
+        Fault::LongBrokerOutage,
+        Fault::UserWrites,
+        Fault::UserWrites,
+        Fault::UserWrites,
+    ];
+
     /// What users do there. It is rare, since one key keeps a cluster from retiring.
     pub(crate) const USERS: [Fault; 3] = [
         Fault::UserWrites,
@@ -272,6 +293,7 @@ impl Fault {
             .into_iter()
             .chain(Fault::OF_SITES)
             .chain(Fault::OF_PLANTS)
+            .chain(Fault::OF_TAKE_OVERS)
             .chain(Fault::USERS);
         all.find(|fault| fault.name() == name)
     }
@@ -358,6 +380,11 @@ impl Fault {
             Fault::BrokerFlaps => "flapping broker",
             Fault::BrokerLimit => "broker with another packet limit",
             Fault::BridgeCut => "bridge cut",
+            Fault::LongAbsence => "machine off for long",
+            Fault::BlackoutOfOne => "blackout, one stays off",
+            Fault::LongPause => "long pause",
+            Fault::LongCut => "path cut for long",
+            Fault::LongBrokerOutage => "broker away for long",
             Fault::UserWrites => "user writes a key",
             Fault::UserWritesLate => "user writes as a cluster retires",
             Fault::UserHoldsLease => "user holds a lease",
@@ -468,6 +495,11 @@ impl World {
             | Fault::BlackoutAndOldImage
             | Fault::TakeImage
             | Fault::PowerDown => return self.strike_plant(fault, node),
+            Fault::LongAbsence
+            | Fault::BlackoutOfOne
+            | Fault::LongPause
+            | Fault::LongCut
+            | Fault::LongBrokerOutage => return self.strike_for_long(fault, node),
             Fault::UserWrites => self.user_writes(node),
             Fault::UserWritesLate => {
                 self.sites.users.late_writes += 1;

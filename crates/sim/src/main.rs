@@ -72,7 +72,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
-           [--seconds S] [--auto | --sites | --plant | --pair | --bench]
+           [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --bench]
        sim --plan FILE [--trace]
        sim --services --seeds A..B [--trace]
 
@@ -90,6 +90,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --sites       such nodes on brokers that are bridged late; faults begin at once, and last 120 s at most
   --plant       such nodes around one broker, each with a program: power cuts, new disks, old images, witnesses
   --pair        two voters with the broker or a fence as tiebreaker; faults last 120 s at most
+  --take-over   a plant of two with --take-over-after: machines, paths and the broker are away for minutes
   --services    one service on a model of the agreed keys: broken programs, unfit machines, orders, late news
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
 
@@ -230,6 +231,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--auto" => arguments.scale.scenario = Scenario::Auto,
             "--plant" => arguments.scale.scenario = Scenario::Plant,
             "--pair" => arguments.scale.scenario = Scenario::Pair,
+            "--take-over" => arguments.scale.scenario = Scenario::TakeOver,
             "--sites" => arguments.scale.scenario = Scenario::Sites,
             _ => return None,
         }
@@ -320,6 +322,20 @@ mod tests {
             "sites end as one cluster",
             "copied directory",
         ] {
+            assert!(happened.contains(&what), "never seen: {what}");
+        }
+    }
+
+    #[test]
+    fn a_pair_that_takes_over_by_time_never_runs_its_program_twice() {
+        let scale = Scale {
+            seconds: 600,
+            scenario: Scenario::TakeOver,
+        };
+        let runs =
+            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
+        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
+        for what in ["a node takes over by time", "a state is set aside"] {
             assert!(happened.contains(&what), "never seen: {what}");
         }
     }

@@ -224,6 +224,8 @@ impl World {
                 bounds: self.plan.profile.bounds(),
                 witness,
                 tiebreaker: self.plan.profile.tiebreaker(),
+                take_over_after: Some(Duration::from_micros(self.plan.profile.take_over_after))
+                    .filter(|after| !after.is_zero()),
                 plan: match self.plan.profile.auto {
                     true if self.plan.profile.has_joiners && host > 0 => Plan::Join,
                     true => Plan::Auto,
@@ -578,6 +580,7 @@ impl World {
             }
             Told::Pair(event) => {
                 self.trace(host, || format!("{event:?}"));
+                self.note_take_over(host, &event);
                 if matches!(event, PairEvent::GoesAlone { .. }) {
                     self.happened("a node of a pair goes on alone");
                 }
@@ -619,7 +622,7 @@ impl World {
                 | Trouble::HungDisk,
             ) => {}
             Told::TroubleEnded(trouble) => panic!("{trouble} had begun"),
-            Told::Rejected { .. } if self.sites.plant.is_image_restored => {}
+            Told::Rejected { .. } if !self.is_judged() => {}
             Told::Rejected { from, reason } => {
                 panic!(
                     "{} hears nonsense of {from}: {reason:?}",

@@ -61,6 +61,8 @@ pub(crate) struct Profile {
     pub(crate) has_joiners: bool,
     /// 0: none; 1: the broker; 2: a fence.
     pub(crate) tiebreaker: u64,
+    /// The time of `--take-over-after`; 0: none.
+    pub(crate) take_over_after: Micros,
     pub(crate) observers: u64,
     pub(crate) clients: u64,
     pub(crate) brokers: u64,
@@ -136,6 +138,8 @@ pub(crate) enum Scenario {
     Plant,
     /// Two voters with a tiebreaker.
     Pair,
+    /// A plant of two machines that take over by time.
+    TakeOver,
     /// What the simulator's own speed is measured on.
     Bench,
 }
@@ -155,6 +159,10 @@ impl Plan {
             Scenario::Sites => (profile.at_sites(&mut rng), weather),
             Scenario::Plant => (profile.of_plant(&mut rng), Weather::calm()),
             Scenario::Pair => (profile.of_pair(&mut rng), weather),
+            Scenario::TakeOver => {
+                let plant = profile.of_plant(&mut rng);
+                (plant.with_take_over(&mut rng), Weather::calm())
+            }
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
         let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
@@ -164,6 +172,7 @@ impl Plan {
             }
             Scenario::Sites => Strike::at_sites(&mut rng, profile.troubled),
             Scenario::Plant => Strike::in_plant(&mut rng, profile.troubled),
+            Scenario::TakeOver => Strike::around_take_overs(&mut rng, profile.troubled),
             Scenario::Bench => Vec::new(),
         };
         if scale.scenario == Scenario::Auto {
@@ -191,9 +200,11 @@ fn with_pace(
 ) -> (Profile, Weather) {
     let mut rng = Rng::new(seed ^ 0x428a_2f98_d728_ae22);
     profile.follows_link = scenario != Scenario::Bench && rng.below(3) > 0;
-    profile.follows_link |= scenario == Scenario::Plant;
-    let may_be_slow = matches!(scenario, Scenario::Listed | Scenario::Plant)
-        || (scenario == Scenario::Pair && !profile.auto);
+    profile.follows_link |= profile.is_plant();
+    let may_be_slow = matches!(
+        scenario,
+        Scenario::Listed | Scenario::Plant | Scenario::TakeOver
+    ) || (scenario == Scenario::Pair && !profile.auto);
     if profile.follows_link && may_be_slow && rng.below(3) == 0 {
         let round_trip = *rng.pick(&[0, 100, 300, 600, 1_500]).expect("five") * MS;
         weather.delay_min += round_trip / 2 * 7 / 10;
@@ -260,7 +271,12 @@ impl Strike {
         strikes
     }
 
-    fn series(rng: &mut Rng, kinds: &[Fault], every: Micros, until: Micros) -> Vec<Strike> {
+    pub(crate) fn series(
+        rng: &mut Rng,
+        kinds: &[Fault],
+        every: Micros,
+        until: Micros,
+    ) -> Vec<Strike> {
         let mut strikes = Vec::new();
         let mut at = MS;
         while at < until {
@@ -550,6 +566,7 @@ impl Profile {
             has_witness: false,
             has_joiners: false,
             tiebreaker: 0,
+            take_over_after: 0,
             observers: 0,
             clients: 1,
             brokers: 1,
@@ -663,7 +680,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 53] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 54] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -681,6 +698,7 @@ impl Plan {
             ("has_witness", Flag(&mut p.has_witness)),
             ("has_joiners", Flag(&mut p.has_joiners)),
             ("tiebreaker", Number(&mut p.tiebreaker)),
+            ("take_over_after", Time(&mut p.take_over_after)),
             ("observers", Number(&mut p.observers)),
             ("clients", Number(&mut p.clients)),
             ("brokers", Number(&mut p.brokers)),
@@ -756,7 +774,13 @@ impl Plan {
                 field.set(value).expect("a plain number");
                 matches!(
                     *name,
-                    "seed" | "troubled" | "auto" | "bridged_at" | "has_programs" | "tiebreaker"
+                    "seed"
+                        | "troubled"
+                        | "auto"
+                        | "bridged_at"
+                        | "has_programs"
+                        | "tiebreaker"
+                        | "take_over_after"
                 ) || (*name == "voters" && self.profile.tiebreaker > 0)
                     || field.to_string() == before
             };

@@ -83,6 +83,8 @@ export interface NodeOptions extends ClusterOptions {
   tiebreaker?: 'broker' | 'none';
   /** The same with a shell command, which switches the other machine off and ends with 0 once that is confirmed. */
   fence?: string;
+  /** Where the tiebreaker cannot decide, a node goes on after so many milliseconds on the broker without a sign of its peer. */
+  takeOverAfter?: number;
   /** How long a voter waits for a silent leader; the same on all. */
   electionTimeout?: number;
   /** Of an idle leader; two fifths of the election timeout by default. */

@@ -1,9 +1,9 @@
 //! `mqraft status`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use raft_over_mqtt::{NodeStatus, Services};
+use raft_over_mqtt::{NodeStatus, PairStatus, Services};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -67,6 +67,7 @@ impl Status {
             format,
             || {
                 services_part(services.as_ref(), is_formed)
+                    + &set_aside_part(&pairs)
                     + &report::page(&answers, agreed.as_ref())
             },
             || {
@@ -81,6 +82,7 @@ impl Status {
                     })),
                     "services": listed,
                     "drained": services.as_ref().map(Services::drained),
+                    "set_aside": set_aside(&pairs).map(|(node, file)| json!({ "node": node, "file": file })).collect::<Vec<_>>(),
                     "nodes": statuses.iter().map(status_json).collect::<Vec<_>>(),
                 })
             },
@@ -100,6 +102,21 @@ fn services_part(services: Option<&Services>, is_formed: bool) -> String {
         None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
         None => String::new(),
     }
+}
+
+/// The nodes that have kept their state after they lost to a take-over, each with its newest file.
+fn set_aside(pairs: &BTreeMap<String, PairStatus>) -> impl Iterator<Item = (&String, &String)> {
+    let pairs = pairs.iter();
+    pairs.filter_map(|(node, pair)| Some((node, pair.set_aside.as_ref()?)))
+}
+
+fn set_aside_part(pairs: &BTreeMap<String, PairStatus>) -> String {
+    let note = |(node, file)| {
+        output::printable(&format!(
+            "{node} has set its state from before a take-over aside, in {file}. Remove the file once you need nothing of it."
+        )) + "\n\n"
+    };
+    set_aside(pairs).map(note).collect()
 }
 
 fn status_json(status: &NodeStatus) -> Value {

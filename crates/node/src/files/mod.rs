@@ -2,3 +2,4 @@
 
 pub(crate) mod archive;
 pub(crate) mod key_file;
+pub(crate) mod set_aside;

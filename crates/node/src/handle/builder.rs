@@ -41,6 +41,7 @@ pub struct NodeBuilder {
     pub(crate) failover: Option<Duration>,
     pub(crate) tiebreaker: Option<String>,
     pub(crate) fence: Option<String>,
+    pub(crate) take_over_after: Option<Duration>,
     pub(crate) election_timeout: Duration,
     /// No election timeout was given, so the default is only the minimum.
     pub(crate) follows_link: bool,
@@ -93,6 +94,7 @@ impl RaftNode {
             failover: None,
             tiebreaker: None,
             fence: None,
+            take_over_after: None,
             election_timeout: raft::Options::default().election_timeout,
             heartbeat_interval: None,
             follows_link: true,
@@ -231,6 +233,16 @@ impl NodeBuilder {
     /// **It must end with 0 only if that machine was off at some moment after the command began.**
     pub fn fence(mut self, command: impl Into<String>) -> NodeBuilder {
         self.fence = Some(command.into());
+        self
+    }
+
+    /// Lets a node of a pair go on where its tiebreaker cannot decide, once it has reached the broker for so long without
+    /// a sign of its peer. It needs a tiebreaker and one broker, and is at least twice the failover time. To be given to
+    /// both: docs/pair.md.
+    ///
+    /// **Writes that only the peer had are missing afterwards.** The peer keeps them in a snapshot when it returns.
+    pub fn take_over_after(mut self, time: Duration) -> NodeBuilder {
+        self.take_over_after = Some(time);
         self
     }
 

@@ -48,6 +48,26 @@ impl ClusterLog {
                 );
                 ("tiebreaker decides", Level::WARN, peer, message)
             }
+            PairEvent::TakesOver {
+                peer,
+                after,
+                has_missed_writes,
+            } => {
+                let missing = match has_missed_writes {
+                    true => {
+                        "It had gone on alone: its writes are missing, and services with files wait for it or for `mqraft service accept-copy`"
+                    }
+                    false => "If it had gone on alone, its writes are missing",
+                };
+                let message = format!(
+                    "taking over without {peer}: it has given no sign on the broker for {after:?}. {missing}. It keeps such writes in a snapshot when it returns"
+                );
+                ("take-over", Level::WARN, peer, message)
+            }
+            PairEvent::KeepsState { peer } => {
+                let message = format!("{peer} has taken over while this node was away");
+                ("set aside", Level::WARN, peer, message)
+            }
         };
         let fields = Fields {
             peer: Some(peer),

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use store::WriteError;
 
+use crate::files::set_aside;
+
 /// How often the free space is read.
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -22,6 +24,8 @@ pub(crate) struct DiskWatch {
     free: Option<u64>,
     failure: Option<Failure>,
     told: Option<String>,
+    /// The newest snapshot that was set aside, and whether that is yet to be reported.
+    set_aside: (Option<PathBuf>, bool),
 }
 
 /// A step of housekeeping that failed.
@@ -39,6 +43,7 @@ impl DiskWatch {
             free: None,
             failure: None,
             told: None,
+            set_aside: (None, false),
         }
     }
 
@@ -53,6 +58,10 @@ impl DiskWatch {
         if self.wait().is_zero() {
             self.read_at = Some(Instant::now());
             self.free = free_space(&self.dir);
+            let newest = set_aside::newest(&self.dir);
+            if newest != self.set_aside.0 {
+                self.set_aside = (newest, true);
+            }
         }
         let trouble = self.trouble();
         if trouble == self.told {
@@ -60,6 +69,12 @@ impl DiskWatch {
         }
         self.told.clone_from(&trouble);
         Some(trouble)
+    }
+
+    /// The newest snapshot that was set aside, if that has changed since the last call.
+    pub(crate) fn set_aside_news(&mut self) -> Option<Option<String>> {
+        let (file, is_new) = &mut self.set_aside;
+        std::mem::take(is_new).then(|| file.as_ref().map(|file| file.display().to_string()))
     }
 
     fn trouble(&self) -> Option<String> {

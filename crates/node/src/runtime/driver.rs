@@ -17,8 +17,8 @@ use std::time::{Duration, SystemTime};
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
-    Done, Effect, Event, Input, LeaderTask, Link, Metric, Name, Publish, Replica, RequestError,
-    Session, SessionPlan, StopReason, Token, Trouble,
+    Done, Effect, Event, Input, LeaderTask, Link, Metric, Name, PairEvent, Publish, Replica,
+    RequestError, Session, SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -79,6 +79,8 @@ pub(crate) struct End {
     pub(crate) commands: mpsc::Receiver<Command>,
     /// The node whose cluster the new node is to join.
     pub(crate) successor: Option<Name>,
+    /// The state is to be kept for the operator before that.
+    pub(crate) keeps_state: bool,
 }
 
 /// The will and subscriptions of a new session, for the task that connects.
@@ -144,6 +146,8 @@ pub(crate) struct DriverState {
     stopping: bool,
     /// The node's cluster has ended in favour of this node's.
     successor: Option<Name>,
+    /// The state is to be kept for the operator then.
+    keeps_state: bool,
     /// No handle is left that could ask for anything.
     abandoned: bool,
     /// The lead is being handed over: code that acts on the lease is to stop.
@@ -171,6 +175,7 @@ impl Driver {
             result,
             commands: self.commands,
             successor,
+            keeps_state: self.state.keeps_state,
         }
     }
 
@@ -483,6 +488,7 @@ impl Driver {
             Some(Written::Persisted(seq)) => self.state.inputs.push(Input::Persisted(seq)),
             Some(Written::Formation) => self.state.inputs.push(Input::FormationSaved),
             Some(Written::Trouble(trouble)) => self.state.inputs.push(Input::Disk(trouble)),
+            Some(Written::SetAside(file)) => self.replica.note_set_aside(file),
             Some(Written::Failed(error)) => return Err(Error::Disk(Arc::new(error))),
             None => return Err(Error::Closed),
         }
@@ -690,6 +696,10 @@ impl Driver {
             }
             Event::Relinquish => self.state.relinquishing = true,
             Event::Stop(reason) => return Err(Error::Stopped(reason)),
+            event @ Event::Pair(PairEvent::KeepsState { .. }) => {
+                self.state.keeps_state = true;
+                self.cluster_log.event(&event, clock::now());
+            }
             Event::Retired(other) => self.state.successor = Some(other),
             event @ (Event::Joined { .. } | Event::Trouble(_) | Event::TroubleEnded(_)) => {
                 self.state.changed = true;

@@ -22,6 +22,7 @@ use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::files::archive::{is_unused_data_dir, unreadable};
+use crate::files::set_aside;
 use crate::handle::builder::NodeBuilder;
 use crate::handle::node::{Configured, RaftNode};
 use crate::handle::shared::{Changed, Shared};
@@ -229,6 +230,8 @@ impl NodeBuilder {
             witness: self.witness,
             brokers: self.mqtt.urls(),
             count_services: service::count_services,
+            take_over_after: self.take_over_after,
+            outdate_files: service::files::outdate_files,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
         let formation = identity.formation.as_deref();
@@ -299,18 +302,26 @@ impl NodeBuilder {
     async fn live(&self, mut begun: Begun, mut handles: Handles) -> Result<()> {
         loop {
             let (data_dir, key) = (begun.checked.data_dir.clone(), begun.opened.key);
+            let root = begun.checked.topics.root().to_owned();
             let end = self.run(begun, &mut handles).await;
             handles.commands = end.commands;
             let Some(other) = end.successor else {
                 return end.result;
             };
             let has_lost_majority = other.as_str() == self.id;
-            handles.log.info(&match has_lost_majority {
-                true => "this cluster was empty and has lost its majority: founding or joining a new one, with a new node id".to_owned(),
-                false => format!(
+            if end.keeps_state {
+                let file = keep_state(data_dir.clone(), root).await?;
+                handles.log.warn(&format!(
+                    "the state of this node, with the writes that {other} lacks, is kept in {}: joining {other} with a new node id",
+                    file.display()
+                ));
+            } else if has_lost_majority {
+                handles.log.info("this cluster was empty and has lost its majority: founding or joining a new one, with a new node id");
+            } else {
+                handles.log.info(&format!(
                     "this cluster was empty and has ended: joining the cluster of {other}, with a new node id"
-                ),
-            });
+                ));
+            }
             let left = &handles.shared.clusters_left;
             left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;
@@ -477,7 +488,15 @@ impl NodeBuilder {
         let brokers = self.mqtt.urls().len();
         let named = self.tiebreaker.as_deref().filter(|name| *name != "none");
         let tiebreaker = match (named, self.fence.as_deref()) {
+            (None, None) if self.take_over_after.is_some() && !self.witness => {
+                return refused("--take-over-after is for a pair with a tiebreaker: add --tiebreaker broker or --fence, or leave it out".to_owned());
+            }
             (None, None) => return Ok(None),
+            _ if self.take_over_after.is_some() && brokers != 1 => {
+                return refused(format!(
+                    "--take-over-after needs the one broker that both machines use, and {brokers} are given: silence on one says nothing about another. Use one broker, or leave it out"
+                ));
+            }
             (Some(name), _) if name != "broker" => {
                 return refused(format!(
                     "the tiebreaker is `broker` or `none`, not {name:?}; a power switch is given with --fence"
@@ -553,6 +572,11 @@ fn connect(
         client_id,
         drawn_ids: session_plan,
     })
+}
+
+async fn keep_state(data_dir: PathBuf, root: String) -> Result<PathBuf> {
+    let keeping = tokio::task::spawn_blocking(move || set_aside::keep_state(&data_dir, &root));
+    keeping.await.map_err(|_| Error::Closed)?
 }
 
 /// Makes the data directory of the node with this key a new node's to use.

@@ -13,6 +13,9 @@ use crate::handle::builder::NodeBuilder;
 const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(50)..=Duration::from_secs(600);
 
+/// The upper bound of [`NodeBuilder::take_over_after`].
+const LONGEST_TAKE_OVER: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// The keep-alive of a node that may found anew, if no times were set. The others wait for its will when it freezes.
 const REFOUNDING_KEEP_ALIVE: Duration = Duration::from_secs(3);
 
@@ -56,6 +59,9 @@ impl Timing {
             }
             raft.heartbeat_interval = heartbeat_interval;
         }
+        if let Some(after) = node.take_over_after {
+            check_take_over(after, failover, raft.election_timeout)?;
+        }
         let mut mqtt = failover.into_iter().fold(node.mqtt.clone(), Mqtt::failover);
         if node.refounds {
             mqtt = mqtt.limit_silence(REFOUNDING_SILENCE + election_timeout);
@@ -92,6 +98,19 @@ impl Timing {
         }
         Some(line)
     }
+}
+
+/// A claim and a leader's lease have to fit into half of the time.
+fn check_take_over(after: Duration, failover: Option<Failover>, timeout: Duration) -> Result<()> {
+    let least = (6 * timeout).max(failover.map_or(Duration::ZERO, |it| 2 * it.time()));
+    if (least..=LONGEST_TAKE_OVER).contains(&after) {
+        return Ok(());
+    }
+    Err(Error::Timing(format!(
+        "--take-over-after {} does not fit: it is at least twice the failover time and six election timeouts, here {}, and at most 24h",
+        spelled(after),
+        spelled(least)
+    )))
 }
 
 /// As a flag takes it: whole seconds from ten on.

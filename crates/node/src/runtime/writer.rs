@@ -28,6 +28,8 @@ pub(crate) enum Written {
     Formation,
     /// The disk's problem has changed; `None`: there is none any more.
     Trouble(Option<String>),
+    /// The newest snapshot that was set aside in the directory has changed; `None`: there is none any more.
+    SetAside(Option<String>),
     /// Nothing more will be: the node must stop.
     Failed(WriteError),
 }
@@ -148,6 +150,9 @@ fn next_job(
         if let Some(trouble) = watch.news() {
             // A node that has ended needs no news.
             let _ = reports.send(Written::Trouble(trouble));
+        }
+        if let Some(file) = watch.set_aside_news() {
+            let _ = reports.send(Written::SetAside(file));
         }
     };
     loop {

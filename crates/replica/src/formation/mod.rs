@@ -502,6 +502,9 @@ impl Lobby {
             | Trouble::NoQuorum { .. }
             | Trouble::Undecided { .. }
             | Trouble::Alone { .. }
+            | Trouble::TakesOverLater { .. }
+            | Trouble::NoPermit { .. }
+            | Trouble::OtherTakeOverTime { .. }
             | Trouble::Split
             | Trouble::Diverged { .. }
             | Trouble::OtherTiebreaker { .. }

@@ -1,7 +1,8 @@
 //! Two voters and a tiebreaker, which lets at most one of them go on without the other (`spec/Pair.tla`).
 //!
 //! - `tiebreak.rs`: agreeing on an epoch, and getting permission in it;
-//! - `flag.rs`: the retained flag by which the broker decides.
+//! - `flag.rs`: the retained flag by which the broker decides;
+//! - `silence.rs`: going on after a time of silence, where the tiebreaker cannot decide.
 //!
 //! `replica/members/pair.rs` connects these to consensus.
 //!
@@ -9,13 +10,22 @@
 //! ordinary sole voter: leases, restarts and giving the vote back need nothing new.
 
 pub(crate) mod flag;
+pub(crate) mod silence;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tiebreak;
 
 use std::fmt;
+use std::time::Duration;
 
 use minicbor::{Decode, Encode};
+
+use crate::name::Name;
+use crate::state::Action;
+use crate::state::store::Store;
+
+/// Gives the writes that record a machine as the one with the newest files of all services, and none once they are applied.
+pub type OutdateFiles = fn(&Store, &Name) -> Vec<Action>;
 
 /// What decides which of two voters goes on when they no longer hear each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -69,6 +79,9 @@ pub struct PairStatus {
     /// Both nodes have gone on alone, and have stopped since they met.
     #[n(4)]
     pub is_split: bool,
+    /// The newest file in which the node has kept its state after it lost to a take-over.
+    #[n(5)]
+    pub set_aside: Option<String>,
 }
 
 /// A step of a pair, for the log.
@@ -85,5 +98,19 @@ pub enum PairEvent {
         peer: String,
         /// What allowed it; `None`: an operator.
         by: Option<Tiebreaker>,
+    },
+    /// This node goes on as the only voter, since its peer has given no sign for the time of `--take-over-after`.
+    TakesOver {
+        /// The peer.
+        peer: String,
+        /// That time.
+        after: Duration,
+        /// The peer is known to have gone on without this node before.
+        has_missed_writes: bool,
+    },
+    /// The peer has taken over. This node's state is to be kept for the operator before the node retires.
+    KeepsState {
+        /// The peer.
+        peer: String,
     },
 }

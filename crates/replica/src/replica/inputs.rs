@@ -101,6 +101,7 @@ impl Replica {
         if self.is_broker(session.link) {
             self.on_pair_session(!had_broker);
         }
+        self.on_take_over_session(session.link);
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
@@ -162,7 +163,8 @@ impl Replica {
         payload: &Bytes,
         retained: bool,
     ) -> Result<(), Refused> {
-        if self.is_leader_hint(topic, payload) {
+        let is_noted = self.note_leader_hint(topic, payload);
+        if self.is_leader_hint(topic, payload) || is_noted {
             return Ok(());
         }
         if let Some(node) = self.endpoint.topics.flag_of(topic) {
@@ -183,6 +185,7 @@ impl Replica {
             return Ok(()); // A node that starts under our name tests whether the broker carries it.
         }
         self.time_probe(payload, over);
+        self.watch_for_peer(over, &topic, payload);
         let received = self.endpoint.receive(&topic, payload, self.now);
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {

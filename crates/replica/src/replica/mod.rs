@@ -54,6 +54,7 @@ use members::metric_votes::MetricVotes;
 use members::pair::Pair;
 use members::quorum::Quorum;
 use members::roll_call::RollCall;
+use members::timed_take_over::TimedTakeOver;
 use members::voters::VoterReports;
 use serve::Serving;
 use serve::lease_clock::LeaseClock;
@@ -113,6 +114,9 @@ pub struct Replica {
     metric_votes: MetricVotes,
     pair: Option<Pair>,
     count_services: fn(&Store, &Name) -> usize,
+    timed_take_over: Option<TimedTakeOver>,
+    /// The newest file in which this node's state was kept after it lost to a take-over.
+    set_aside: Option<String>,
     quorum: Quorum,
     roll_call: RollCall,
     voter_reports: VoterReports,
@@ -180,6 +184,8 @@ impl Replica {
             failover,
             tiebreaker,
             count_services,
+            take_over_after,
+            outdate_files,
             ring,
             version,
             hand_over,
@@ -249,6 +255,10 @@ impl Replica {
             metric_votes: MetricVotes::new(hand_over.unwrap_or_default().hold),
             pair: tiebreaker.map(Pair::new),
             count_services,
+            timed_take_over: tiebreaker
+                .and(take_over_after)
+                .map(|after| TimedTakeOver::new(after, outdate_files)),
+            set_aside: None,
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
             voter_reports: VoterReports::default(),
@@ -319,6 +329,7 @@ impl Replica {
             self.leaving_deadline(),
             self.growth_deadline(),
             self.pair_deadline(),
+            self.timed_take_over_deadline(),
             self.leases_deadline(),
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
@@ -341,6 +352,7 @@ impl Replica {
             split.take_stance(node, nonces);
             split.rise_above_others(node);
         });
+        self.keep_timed_take_over();
         self.ask_to_join();
         self.send_requests();
         self.confirm_reads();
@@ -348,6 +360,7 @@ impl Replica {
         self.keep_ledger();
         self.with_split_brain(|split, node, _| {
             split.propose_retirement(node);
+            split.consider_rejoining(node);
             split.consider_refounding(node);
         });
         self.see_to_tasks();

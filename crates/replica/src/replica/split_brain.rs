@@ -6,6 +6,7 @@ use raft::{Message, NodeKey};
 
 use crate::channel::keys::{Incarnation, Nonces};
 use crate::name::Name;
+use crate::pair::PairEvent;
 use crate::replica::{Event, Phase, Replica};
 use crate::split_brain::{Action, Situation, SplitBrain};
 use crate::topic::Topic;
@@ -37,6 +38,8 @@ macro_rules! situation {
             can_raise_tokens: $node.split_brain.has_token_floor()
                 && $node.all_speak(Write::RAISE_VERSION),
             pair_skipped_tokens: $node.pair_skipped_tokens(),
+            rejoins: $node.timed_take_over.is_some(),
+            awaits_permit: $node.awaits_permit(),
             election_timeout: $node.options.election_timeout,
             first_link_time: $node.first_link_time(),
         }
@@ -73,6 +76,10 @@ impl Replica {
             Action::Trouble(trouble) => self.event(Event::Trouble(trouble)),
             Action::TroubleEnded(trouble) => self.event(Event::TroubleEnded(trouble)),
             Action::StatusChanged => self.event(Event::StatusChanged),
+            Action::KeepState(peer) => {
+                let peer = peer.to_string();
+                self.event(Event::Pair(PairEvent::KeepsState { peer }));
+            }
             Action::Retire(other) => {
                 self.flush_publishes();
                 self.shut_down();

@@ -149,7 +149,7 @@ impl SplitBrain {
     }
 
     /// Whether this node can vouch that no claim of its cluster is alive.
-    fn have_claims_ended(&self, node: &Situation<'_>) -> bool {
+    pub(super) fn have_claims_ended(&self, node: &Situation<'_>) -> bool {
         match self.handshake.stance {
             Stance::Yields { term, since } if node.leads() && term == node.term() => {
                 let is_applied = node.applied_term == term && node.store.applied() >= since;
@@ -174,7 +174,7 @@ impl SplitBrain {
     }
 
     /// Whether every other cluster that is there has let its claims run out for this leader.
-    fn is_unopposed(&self, node: &Situation<'_>) -> bool {
+    pub(crate) fn is_unopposed(&self, node: &Situation<'_>) -> bool {
         let others = &self.others;
         let has_echo = |bid| !self.yields(node) && others.all_echo(bid);
         others.first().is_none() || self.bid(node).is_some_and(has_echo)
@@ -203,6 +203,7 @@ impl SplitBrain {
     pub(crate) fn are_claims_frozen(&self, node: &Situation<'_>) -> bool {
         let is_suspicious = self.others.has_suspects(|key| node.is_member(key));
         is_suspicious
+            || node.awaits_permit
             || self.awaits_rivals(node)
             || self.others.may_have_left_claims()
             || !self.is_unopposed(node)
@@ -349,6 +350,9 @@ impl SplitBrain {
 
     /// Whether no exclusive claim may be made, whatever consensus says.
     pub(crate) fn is_barred(&self, node: &Situation<'_>) -> bool {
-        self.is_opposed(node) || node.is_silent || self.refounding.is_listening()
+        self.is_opposed(node)
+            || node.is_silent
+            || node.awaits_permit
+            || self.refounding.is_listening()
     }
 }

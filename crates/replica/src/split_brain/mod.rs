@@ -6,6 +6,7 @@
 //! appends, snapshots ───────► history ┘  (the table)        └► retire: a side without user keys ends
 //! ```
 //!
+//! `rejoin.rs` ends the side of a pair that has lost to a take-over, and keeps its state for the operator.
 //! `refound.rs` gives up a cluster that has lost its majority, and relies on the rest if that one comes back.
 //! `docs/internals/split-brain.md` has the reasons and the limits.
 //!
@@ -18,6 +19,7 @@ mod history;
 mod others;
 mod rank;
 mod refound;
+mod rejoin;
 mod retire;
 mod situation;
 mod summary;
@@ -52,6 +54,8 @@ pub(crate) enum Action {
     Trouble(Trouble),
     TroubleEnded(Trouble),
     StatusChanged,
+    /// Have the state kept for the operator, since this peer has taken over.
+    KeepState(Name),
     /// Stop, and start with an empty disk: for the cluster of this node, or with the own name for a new one.
     Retire(Name),
 }

@@ -19,7 +19,7 @@ use crate::name::Name;
 use crate::state::snapshot_file::SavedSnapshot;
 use crate::state::store::Store;
 use crate::state::tokens::{INDEX_RAISE, TERM_RAISE, can_be_raised};
-use crate::wire::{Formation, Holds, Origin, from_slice, to_vec};
+use crate::wire::{Formation, Holds, Origin, SavedMeta, from_slice, to_vec};
 
 /// The node that is to be the new cluster's only voter.
 #[derive(Clone, Debug)]
@@ -221,6 +221,21 @@ impl Survivor {
             lease_source,
             store,
         })
+    }
+
+    /// Everything that was found, as a snapshot of the node `node` below `<prefix>/<cluster>`.
+    pub fn into_snapshot(self, root: &str, node: &str) -> SavedSnapshot {
+        let meta = SavedMeta {
+            root: root.to_owned(),
+            formation: self.formation,
+            node: node.to_owned(),
+            index: self.last.index,
+            term: self.last.term,
+            revision: self.store.revision(),
+            configuration: self.configuration,
+            complete: false,
+        };
+        SavedSnapshot::of_store(meta, self.lease_source, self.store)
     }
 
     /// A new cluster that begins with everything that was found.

@@ -104,6 +104,19 @@ impl SavedSnapshot {
         })
     }
 
+    pub(super) fn of_store(
+        meta: SavedMeta,
+        lease_source: Option<LeaseSource>,
+        store: Store,
+    ) -> SavedSnapshot {
+        SavedSnapshot {
+            meta,
+            lease_source,
+            data: store.snapshot(),
+            store,
+        }
+    }
+
     fn with_lease_source(self, lease_source: Option<LeaseSource>) -> SavedSnapshot {
         SavedSnapshot {
             lease_source,

@@ -936,6 +936,7 @@ fn frames_of_a_pair() {
         is_ready: true,
         awaits_operator: false,
         is_split: false,
+        set_aside: None,
     };
     let handshake = Handshake {
         tiebreaker: Some(Tiebreaker::Fence as u8),
@@ -1016,6 +1017,7 @@ fn frames_about_other_clusters() {
             active_members: 2,
             has_compared: true,
             token_floor: None,
+            pair: None,
             forked_from: Some([9; 16].into()),
         }));
     }

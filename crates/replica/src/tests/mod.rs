@@ -44,6 +44,7 @@ mod rotation;
 mod slow;
 mod steer;
 mod stories;
+mod take_over;
 mod tasks;
 mod twin;
 mod versions;

@@ -10,9 +10,10 @@ use super::auto::{begin_anew, config};
 use super::world::{World, name, save};
 use crate::client::requests::Token;
 use crate::replica::Config;
+use crate::state::store::Store;
 use crate::state::{Action, ActionResult, KeyRange, LeaseId, Transaction};
 use crate::wire::{Answer, Operation, Write};
-use crate::{Founder, Survivor};
+use crate::{Event, Founder, PairEvent, Survivor};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
@@ -26,6 +27,8 @@ pub(super) struct Plant {
     pub(super) starts: Vec<(String, u64)>,
     /// A program may start beside another one: the machines do not hear each other.
     pub(super) may_overlap: bool,
+    /// The states that nodes have kept for the operator, in order.
+    pub(super) set_aside: Vec<Store>,
     keys: u128,
 }
 
@@ -95,6 +98,7 @@ impl Plant {
             programs: BTreeMap::new(),
             starts: Vec::new(),
             may_overlap: false,
+            set_aside: Vec::new(),
             keys: 0,
         }
     }
@@ -190,6 +194,7 @@ impl Plant {
         while self.world.now < end {
             self.world.run(STEP);
             let keys: Vec<_> = self.world.nodes.values().map(|n| n.config.key).collect();
+            self.rejoin();
             begin_anew(&mut self.world, &mut self.keys);
             for (who, program) in &mut self.programs {
                 let is_new = !keys.contains(&self.world.node(who).config.key);
@@ -203,6 +208,22 @@ impl Plant {
             let names: Vec<String> = self.programs.keys().cloned().collect();
             names.iter().for_each(|who| self.step_program(who));
         }
+    }
+
+    /// A node that has lost to a take-over keeps its state, and starts again with its settings and an empty disk.
+    fn rejoin(&mut self) {
+        let keeps = |event: &Event| matches!(event, Event::Pair(PairEvent::KeepsState { .. }));
+        let mut nodes = self.world.nodes.values();
+        let Some(node) = nodes.find(|node| !node.down && node.events.iter().any(keeps)) else {
+            return;
+        };
+        let kept = Survivor::read(node.formation.as_deref(), &node.durable);
+        self.set_aside.push(kept.expect("a member").store);
+        let like = node.config.clone();
+        self.world.kill(like.name.as_str());
+        let key = self.empty_disk(like.name.as_str(), |_| ()).config.key;
+        self.world
+            .start(Config { key, ..like }, None, Durable::default());
     }
 
     fn step_program(&mut self, who: &str) {

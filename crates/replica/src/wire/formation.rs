@@ -109,6 +109,23 @@ pub(crate) struct Report {
     /// To another history, from a node of a pair: the floor of its fencing tokens, which a take-over raises.
     #[n(16)]
     pub(crate) token_floor: Option<u64>,
+    /// From a node with a tiebreaker.
+    #[n(17)]
+    pub(crate) pair: Option<PairReport>,
+}
+
+/// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct PairReport {
+    /// The sender is the only voter in its own log.
+    #[n(0)]
+    pub(crate) votes_alone: bool,
+    /// The sender's `--take-over-after`, in milliseconds.
+    #[n(1)]
+    pub(crate) take_over_ms: Option<u64>,
+    /// In a question, the sender's clock in microseconds. The answer repeats it.
+    #[n(2)]
+    pub(crate) asked_at: Option<u64>,
 }
 
 /// A committed entry, told from another at the same position.

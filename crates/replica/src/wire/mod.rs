@@ -24,7 +24,7 @@ use crate::pair::PairStatus;
 
 pub use cbor::Value;
 pub(crate) use cbor::{append_to, from_slice, several, to_vec};
-pub(crate) use formation::{Ancestry, Committed, Hello, Report, Standing};
+pub(crate) use formation::{Ancestry, Committed, Hello, PairReport, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
 pub use limits::{Excess, MAX_TRANSACTION};
 pub use limits::{key_fits, value_fits};

@@ -27,6 +27,9 @@ pub struct Custody {
     pub is_open: bool,
     /// The machine has run the service without a directory, so nothing is copied any more.
     pub is_unsynced: bool,
+    /// The machine had gone on alone in a history that is lost. Any run of the service there has raised the generation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_presumed: bool,
     /// `None` while the copy is within the allowed age.
     pub behind: Option<Behind>,
 }

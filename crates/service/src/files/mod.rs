@@ -11,6 +11,7 @@
 //! - `custody`: the rule, and the record of who has the newest files;
 //! - `takeover`: whether a machine that gets the service keeps its files, takes the copy or waits;
 //! - `placement`, `status`: the same record in placement, and as operators see it;
+//! - `missed`: that record after a take-over by time;
 //! - `excludes`, `patterns`: the service's patterns;
 //! - `pace`: when copies are taken;
 //! - `window`: how much may be sent at once without delaying the claim's renewals.
@@ -19,6 +20,7 @@ mod custody;
 mod excludes;
 mod head;
 mod manifest;
+mod missed;
 mod pace;
 mod patterns;
 mod placement;
@@ -33,6 +35,7 @@ pub use manifest::{
     ChunkId, Content, Entry, MAX_CHUNK, MAX_MANIFEST, MAX_SYNCED_BYTES, MAX_SYNCED_ENTRIES,
     Manifest, OWN_FOLDER, Owner, parent,
 };
+pub use missed::outdate_files;
 pub use pace::{Pace, Stage};
 pub use patterns::is_overruled;
 pub use placement::FilesReport;

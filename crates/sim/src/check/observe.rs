@@ -50,9 +50,9 @@ impl World {
         &self.judges[0]
     }
 
-    /// Whether the judges of single clusters apply: Raft promises nothing once a disk has gone back.
+    /// Whether the judges of single clusters apply: Raft promises nothing once a disk has gone back, or after a take-over.
     pub(crate) fn is_judged(&self) -> bool {
-        !self.sites.plant.is_image_restored
+        !self.sites.plant.is_image_restored && !self.sites.take_overs.has_happened
     }
 
     /// Looks at a node after a step.

@@ -7,12 +7,14 @@
 //! - `users.rs`: keys and leases, which no retirement may lose;
 //! - `programs.rs`: one program under a claim, whatever the cluster;
 //! - `plant.rs`: one site, with power cuts, new disks and old images;
+//! - `take_over.rs`: a plant of two machines that take over by time;
 //! - `outcome.rs`: what is due once all has healed.
 
 mod bridge;
 mod outcome;
 mod plant;
 mod programs;
+mod take_over;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +42,7 @@ pub(crate) struct Sites {
     pub(crate) bridge: Bridge,
     pub(crate) users: Users,
     pub(crate) plant: plant::Plant,
+    pub(crate) take_overs: take_over::TakeOvers,
     programs: programs::Programs,
     /// The nodes that a fault has taken the disk from.
     pub(crate) wiped: BTreeSet<NodeKey>,
@@ -80,6 +83,7 @@ impl World {
         self.run_until(profile.troubled.max(profile.bridged_at));
         self.calm();
         match self.plan.profile.is_plant() {
+            true if self.plan.profile.take_over_after > 0 => self.check_take_overs(),
             true => self.check_plant(),
             false => self.check_outcome(),
         }
@@ -126,6 +130,7 @@ impl World {
         self.trace(host, || "retires".to_owned());
         self.happened("node retires");
         self.check_retirement(host);
+        self.set_state_aside(host);
         self.note_retired_tokens(host);
         self.die(host, Death::Process);
         self.bury(host);

@@ -39,7 +39,7 @@ pub(crate) struct Plant {
 }
 
 /// What a disk comes to with its entries up to the commit index that it has stored, or with all.
-fn keys_on(disk: &Disk, only_committed: bool) -> Vec<Bytes> {
+pub(super) fn keys_on(disk: &Disk, only_committed: bool) -> Vec<Bytes> {
     let mut durable = disk.durable.clone();
     let committed = durable.hard_state.committed;
     durable
@@ -61,7 +61,7 @@ impl World {
         !self.faults_end && until.is_some_and(|until| self.now < *until)
     }
 
-    fn switch_on_at(&mut self, host: usize, at: Micros) {
+    pub(super) fn switch_on_at(&mut self, host: usize, at: Micros) {
         self.sites.plant.off_until.insert(host, at);
         self.queue.push(at, Event::Start { host });
     }
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// All machines and the broker lose their power, and boot in any order; `first` most often before the others.
-    fn blackout(&mut self, first: Option<usize>) {
+    pub(super) fn blackout(&mut self, first: Option<usize>) {
         let kept = *self
             .rng
             .pick(&[Retained::Lost, Retained::Lost, Retained::Kept])
@@ -281,7 +281,7 @@ impl World {
     }
 
     /// No node has mixed two histories: those that follow one leader have applied the same.
-    fn check_followers_agree(&self) {
+    pub(super) fn check_followers_agree(&self) {
         let replicas = || self.hosts.iter().filter_map(|h| h.replica());
         for (one, other) in replicas().flat_map(|one| replicas().map(move |other| (one, other))) {
             let leader = |of: &replica::Replica| of.raft().and_then(raft::Raft::leader);

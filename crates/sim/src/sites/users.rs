@@ -128,7 +128,7 @@ impl World {
         if self.running_programs().contains(&host) {
             at.broken(Checker::Retirement, format_args!("runs the program"));
         }
-        if self.sites.plant.is_image_restored {
+        if !self.is_judged() {
             return;
         }
         let log = self.judges[h.cluster].committed(Index(1));

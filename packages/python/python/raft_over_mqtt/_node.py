@@ -22,7 +22,15 @@ StrPath = str | os.PathLike[str]
 #: The name of a PEM file, or its content.
 Pem = StrPath | bytes
 
-_TIMES = ("request_timeout", "failover", "election_timeout", "heartbeat_interval", "stall_timeout", "keep_alive")
+_TIMES = (
+    "request_timeout",
+    "failover",
+    "take_over_after",
+    "election_timeout",
+    "heartbeat_interval",
+    "stall_timeout",
+    "keep_alive",
+)
 
 
 class HandOver(TypedDict, total=False):
@@ -188,6 +196,7 @@ class RaftNode(State):
         failover: float | None = None,
         tiebreaker: str | None = None,
         fence: str | None = None,
+        take_over_after: float | None = None,
         election_timeout: float | None = None,
         heartbeat_interval: float | None = None,
         hand_over: bool | HandOver | None = None,
@@ -224,7 +233,8 @@ class RaftNode(State):
         default, gives up the lead and its elections; 0 turns that off.
 
         One of two nodes goes on without the other with `tiebreaker="broker"`, or with a `fence` command that switches
-        the other machine off: docs/pair.md says what each trusts.
+        the other machine off. Where neither can decide, `take_over_after` lets it go on after so many seconds without a
+        sign of its peer. docs/pair.md says what each trusts.
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, `on_error` when it has stopped by itself, and `log` with each line that it logs. Without `on_error`

@@ -6,6 +6,7 @@ mod failover;
 mod members;
 mod new_disks;
 mod operations;
+mod take_over;
 mod tiebreaker;
 mod two_machines;
 mod witness;

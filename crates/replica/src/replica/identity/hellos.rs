@@ -1,6 +1,6 @@
 //! Hellos: what a node says of itself in the lobby, and what follows from those of others.
 
-use raft::NodeKey;
+use raft::{NodeKey, Time};
 
 use crate::channel::keys::Incarnation;
 use crate::name::Name;
@@ -14,11 +14,12 @@ impl Replica {
         self.endpoint.send_in_lobby(name, &Body::Hello(hello));
     }
 
-    fn hello(&self, name: &Name, key: NodeKey, question: bool) -> Hello {
+    pub(crate) fn hello(&self, name: &Name, key: NodeKey, question: bool) -> Hello {
         let node = self.situation();
         let has_state = self.is_formed() && !self.witness;
         let report = self.raft.is_some().then(|| Report {
             awaited: node.awaited_voters(name, key, self.leader().as_ref()),
+            pair: self.pair_report(question.then_some(self.now)),
             ..self.split_brain.report(&node, key)
         });
         Hello {
@@ -36,6 +37,9 @@ impl Replica {
             split.on_hello(node, from, process, &hello, nonces)
         });
         let key = process.0;
+        self.on_peer_hello(from, key, &hello);
+        let pair = hello.report.as_ref().and_then(|report| report.pair);
+        let asked_at = pair.and_then(|pair| pair.asked_at).map(Time);
         let is_formed = matches!(hello.holds, Holds::Formed(_));
         let is_client = hello.voters.is_empty() && hello.expect.is_none() && !hello.auto;
         // New clients are to find the cluster that goes on.
@@ -51,6 +55,7 @@ impl Replica {
             let mut answer = self.hello(from, key, false);
             if let Some(report) = &mut answer.report {
                 report.has_compared = has_compared;
+                report.pair = self.pair_report(asked_at);
             }
             self.endpoint.send_in_lobby(from, &Body::Hello(answer));
         }

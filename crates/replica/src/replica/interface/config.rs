@@ -9,7 +9,7 @@ use crate::channel::keys::{ClusterKey, KeyRing};
 use crate::failover::Failover;
 use crate::formation::Plan;
 use crate::name::{Metric, Name};
-use crate::pair::Tiebreaker;
+use crate::pair::{OutdateFiles, Tiebreaker};
 use crate::state::bounds::Bounds;
 use crate::state::store::Store;
 use crate::tags::Tags;
@@ -46,6 +46,10 @@ pub struct Config {
     pub tiebreaker: Option<Tiebreaker>,
     /// Counts the services that a machine runs. In a pair, the machine with more services fences first. Default: none.
     pub count_services: fn(&Store, &Name) -> usize,
+    /// With a tiebreaker and one broker: after so long a silence of its peer on that broker, this node takes over.
+    pub take_over_after: Option<Duration>,
+    /// Used after such a take-over, if the peer is known to have gone on without this node. Default: no writes.
+    pub outdate_files: OutdateFiles,
     /// The cluster keys.
     pub ring: KeyRing,
     /// The program's version, shown in its status.
@@ -93,6 +97,8 @@ impl Config {
             failover: None,
             tiebreaker: None,
             count_services: |_, _| 0,
+            take_over_after: None,
+            outdate_files: |_, _| Vec::new(),
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),

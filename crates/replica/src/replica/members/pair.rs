@@ -92,6 +92,7 @@ impl Replica {
             is_ready: self.is_ready_to_go_alone(),
             awaits_operator: self.may_take_over(),
             is_split: self.split_brain.is_split(),
+            set_aside: self.set_aside.clone(),
         })
     }
 
@@ -396,24 +397,24 @@ impl Replica {
             }
             (Action::Fence, Some((_, peer))) => self.effects.push(Effect::Fence(peer.clone())),
             (Action::GoAlone, Some((key, peer))) => {
+                let (peer, by) = (peer.to_string(), self.tiebreaker());
                 self.go_alone(
                     raft::Input::GoAlone(*key),
-                    peer.to_string(),
-                    self.tiebreaker(),
+                    PairEvent::GoesAlone { peer, by },
                 );
             }
         }
     }
 
     /// Has consensus drop the other votes, and says so if it did.
-    pub(crate) fn go_alone(&mut self, input: raft::Input, peer: String, by: Option<Tiebreaker>) {
+    pub(crate) fn go_alone(&mut self, input: raft::Input, event: PairEvent) {
         let configured_at = |node: &Replica| node.raft.as_ref().map(Raft::configuration_index);
         let before = configured_at(self);
         self.consensus(input);
         if configured_at(self) != before {
             self.split_brain.on_gone_alone();
             self.voter_reports.is_stale = true;
-            self.event(Event::Pair(PairEvent::GoesAlone { peer, by }));
+            self.event(Event::Pair(event));
             self.event(Event::StatusChanged);
         }
     }

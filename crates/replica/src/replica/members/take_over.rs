@@ -1,11 +1,12 @@
-//! A pair in which no tiebreaker can decide, and the operator's word that one node is to go on.
+//! A pair in which no tiebreaker can decide: one node goes on by an operator's word, or after its peer's long silence
+//! (`timed_take_over.rs`).
 //!
 //! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
-//! meet, the one with the higher floor of tokens is the one that the operator chose (`split_brain/rank.rs`).
+//! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
 use raft::Term;
 
-use crate::pair::Tiebreaker;
+use crate::pair::{PairEvent, Tiebreaker};
 use crate::replica::Replica;
 use crate::state::tokens::TERM_RAISE;
 use crate::trouble::{Trouble, Undecided};
@@ -36,26 +37,40 @@ impl Replica {
     }
 
     pub(super) fn may_take_over(&self) -> bool {
-        self.split_brain.is_split() || matches!(self.no_quorum(), Some(Trouble::Undecided { .. }))
+        self.left_behind().is_some()
+    }
+
+    /// The peer that an operator may let this node go on without.
+    fn left_behind(&self) -> Option<String> {
+        match (self.no_quorum(), self.timed_take_over_trouble()) {
+            (Some(Trouble::Undecided { peer, .. }), _) => Some(peer),
+            (_, Some(Trouble::NoPermit { peer, .. })) => Some(peer.to_string()),
+            _ => self.split_brain.split_from().map(ToString::to_string),
+        }
+    }
+
+    /// Tells the node of the newest file in which its state was kept after it lost to a take-over, for its status.
+    pub fn note_set_aside(&mut self, file: Option<String>) {
+        self.set_aside = file;
     }
 
     pub(crate) fn on_take_over(&mut self, order: TakeOver) {
         let is_meant =
             order.incarnation == self.endpoint.incarnation.0 && order.term == self.term();
-        if !is_meant || !self.may_take_over() {
-            return;
+        if let Some(peer) = self.left_behind().filter(|_| is_meant) {
+            self.permit_by_operator();
+            self.take_over(PairEvent::GoesAlone { peer, by: None });
         }
-        let peer = match (self.no_quorum(), self.split_brain.split_from()) {
-            (Some(Trouble::Undecided { peer, .. }), _) => peer,
-            (_, Some(peer)) => peer.to_string(),
-            _ => return,
-        };
+    }
+
+    /// Goes on as the only voter, with terms and tokens far ahead, and reports that as `event`.
+    pub(super) fn take_over(&mut self, event: PairEvent) {
         let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
         self.with_tiebreak(|pair, _, _| {
             pair.skipped_tokens = floor;
             pair.tiebreak.on_take_over();
         });
         let terms = Term(self.term().0 + TERM_RAISE);
-        self.go_alone(raft::Input::TakeOver(terms), peer, None);
+        self.go_alone(raft::Input::TakeOver(terms), event);
     }
 }

@@ -146,12 +146,13 @@ impl Replica {
         let Some(grant) = self.store.grant_of(lease) else {
             return Answer::NoSuchLease;
         };
+        let must_run_out = self.split_brain.has_outdated_claims(&self.situation())
+            || self.lacks_permit_for(Duration::from_millis(grant.ttl_ms));
         // The lease's end is on its way into the log: whether it gets there is to be seen.
         if self.lease_clock.term != Some(self.term())
             || self.lease_clock.is_ending(lease)
             || self.yields()
-            || (self.split_brain.has_outdated_claims(&self.situation())
-                && self.store.holds_claim(lease))
+            || (must_run_out && self.store.holds_claim(lease))
         {
             return Answer::Busy;
         }

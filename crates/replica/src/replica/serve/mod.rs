@@ -130,7 +130,10 @@ impl Replica {
             Write::Grant { .. } => self.yields(),
             _ => write.may_begin_claim() && self.are_claims_frozen(),
         };
-        has_to_wait.then(|| self.split_brain.not_while_contested())
+        has_to_wait.then(|| match self.awaits_permit() && !self.yields() {
+            true => Answer::NotYet("the other node of the pair may have taken over".to_owned()),
+            false => self.split_brain.not_while_contested(),
+        })
     }
 
     /// The answer follows once a quorum has confirmed that we lead.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::{LeadershipToken, Role, Term, Time};
+use raft::{LeadershipToken, Raft, Role, Term, Time};
 
 use crate::channel::endpoint::Publish;
 use crate::name::Metric;
@@ -31,6 +31,23 @@ pub(crate) struct Hint {
     term: Term,
     metric: Metric,
     token: Option<LeadershipToken>,
+    alone: Option<u64>,
+}
+
+/// The part of a hint that tells a node of a pair whether its peer has gone on without it. Any MQTT client may have
+/// written it, so it can only make a service wait.
+#[derive(serde::Deserialize)]
+pub(crate) struct StoredHint {
+    pub(crate) leader: String,
+    pub(crate) term: u64,
+    /// The index of the entry since which the leader of a pair has voted alone.
+    pub(crate) alone: Option<u64>,
+}
+
+impl StoredHint {
+    pub(crate) fn parse(payload: &[u8]) -> Option<StoredHint> {
+        serde_json::from_slice(payload).ok()
+    }
 }
 
 impl Replica {
@@ -63,11 +80,15 @@ impl Replica {
         self.board.hint.led_since = (term, self.seconds(self.now));
     }
 
-    /// Names the leader to MQTT clients: a hint, which no node reads but one that may found a cluster
-    /// (`--auto`). A changed metric goes with the status, and so no more often.
+    /// Names the leader to MQTT clients: a hint, which a node reads only before it founds a cluster
+    /// (`--auto`) or takes over. A changed metric goes with the status, and so no more often.
     pub(crate) fn publish_leader(&mut self) {
         let leads = self.role() == Some(Role::Leader);
         if !leads || self.phase != Phase::Running || self.live.is_empty() || self.yields() {
+            return;
+        }
+        // The peer's hint may be the only evidence that it has gone on.
+        if self.awaits_permit() {
             return;
         }
         if let Some(until) = self.board.hint.doubtful_until {
@@ -81,7 +102,11 @@ impl Replica {
             .published
             .as_ref()
             .map(|condition| condition.metric);
+        let has_peer = |raft: &&Raft| raft.configuration().member_count() > 1;
+        let alone = self.raft.as_ref().filter(has_peer);
+        let alone = alone.filter(|_| self.tiebreaker().is_some() && self.votes_alone());
         let hint = Hint {
+            alone: alone.map(|raft| raft.configuration_index().0),
             term: self.term(),
             metric: told.unwrap_or(self.metric),
             token: self.lease().map(|lease| lease.epoch.token()),
@@ -89,7 +114,7 @@ impl Replica {
         if self.board.hint.published.as_ref() == Some(&hint) {
             return;
         }
-        let json = serde_json::json!({
+        let mut json = serde_json::json!({
             "v": 1,
             "leader": self.endpoint.name.as_str(),
             "term": hint.term.0,
@@ -97,6 +122,9 @@ impl Replica {
             "since": self.board.hint.led_since.1,
             "token": hint.token.map(|token| token.0),
         });
+        if let Some(index) = hint.alone {
+            json["alone"] = index.into();
+        }
         self.board.hint.published = Some(hint);
         let payload = json.to_string().into_bytes().into();
         let topic = self.endpoint.topics.leader();

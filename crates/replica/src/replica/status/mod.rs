@@ -193,7 +193,8 @@ impl Replica {
         let disk = self.disk.troubles().map(|trouble| trouble.to_string());
         let troubles = quorum.into_iter().chain(forming).chain(met).chain(filling);
         let pair = self.tiebreaker_trouble().map(|trouble| trouble.to_string());
-        let troubles = troubles.chain(disk).chain(pair);
+        let timed = self.timed_take_over_trouble().map(|it| it.to_string());
+        let troubles = troubles.chain(disk).chain(pair).chain(timed);
         let troubles = troubles.chain(self.lost_brokers());
         let troubles: Vec<String> = troubles.collect();
         (!troubles.is_empty()).then(|| troubles.join("; also, "))

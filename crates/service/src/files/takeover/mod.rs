@@ -123,6 +123,12 @@ impl Evidence<'_> {
         };
         let is_accepted =
             self.accepts_stale || custody.behind.as_ref().is_some_and(|it| it.accepted);
+        // The machine has gone on alone, but its directory shows that it has not run this service since.
+        let has_not_run = |proof: &Proof| proof.generation <= custody.generation;
+        let is_own_presumed = custody.is_presumed && custody.machine == self.machine;
+        if is_own_presumed && self.local.proof.as_ref().is_some_and(has_not_run) {
+            return Ok(self.against_copy());
+        }
         match self.prove_newest(custody) {
             Ok(()) => Ok(Takeover::Keep),
             Err(_) if is_accepted => Ok(self.against_copy()),
@@ -230,6 +236,9 @@ impl Evidence<'_> {
     /// Whether this is the record's directory, and no earlier state of it.
     fn is_named_by(&self, custody: &Custody) -> bool {
         match &self.local.proof {
+            proof if custody.is_presumed => proof
+                .as_ref()
+                .is_some_and(|it| it.generation > custody.generation),
             _ if custody.directory == 0 => self.copy.is_none() || self.own_writer().is_some(),
             Some(proof) => {
                 proof.directory == custody.directory && proof.generation >= custody.generation
@@ -256,7 +265,8 @@ impl Evidence<'_> {
         if let Some(path) = local.emptied_by_power_cut() {
             return Err(Wait::Emptied(path.to_vec()));
         }
-        let has_the_copy = local.is_unsaved || self.against_copy() == Takeover::Keep;
+        let has_the_copy =
+            local.is_unsaved || custody.is_presumed || self.against_copy() == Takeover::Keep;
         has_the_copy.then_some(()).ok_or(Wait::Unproven)
     }
 

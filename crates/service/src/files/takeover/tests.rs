@@ -314,3 +314,39 @@ fn a_copy_by_an_earlier_version_ends_the_wait_for_another_machine() {
         assert_eq!(record.pins().is_none(), is_outdated);
     }
 }
+
+/// `gw-2` ran the service at generation 4. It failed, `gw-1` went on alone, and then `gw-2` took over by time.
+#[test]
+fn after_a_take_over_only_a_directory_that_has_run_the_service_since_counts() {
+    let (stored, own) = ([("a", file("stored"))], [("a", file("own"))]);
+    let custody = Custody {
+        machine: "gw-1".into(),
+        generation: 4,
+        is_presumed: true,
+        behind: Some(Behind::default()),
+        ..Custody::default()
+    };
+    let stories = [
+        ("gw-1", Some(5), Ok(Keep)),
+        ("gw-1", Some(3), Ok(SetAside)),
+        ("gw-1", None, Err(Wait::Unproven)),
+        ("gw-2", Some(4), Err(Wait::Elsewhere("gw-1".into()))),
+    ];
+    for (machine, generation, expected) in stories {
+        let proof = generation.map(|generation| Proof {
+            generation,
+            ..Proof::default()
+        });
+        let evidence = Evidence {
+            machine,
+            local: &Local {
+                proof,
+                ..local(&own, 300, MARKER)
+            },
+            copy: Some((&head(), &manifest(&stored))),
+            custody: Some(&custody),
+            accepts_stale: false,
+        };
+        assert_eq!(evidence.takeover(), expected, "{machine} {generation:?}");
+    }
+}

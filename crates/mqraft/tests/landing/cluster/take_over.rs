@@ -1,0 +1,88 @@
+//! `--take-over-after` on real processes: a machine that returns alone, and one that returns with writes of its own.
+
+#![cfg(target_os = "linux")]
+
+use std::fs;
+
+use serde_json::{Value, json};
+use testkit::{Bench, Process, bench_or_skip, eventually};
+
+/// A machine whose service appends its name to a file in its directory, and to one that all share.
+fn machine(bench: &Bench, id: &str) -> Process {
+    fs::create_dir_all(bench.path(&format!("{id}-files"))).expect("a directory");
+    let line = format!(
+        "run --id {id} --data-dir {id} --auto --tiebreaker broker --failover 3s --take-over-after 6s --sync-dir {id}-files {}",
+        bench.insecure()
+    );
+    let program = format!("echo {id} >> {id}-files/starts; echo {id} >> starts; exec sleep 600");
+    let mut command = bench.command(&line);
+    command.args(["--", "sh", "-c", &program]);
+    Process::start(command, bench)
+}
+
+fn status(bench: &Bench) -> Value {
+    serde_json::from_str(&bench.ask("status -o json").stdout).unwrap_or_default()
+}
+
+fn await_ready(bench: &Bench) {
+    let is_ready = || status(bench)["survives"]["loss_of"] == json!(["a", "b"]);
+    eventually!(is_ready, "{}", status(bench));
+}
+
+fn await_starts(bench: &Bench, file: &str, expected: &str) {
+    let starts = || fs::read_to_string(bench.path(file)).unwrap_or_default();
+    eventually!(|| starts() == expected, "{file}: {:?}", starts());
+}
+
+#[test]
+fn settings_that_cannot_work_are_refused() {
+    let bench = Bench::without_broker();
+    let node = "node --id a --auto --data-dir a --insecure --broker mqtt://127.0.0.1:1";
+    let cases = [
+        ("60s", "add --tiebreaker broker or --fence"),
+        ("9s --tiebreaker broker --failover 5s", "here 10s"),
+        ("0s --tiebreaker broker", "here 6s"),
+        ("25h --tiebreaker broker", "at most 24h"),
+        (
+            "60s --fence true --broker mqtt://127.0.0.1:2",
+            "2 are given",
+        ),
+    ];
+    for (flags, words) in cases {
+        bench
+            .run(&format!("{node} --take-over-after {flags}"))
+            .expect_failure(2, words);
+    }
+}
+
+#[test]
+fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files() {
+    let _turn = testkit::Turn::timed();
+    let bench = bench_or_skip!();
+    let mut a = machine(&bench, "a");
+    await_starts(&bench, "starts", "a\n");
+    let mut b = machine(&bench, "b");
+    await_ready(&bench);
+    a.kill();
+    await_starts(&bench, "b-files/starts", "a\nb\n");
+    bench.ask_ok("put only-on-b 1");
+    b.kill();
+
+    let a = machine(&bench, "a");
+    a.expect_log("taking over without b");
+    bench.ask_ok("put only-on-a 1");
+    let page = || bench.ask("status").stdout;
+    eventually!(|| page().contains("service accept-copy"), "{}", page());
+    await_starts(&bench, "starts", "a\nb\n");
+
+    let b = machine(&bench, "b");
+    b.expect_log("is kept in b/set-aside-1.snapshot");
+    await_starts(&bench, "b-files/starts", "a\nb\nb\n");
+    await_ready(&bench);
+    assert_eq!(bench.ask_ok("list only- --keys-only").stdout, "only-on-a\n");
+    let kept = raft_over_mqtt::read_snapshot(bench.path("b/set-aside-1.snapshot"));
+    let kept = kept.expect("a whole snapshot");
+    assert!(kept.store().get(b"only-on-b").value.is_some());
+    eventually!(|| page().contains("b/set-aside-1.snapshot"), "{}", page());
+    bench.ask_ok("status --check");
+}

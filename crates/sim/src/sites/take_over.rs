@@ -1,0 +1,142 @@
+//! A plant of two machines with `--take-over-after`. Machines, paths and the broker stay away for longer than that time.
+//!
+//! The program never runs twice. In the end the pair is whole without an operator, and each acknowledged key is in its
+//! state or in one that was set aside.
+
+use bytes::Bytes;
+use replica::{PairEvent, Replica};
+
+use super::plant::keys_on;
+use super::programs::TTL;
+use crate::broker::Retained;
+use crate::check::Checker;
+use crate::event::{Event, Micros, SECOND};
+use crate::faults::Fault;
+use crate::node::Death;
+use crate::plan::{FOUNDING, Profile, Strike};
+use crate::rng::Rng;
+use crate::world::World;
+
+/// The shortest time in which the program's claim is renewed in full.
+const AFTER: Micros = 2 * TTL;
+
+/// Within this after all has healed the pair is whole: one side may have to end, and to join the other.
+const WHOLE_BOUND: Micros = 150 * SECOND;
+
+#[derive(Default)]
+pub(crate) struct TakeOvers {
+    /// A node has taken over, so the pair may have two histories.
+    pub(crate) has_happened: bool,
+    /// The hosts that are about to keep their state.
+    keeping: Vec<usize>,
+    /// The keys of the states that were set aside.
+    set_aside: Vec<Bytes>,
+}
+
+impl Profile {
+    /// Two machines of a plant, with a tiebreaker.
+    pub(crate) fn with_take_over(self, rng: &mut Rng) -> Profile {
+        Profile {
+            voters: 2,
+            has_witness: false,
+            tiebreaker: 1 + u64::from(rng.chance(0.3)),
+            take_over_after: AFTER,
+            ..self
+        }
+    }
+}
+
+impl Strike {
+    /// Long absences that overlap, among short faults and writes. The first two make a pair.
+    pub(crate) fn around_take_overs(rng: &mut Rng, until: Micros) -> Vec<Strike> {
+        let every = *rng.pick(&[5, 10, 20]).expect("three") * SECOND;
+        let mut strikes = Strike::series(rng, &Fault::OF_TAKE_OVERS, every, until);
+        strikes.retain(|strike| strike.at >= FOUNDING);
+        strikes
+    }
+}
+
+impl World {
+    pub(crate) fn strike_for_long(&mut self, fault: Fault, node: usize) -> Option<bool> {
+        let time = self.rng.between(AFTER / 4, 3 * AFTER);
+        match fault {
+            Fault::LongAbsence => {
+                self.die(node, Death::Host);
+                self.switch_on_at(node, self.now + time);
+            }
+            Fault::BlackoutOfOne => {
+                self.blackout(None);
+                self.switch_on_at(node, self.now + time);
+            }
+            Fault::LongPause if !self.hosts[node].paused => self.pause(node, time),
+            Fault::LongCut => {
+                let link = self.rng.below(self.hosts[node].links.len() as u64) as usize;
+                let ways = [(true, false), (false, true), (true, true)];
+                let (up, down) = *self.rng.pick(&ways).expect("three");
+                self.hosts[node].links[link].cut(up, down, fault.name());
+                self.expect_overdue(node);
+                let (host, link) = (node, Some(link));
+                self.queue.push(self.now + time, Event::Heal { host, link });
+            }
+            Fault::LongBrokerOutage if !self.brokers.all[0].is_down => {
+                let kept = [Retained::Kept, Retained::Lost, Retained::AsSaved];
+                let kept = *self.rng.pick(&kept).expect("three");
+                self.kill_broker(0, kept, time);
+            }
+            _ => return None,
+        }
+        Some(true)
+    }
+
+    pub(crate) fn note_take_over(&mut self, host: usize, event: &PairEvent) {
+        match event {
+            PairEvent::TakesOver { .. } => {
+                self.sites.take_overs.has_happened = true;
+                self.happened("a node takes over by time");
+            }
+            PairEvent::KeepsState { .. } => self.sites.take_overs.keeping.push(host),
+            _ => {}
+        }
+    }
+
+    /// A node retires. Its keys are kept if it has asked for that.
+    pub(super) fn set_state_aside(&mut self, host: usize) {
+        let take_overs = &mut self.sites.take_overs;
+        if take_overs.keeping.contains(&host) {
+            take_overs.keeping.retain(|other| *other != host);
+            let keys = keys_on(&self.hosts[host].disk, false);
+            take_overs.set_aside.extend(keys);
+            self.happened("a state is set aside");
+        }
+    }
+
+    pub(super) fn check_take_overs(&mut self) {
+        let until = self.now + WHOLE_BOUND;
+        while let Err(why) = self.is_whole_pair() {
+            let checker = Checker::Convergence;
+            assert!(self.now < until, "{checker}: the pair is not whole: {why}");
+            self.run_until(self.now + SECOND);
+        }
+        self.check_program();
+        self.check_followers_agree();
+        let held = keys_on(&self.hosts[0].disk, false);
+        for (_, key) in &self.sites.users.written {
+            assert!(
+                held.contains(key) || self.sites.take_overs.set_aside.contains(key),
+                "{}: {key:?} is neither in the state nor set aside",
+                Checker::AcknowledgedWrites
+            );
+        }
+    }
+
+    fn is_whole_pair(&self) -> Result<(), String> {
+        self.is_one_cluster()?;
+        let replicas = self.voters().into_iter();
+        let mut replicas = replicas.filter_map(|host| self.hosts[host].replica());
+        let is_ready = |node: &Replica| node.pair_status().is_some_and(|pair| pair.is_ready);
+        match replicas.find(|node| !is_ready(node) || node.status().trouble.is_some()) {
+            Some(node) => Err(format!("{} has {:?}", node.name(), node.status().trouble)),
+            None => Ok(()),
+        }
+    }
+}
