@@ -1,4 +1,4 @@
-//! A path to a broker that takes its time, loses what comes in a burst, or hangs up.
+//! A path to a broker that takes its time, loses what comes in a burst, changes the order, or hangs up.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -143,10 +143,7 @@ impl SlowPath {
                 if packet[0] != RETAINED_AT_QOS_1 {
                     return true;
                 }
-                let digits = packet[1..].iter().take_while(|byte| **byte >= 0x80).count();
-                let body = &packet[2 + digits..];
-                let (topic, rest) =
-                    body[2..].split_at(usize::from(u16::from_be_bytes([body[0], body[1]])));
+                let (topic, rest) = topic_and_rest(packet);
                 let mut taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
                 let is_soon = |at: &Instant| at.elapsed() < Duration::from_secs(1);
                 if !taken.get(topic).is_some_and(is_soon) {
@@ -157,6 +154,52 @@ impl SlowPath {
                     let _ = back.write_all(&[0x40, 3, rest[0], rest[1], code]);
                 }
                 false
+            });
+        })
+    }
+
+    /// Opens a path to `port` as to a broker that delivers and acknowledges a retained message at once, and stores it
+    /// later: the first one after `delay(0)`, and so on. Only for MQTT 3.1.1; subscribers get such a message twice.
+    ///
+    /// # Panics
+    ///
+    /// If no port can be had, or the broker is not there.
+    pub fn storing_after(port: u16, delay: fn(usize) -> Duration) -> SlowPath {
+        let mut store = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a broker");
+        store.write_all(ANONYMOUS_CONNECT).expect("a broker");
+        let (store, count) = (scheduled(&store), Arc::new(AtomicUsize::new(0)));
+        SlowPath::open(port, move |client, broker| {
+            carry(broker, client, Duration::ZERO);
+            let (store, count, onward) = (
+                store.clone(),
+                Arc::clone(&count),
+                broker.try_clone().expect("a handle"),
+            );
+            carry_packets(client, broker, move |packet| {
+                if packet[0] != RETAINED_AT_QOS_1 {
+                    return true;
+                }
+                let due = Instant::now() + delay(count.fetch_add(1, Ordering::SeqCst));
+                let _ = store.send((due, packet.to_vec()));
+                let plain = [&[RETAINED_AT_QOS_1 & !RETAIN], &packet[1..]].concat();
+                let _ = (&onward).write_all(&plain);
+                false
+            });
+        })
+    }
+
+    /// Opens a path to `port` on which the packets to a client that `is_held` picks are overtaken for a moment.
+    ///
+    /// # Panics
+    ///
+    /// If no port can be had.
+    pub fn holding_back(port: u16, is_held: fn(&[u8]) -> bool) -> SlowPath {
+        SlowPath::open(port, move |client, broker| {
+            carry(client, broker, Duration::ZERO);
+            let later = scheduled(client);
+            carry_packets(broker, client, move |packet| {
+                let due = Instant::now() + MOMENT;
+                !is_held(packet) || later.send((due, packet.to_vec())).is_err()
             });
         })
     }
@@ -212,11 +255,45 @@ impl SlowPath {
 /// The first byte of such a PUBLISH.
 const RETAINED_AT_QOS_1: u8 = 0x33;
 
+const RETAIN: u8 = 1;
+
+/// A CONNECT of MQTT 3.1.1 without a client id and without a keep alive.
+const ANONYMOUS_CONNECT: &[u8] = b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0";
+
 /// What comes within it is one burst.
 const MOMENT: Duration = Duration::from_millis(100);
 
 fn is_publish(packet: &[u8]) -> bool {
     packet[0] >> 4 == 3
+}
+
+/// The topic of a PUBLISH, and what follows it.
+fn topic_and_rest(packet: &[u8]) -> (&[u8], &[u8]) {
+    let digits = packet[1..].iter().take_while(|byte| **byte >= 0x80).count();
+    let body = &packet[2 + digits..];
+    body[2..].split_at(usize::from(u16::from_be_bytes([body[0], body[1]])))
+}
+
+/// Writes each packet when it is due, in whatever order they were given.
+fn scheduled(to: &TcpStream) -> mpsc::Sender<(Instant, Vec<u8>)> {
+    let (sender, receiver) = mpsc::channel();
+    let mut to = to.try_clone().expect("a handle");
+    let _ = to.set_nodelay(true);
+    thread::spawn(move || {
+        let mut waiting: Vec<(Instant, Vec<u8>)> = Vec::new();
+        loop {
+            let next = waiting.first().map(|(due, _)| *due);
+            let pause = next.map_or(Duration::MAX, |due| due - Instant::now());
+            match receiver.recv_timeout(pause) {
+                Ok(packet) => waiting.push(packet),
+                Err(mpsc::RecvTimeoutError::Timeout)
+                    if to.write_all(&waiting.remove(0).1).is_ok() => {}
+                Err(_) => return,
+            }
+            waiting.sort_by_key(|(due, _)| *due);
+        }
+    });
+    sender
 }
 
 /// One direction: the packets that `passes` lets through.

@@ -260,13 +260,34 @@ pub enum AsTiebreaker {
     Bridged(usize),
     /// The broker runs on this machine, and fails with it.
     Local,
+    /// The broker kept the order that a pair relies on, in so many rounds.
+    InOrder(usize),
+    /// The broker did not keep that order.
+    OutOfOrder(Disorder),
+    /// The order could not be tested, since test messages were not retained or did not come back.
+    OrderUnknown,
+}
+
+/// How a broker has broken the order of one session's requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Disorder {
+    /// A message overtook an earlier one on its topic.
+    Delivered,
+    /// A retained message replaced a later one.
+    Stored,
+    /// A subscription got its retained message before an earlier subscription did.
+    Answered,
 }
 
 impl AsTiebreaker {
     fn severity(&self) -> Severity {
         match self {
             AsTiebreaker::Flags { work: true, .. } | AsTiebreaker::OneProcess(_) => Severity::Fine,
+            AsTiebreaker::InOrder(_) => Severity::Fine,
             AsTiebreaker::Flags { .. } | AsTiebreaker::Clustered(_) => Severity::Fault,
+            AsTiebreaker::OutOfOrder(_) => Severity::Fault,
+            AsTiebreaker::OrderUnknown => Severity::Warning,
             AsTiebreaker::Unknown | AsTiebreaker::Bridged(_) | AsTiebreaker::Local => {
                 Severity::Warning
             }

@@ -21,6 +21,7 @@ mod access;
 mod findings;
 mod login;
 mod measures;
+mod order;
 mod pace;
 mod packets;
 pub(crate) mod probe;
@@ -48,7 +49,7 @@ use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
 
-pub use findings::{AsTiebreaker, Finding, Outcome, Purpose, Report, RoundTrip};
+pub use findings::{AsTiebreaker, Disorder, Finding, Outcome, Purpose, Report, RoundTrip};
 pub use measures::{Pace, Severity};
 pub use rights::{Access, Right, Rights};
 pub use timeouts::Timeouts;
@@ -297,6 +298,7 @@ impl Doctor {
             status_works: false,
             hangs_up: false,
             dirty: false,
+            to_clear: Vec::new(),
             status_by_exact_topic: false,
             one_session: self.one_session,
             filters: Vec::new(),
@@ -329,6 +331,8 @@ struct Examination {
     hangs_up: bool,
     /// This node's status is not as it was.
     dirty: bool,
+    /// Topics on which a test value may be retained, and nothing was before.
+    to_clear: Vec<String>,
     /// A wildcard did not show this node's status, its exact topic did.
     status_by_exact_topic: bool,
     /// A second session ends the first: this user may have one.

@@ -18,6 +18,10 @@ const MAX_FILTERS: usize = 8;
 /// How long a retained message may take that is sent again: some brokers take one a second on each topic.
 const REPEATED: Duration = Duration::from_secs(3);
 
+/// How long after delivering a message a broker may store it, and the first pause before it is looked for again.
+const STORED_LATE: Duration = Duration::from_secs(1);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(20);
+
 impl Examination {
     /// Reads this node's status by its exact topic, since a wildcard may not have shown it: what stands
     /// there has to stand there again at the end.
@@ -64,12 +68,16 @@ impl Examination {
         self.leave(main, &topic, payload.clone()).await?;
         self.step_aside(main).await;
         let [_, _, statuses, ..] = self.messages.plan.subscriptions();
-        let by_wildcard = self.retained(&topic, &statuses).await?.as_ref() == Some(&payload);
-        let kept = by_wildcard || self.retained(&topic, &topic).await?.as_ref() == Some(&payload);
+        let mut by_wildcard = self.retained(&topic, &statuses).await?.as_ref() == Some(&payload);
+        let kept = by_wildcard || self.comes_to_retain(&topic, Some(&payload)).await?;
+        if kept && !by_wildcard {
+            // It may have been stored meanwhile.
+            by_wildcard = self.retained(&topic, &statuses).await?.as_ref() == Some(&payload);
+        }
         self.resume(main).await?;
         self.leave(main, &topic, Bytes::new()).await?;
         self.step_aside(main).await;
-        let cleared = self.retained(&topic, &topic).await?.is_none();
+        let cleared = self.comes_to_retain(&topic, None).await?;
         self.resume(main).await?;
         self.found(Finding::Retain {
             kept,
@@ -96,6 +104,28 @@ impl Examination {
             if Instant::now() >= until {
                 return Ok(false);
             }
+        }
+        Ok(true)
+    }
+
+    /// How long a message that was delivered may take until a subscription gets it.
+    pub(super) fn storing_patience(&self) -> Duration {
+        self.patience + STORED_LATE
+    }
+
+    /// Whether this is retained, at once or on a broker that stores late.
+    pub(super) async fn comes_to_retain(
+        &mut self,
+        topic: &str,
+        payload: Option<&Bytes>,
+    ) -> Step<bool> {
+        let (until, mut pause) = (Instant::now() + self.storing_patience(), FIRST_PAUSE);
+        while self.retained(topic, topic).await?.as_ref() != payload {
+            if Instant::now() + pause > until {
+                return Ok(false);
+            }
+            tokio::time::sleep(pause).await;
+            pause *= 2;
         }
         Ok(true)
     }
@@ -152,8 +182,21 @@ impl Examination {
         Ok(Ok(kept))
     }
 
-    /// Leaves this node's status as it was, whatever the examination came to.
+    pub(super) async fn clear_test_values(&mut self) {
+        if !self.to_clear.is_empty()
+            && let Ok(Ok(test)) = self.try_open(&[]).await
+        {
+            for topic in &self.to_clear {
+                let _ = test.say(topic, Bytes::new(), Qos::AtLeastOnce, true);
+            }
+            test.close().await;
+        }
+        self.to_clear.clear();
+    }
+
+    /// Leaves what is retained as it was, whatever the examination came to.
     pub(super) async fn tidy_up(&mut self) {
+        self.clear_test_values().await;
         if !std::mem::take(&mut self.dirty) {
             return;
         }

@@ -78,6 +78,34 @@ impl TestSession {
             .subscribe([(topic.to_owned(), Qos::AtMostOnce)]);
     }
 
+    /// Subscribes to each topic as soon as the one before is granted, as a node reads flags. Returns all messages until
+    /// each topic's retained one has come; `None` if one does not.
+    pub(super) async fn read(
+        &mut self,
+        topics: &[String],
+        until: Instant,
+    ) -> Option<Vec<Incoming>> {
+        let (mut to_ask, mut messages) = (topics.iter(), Vec::<Incoming>::new());
+        let mut awaited = to_ask.next().inspect(|topic| self.subscribe(topic));
+        loop {
+            let is_answered = |topic: &String| {
+                let mut answers = messages.iter().filter(|message| message.retained);
+                answers.any(|answer| answer.topic == *topic)
+            };
+            if awaited.is_none() && topics.iter().all(is_answered) {
+                return Some(messages);
+            }
+            match timeout_at(until, self.events.next()).await.ok()?? {
+                Event::Message(message) => messages.push(message),
+                Event::Subscribed { filter } if awaited == Some(&filter) => {
+                    awaited = to_ask.next().inspect(|topic| self.subscribe(topic));
+                }
+                Event::SubscribeRefused { .. } | Event::Disconnected { .. } => return None,
+                _ => {}
+            }
+        }
+    }
+
     /// The largest packet that the broker takes, as far as it has said.
     pub(super) fn max_packet(&self) -> usize {
         self.publisher.max_packet()

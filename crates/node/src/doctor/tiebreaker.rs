@@ -1,10 +1,13 @@
-//! Whether the broker can be the tiebreaker of a pair: it has to keep flags, and to be one process on another machine.
+//! Whether the broker can be the tiebreaker of a pair: it has to keep flags and their order, and to be one process on
+//! another machine.
 //!
 //! No client can prove that a broker is one process. So the doctor names those that are known not to be.
 
 use bytes::Bytes;
 use mqtt::Qos;
+use tokio::time::Instant;
 
+use super::retained::FIRST_PAUSE;
 use super::{AsTiebreaker, Examination, Finding, News, Step, TestSession};
 
 /// Hosted services that run as clusters, by a part of their host names.
@@ -30,6 +33,8 @@ const EMQX_NODES: &str = "$SYS/brokers";
 /// How often a value is written and read: behind one name, the next session may reach another broker.
 const ROUNDS: u8 = 3;
 
+const WHAT: &str = "the tiebreaker's flags";
+
 fn clustered_service(url: &str) -> Option<&'static str> {
     let url = url.to_ascii_lowercase();
     let known = CLUSTERED.iter().find(|(host, _)| url.contains(host));
@@ -51,9 +56,19 @@ impl Examination {
         );
         let topic = self.messages.topics.flag(&self.me);
         let work = self.flags_work(&topic).await?;
-        findings.push(AsTiebreaker::Flags { topic, work });
+        let is_cluster = matches!(findings[0], AsTiebreaker::Clustered(_));
+        findings.push(AsTiebreaker::Flags {
+            topic: topic.clone(),
+            work,
+        });
         self.findings
             .extend(findings.into_iter().map(Finding::Tiebreaker));
+        // A cluster is unfit anyway, and a hosted one may charge for each message.
+        if work && !is_cluster {
+            let order = self.check_order(&topic).await?;
+            self.found(Finding::Tiebreaker(order));
+        }
+        self.clear_test_values().await;
         Ok(())
     }
 
@@ -85,54 +100,76 @@ impl Examination {
     /// A node's own flag is only read. It is never written back: an old flag could give permission.
     async fn flags_work(&mut self, topic: &str) -> Step<bool> {
         let standing = self.retained(topic, topic).await?;
+        self.to_clear
+            .extend(standing.is_none().then(|| topic.to_owned()));
         let mut work = true;
         for round in 0..ROUNDS {
             let test_value = Bytes::from(format!("mqraft doctor {round}"));
             let written = standing.is_none().then_some(test_value);
-            work = work && self.reads_flag(topic, written).await?;
-        }
-        if standing.is_none()
-            && let Ok(test) = self.try_open(&[]).await?
-        {
-            let _ = test.say(topic, Bytes::new(), Qos::AtLeastOnce, true);
-            test.close().await;
+            work = work && self.reads_flag(topic, written.as_ref()).await?;
         }
         Ok(work)
     }
 
     /// Whether a second subscription in one session gets the flag again, and another session gets it too.
-    async fn reads_flag(&mut self, topic: &str, written: Option<Bytes>) -> Step<bool> {
-        let Ok(mut test) = self.try_open(&[topic.to_owned()]).await? else {
+    async fn reads_flag(&mut self, topic: &str, written: Option<&Bytes>) -> Step<bool> {
+        let filters = [topic.to_owned()];
+        let Ok(mut test) = self.try_open(&filters).await? else {
             return Ok(false);
         };
-        if let Some(payload) = &written {
+        if let Some(payload) = written {
             let _ = test.say(topic, payload.clone(), Qos::AtLeastOnce, true);
         }
-        let mut is_read = self.flag_comes(&mut test, written.as_ref(), false).await?;
-        test.subscribe(topic);
-        is_read = is_read && self.flag_comes(&mut test, written.as_ref(), true).await?;
+        let until = self.until(self.patience, WHAT)?;
+        let is_read = flag_comes(&mut test, written, false, until).await
+            && self.reads_again(&mut test, topic, written).await?;
         test.close().await;
-        let read = self.retained(topic, topic).await?;
-        Ok(is_read && read.is_some() && (written.is_none() || read == written))
+        if !is_read {
+            return Ok(false);
+        }
+        let mut other = self.open(&filters).await?;
+        let until = self.until(self.patience, WHAT)?;
+        let is_read = flag_comes(&mut other, written, true, until).await;
+        other.close().await;
+        Ok(is_read)
     }
 
-    async fn flag_comes(
+    /// Reads as a node does: until the broker has stored the flag.
+    async fn reads_again(
         &self,
         test: &mut TestSession,
-        payload: Option<&Bytes>,
-        retained: bool,
+        topic: &str,
+        written: Option<&Bytes>,
     ) -> Step<bool> {
-        let until = self.until(self.patience, "the tiebreaker's flags")?;
-        loop {
-            match test.hear(until).await {
-                News::Message(message) => {
-                    let is_it = payload.is_none_or(|payload| message.payload == payload);
-                    if is_it && (message.retained || !retained) {
-                        return Ok(true);
-                    }
-                }
-                News::Refused { .. } | News::Ended(_) | News::Silence => return Ok(false),
+        let (until, mut pause) = (self.until(self.storing_patience(), WHAT)?, FIRST_PAUSE);
+        while Instant::now() < until {
+            test.subscribe(topic);
+            let next = until.min(Instant::now() + pause);
+            if flag_comes(test, written, true, next).await {
+                return Ok(true);
             }
+            tokio::time::sleep_until(next).await;
+            pause *= 2;
+        }
+        Ok(false)
+    }
+}
+
+async fn flag_comes(
+    test: &mut TestSession,
+    payload: Option<&Bytes>,
+    retained: bool,
+    until: Instant,
+) -> bool {
+    loop {
+        match test.hear(until).await {
+            News::Message(message) => {
+                let is_it = payload.is_none_or(|payload| message.payload == payload);
+                if is_it && (message.retained || !retained) {
+                    return true;
+                }
+            }
+            News::Refused { .. } | News::Ended(_) | News::Silence => return false,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The findings about a broker as the tiebreaker of a pair, in words.
 
-use raft_over_mqtt::doctor::AsTiebreaker;
+use raft_over_mqtt::doctor::{AsTiebreaker, Disorder};
 
 use super::verdict::{Verdict, said};
 
@@ -24,9 +24,29 @@ pub(super) fn verdict(finding: &AsTiebreaker) -> Verdict {
         .or("let no bridge bring in this cluster's topics, and connect both nodes to this broker itself"),
         AsTiebreaker::Local => said("the broker runs on this machine, and fails with it".to_owned())
             .or(format!("if this is one of the two machines, {OTHER_WAY}")),
+        AsTiebreaker::InOrder(rounds) => said(format!(
+            "retained messages were stored and read in order, in {rounds} round(s)"
+        )),
+        AsTiebreaker::OutOfOrder(disorder) => said(format!(
+            "the broker {}: as tiebreaker it may let both nodes go on",
+            out_of_order(*disorder)
+        ))
+        .or(format!("change to a broker that keeps the order, such as Mosquitto, or {OTHER_WAY}")),
+        AsTiebreaker::OrderUnknown => said(
+            "the order of retained messages could not be tested: test messages on this node's own topic were not retained, or did not come back".to_owned(),
+        )
+        .or(format!("allow retained messages there and try again, or {OTHER_WAY}")),
         _ => said("the broker does not say whether it is one process".to_owned()).or(format!(
             "if it is a cluster (HiveMQ, EMQX, VerneMQ, RabbitMQ and NATS can be), or its name leads to several brokers, {OTHER_WAY}"
         )),
+    }
+}
+
+fn out_of_order(disorder: Disorder) -> &'static str {
+    match disorder {
+        Disorder::Stored => "stores one client's retained messages out of order",
+        Disorder::Answered => "answers one client's subscriptions out of order",
+        _ => "delivers one client's messages out of order",
     }
 }
 

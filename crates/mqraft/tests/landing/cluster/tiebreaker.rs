@@ -160,9 +160,11 @@ fn the_doctor_tests_the_flags_and_leaves_those_of_running_nodes() {
     report.assert_stdout_has("the broker runs on this machine");
     let nodes = ["a", "b"].map(|id| node(&bench, id, "--tiebreaker broker"));
     await_ready(&bench);
-    bench
-        .ask_ok(doctor)
-        .assert_stdout_has("each subscription gets the flag");
+    let logged = nodes[0].log();
+    let report = bench.ask_ok(doctor);
+    report.assert_stdout_has("each subscription gets the flag");
+    report.assert_stdout_has("stored and read in order");
+    nodes[0].log()[logged.len()..].assert_lacks("WARN");
     assert_eq!(nodes[1].log().matches("the tiebreaker is ready").count(), 1);
 
     let hosted = bench.run("doctor --service hivemq-cloud --tiebreaker broker");

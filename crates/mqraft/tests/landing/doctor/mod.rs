@@ -4,6 +4,7 @@ mod configuration;
 mod connection;
 mod fit;
 mod limits;
+mod order;
 mod rights;
 mod running_cluster;
 mod service;

@@ -1,0 +1,69 @@
+//! The order that a tiebreaker assumes, on paths that make a Mosquitto break it or only take its time.
+
+use std::time::Duration;
+
+use testkit::{Answer, Bench, Mosquitto, SlowPath, Text, eventually, require_mosquitto};
+
+use super::retained;
+
+fn examine_tiebreaker(path: &SlowPath) -> Answer {
+    Bench::without_broker().run(&format!(
+        "doctor --id a --tiebreaker broker --insecure --mqtt-version 3.1.1 --timeout 60s --broker {}",
+        path.url()
+    ))
+}
+
+fn is_on(packet: &[u8], topic: &str) -> bool {
+    let mut parts = packet.windows(topic.len());
+    packet[0] >> 4 == 3 && parts.any(|part| part == topic.as_bytes())
+}
+
+#[test]
+fn a_broker_that_stores_late_is_fit() {
+    let _turn = testkit::Turn::timed();
+    require_mosquitto!();
+    let broker = Mosquitto::start();
+    let path = SlowPath::storing_after(broker.port(), |_| Duration::from_millis(150));
+    let report = examine_tiebreaker(&path).expect_exit(0);
+    report.assert_stdout_has("each subscription gets the flag");
+    report.assert_stdout_has("stored and read in order");
+    report.stdout.assert_lacks("wildcard");
+    eventually!(|| retained(&broker.url(), None).is_empty());
+}
+
+#[test]
+fn a_broker_that_stores_out_of_order_is_no_tiebreaker() {
+    require_mosquitto!();
+    let broker = Mosquitto::start();
+    // Three is prime to the length of a burst, so the last but one of some burst is held.
+    let delay = |number| Duration::from_millis(if number % 3 == 0 { 60 } else { 0 });
+    let report = examine_tiebreaker(&SlowPath::storing_after(broker.port(), delay));
+    let report = report.expect_exit(1);
+    report.assert_stdout_has("stores one client's retained messages out of order");
+    report.assert_stdout_has("use a witness or --fence");
+}
+
+#[test]
+fn a_broker_that_answers_out_of_order_is_no_tiebreaker() {
+    require_mosquitto!();
+    let broker = Mosquitto::start();
+    let is_held = |packet: &[u8]| packet[0] & 1 == 1 && is_on(packet, "/pair/");
+    let report = examine_tiebreaker(&SlowPath::holding_back(broker.port(), is_held));
+    let report = report.expect_exit(1);
+    report.assert_stdout_has("answers one client's subscriptions out of order");
+    assert_eq!(retained(&broker.url(), None), []);
+}
+
+#[test]
+fn a_broker_that_delivers_out_of_order_is_no_tiebreaker() {
+    require_mosquitto!();
+    let broker = Mosquitto::start();
+    // The smallest frames end with their number.
+    let is_held = |packet: &[u8]| {
+        let is_picked = packet.len() < 80 && packet[packet.len() - 1].is_multiple_of(3);
+        is_picked && packet[0] == 0x30 && is_on(packet, "/rpc/a/a")
+    };
+    let report = examine_tiebreaker(&SlowPath::holding_back(broker.port(), is_held));
+    let report = report.expect_exit(1);
+    report.assert_stdout_has("delivers one client's messages out of order");
+}
