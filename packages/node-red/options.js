@@ -97,7 +97,7 @@ function optionsOf(RED, node, config) {
     ...ofFlow(RED, config),
     ...filled({ broker: list(config.broker), username, password, ca, certificate, key }),
     ...filled({ cluster: config.cluster, id: config.member, tiebreaker: config.tiebreaker, fence: config.fence }),
-    ...filled({ failover: failover(config) }),
+    ...filled({ failover: failover(config), direct: config.direct }),
     dataDir: dataDir(userDir, config, (line) => node.warn(line)),
     ...(voters.length > 0 ? { voters } : { auto: true }),
     ...(clusterKey ? { clusterKey } : { insecure: true }),

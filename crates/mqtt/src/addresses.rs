@@ -79,9 +79,9 @@ type Attempt<'a, T> = Pin<Box<dyn Future<Output = Result<T, DisconnectReason>> +
 ///
 /// # Errors
 /// When none does: what the address said that was reached, or the first reason.
-pub(crate) async fn race<'a, T, F>(
-    addresses: Vec<SocketAddr>,
-    dial: impl Fn(SocketAddr) -> F,
+pub(crate) async fn race<'a, A, T, F>(
+    addresses: Vec<A>,
+    dial: impl Fn(A) -> F,
 ) -> Result<T, DisconnectReason>
 where
     F: Future<Output = Result<T, DisconnectReason>> + Send + 'a,

@@ -1,8 +1,9 @@
-//! For the fuzz targets: the properties of the codec.
+//! For the fuzz targets: the properties of the codec, and of the listener for direct paths.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::codec::{Codec, Properties, Protocol, Publish, Received};
+pub use crate::direct::checker::{check_members, check_stranger};
 use crate::options::Qos;
 
 const MAX_PACKET: usize = 4_096;

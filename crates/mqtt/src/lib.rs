@@ -41,7 +41,8 @@
 //! # }
 //! ```
 //!
-//! Read on in `client` (session after session), then `session` (one of them).
+//! Read on in `client` (session after session), then `session` (one of them). [`direct`] is MQTT between nodes, without
+//! a broker.
 
 #![forbid(unsafe_code)]
 
@@ -53,6 +54,7 @@ pub mod broker;
 mod client;
 mod codec;
 mod contest;
+pub mod direct;
 mod echo;
 mod encoding;
 #[cfg(fuzzing)]

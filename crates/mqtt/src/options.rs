@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::direct::login::Pass;
 use crate::encoding::PrefixMap;
 use crate::input::InputError;
 use crate::proxy::{Proxy, ProxyError};
@@ -25,6 +26,9 @@ pub const MQTT_MAX_PACKET: usize = 268_435_460;
 
 /// Room for one MQTT packet beside its payload: header, topic, properties.
 const MIN_MAX_PACKET: usize = 1024;
+
+/// The longest pause between two attempts to reach a node, which has few clients.
+const NODE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Which MQTT to speak.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -166,6 +170,10 @@ pub struct Options {
     pub encode_dots: bool,
     /// A prefix of topics that has another name at the broker. Default: none.
     pub prefix_map: Option<PrefixMap>,
+    /// The login for `direct://`.
+    pub(crate) pass: Option<Pass>,
+    /// The names of local sockets, which are used in place of the URL's address.
+    pub(crate) local_sockets: Vec<String>,
 }
 
 /// Why [`crate::connect`] did not start.
@@ -189,6 +197,14 @@ pub enum OptionsError {
     TlsFilesWithoutTls {
         /// The broker's URL.
         broker: BrokerUrl,
+    },
+    /// A `direct://` URL where only a broker will do.
+    #[error(
+        "{node} is a node, which carries only the cluster's own messages: this needs an MQTT broker"
+    )]
+    NoBroker {
+        /// The node's URL.
+        node: BrokerUrl,
     },
     /// A value outside its range.
     #[error("{option} must be {range}")]
@@ -236,6 +252,33 @@ impl Options {
             adopt_encoding: false,
             encode_dots: false,
             prefix_map: None,
+            pass: None,
+            local_sockets: Vec::new(),
+        }
+    }
+
+    /// Whether the URL names a node, and no broker.
+    pub fn is_direct(&self) -> bool {
+        self.broker.scheme() == Scheme::Direct
+    }
+
+    /// The options for a session with a node: the one that the URL names, or one on this machine that has a local socket
+    /// of any of these names. Only the times are kept of what was set for brokers.
+    #[must_use]
+    pub fn to_node(&self, pass: Pass, local_sockets: Vec<String>) -> Options {
+        Options {
+            version: Version::V311,
+            keep_alive: self.keep_alive,
+            progress_timeout: self.progress_timeout,
+            ping_timeout: self.ping_timeout,
+            // The login takes two more round trips.
+            connect_timeout: 2 * self.connect_timeout,
+            backoff_max: self.backoff_max.min(NODE_BACKOFF),
+            source_address: self.source_address,
+            learns_packet_limit: false,
+            pass: Some(pass),
+            local_sockets,
+            ..Options::new(self.broker.clone())
         }
     }
 
@@ -284,6 +327,10 @@ impl Options {
     }
 
     pub(crate) fn validate(&self) -> Result<(), OptionsError> {
+        if self.is_direct() && self.pass.is_none() {
+            let node = self.broker.clone();
+            return Err(OptionsError::NoBroker { node });
+        }
         if !self.broker.scheme().is_tls() && self.tls != TlsFiles::default() {
             return Err(OptionsError::TlsFilesWithoutTls {
                 broker: self.broker.clone(),

@@ -79,6 +79,14 @@ pub enum DisconnectReason {
         /// The proxy will not do it until it is configured otherwise.
         is_refusal: bool,
     },
+    /// No connection with a node on a direct path.
+    #[error("{detail}")]
+    Direct {
+        /// What went wrong, and what to check.
+        detail: String,
+        /// The node is of another cluster, or has another key.
+        is_refusal: bool,
+    },
     /// TLS failed.
     #[error("{0}")]
     Tls(TlsFault),
@@ -333,7 +341,7 @@ impl DisconnectReason {
             Self::Explained { refusal, .. } => refusal.is_permanent(),
             // The clock of a machine without a battery is right some time after boot.
             Self::Tls(TlsFault::NotYetValid) => false,
-            Self::Proxy { is_refusal, .. } => *is_refusal,
+            Self::Proxy { is_refusal, .. } | Self::Direct { is_refusal, .. } => *is_refusal,
             Self::NotAuthorised
             | Self::Refused { .. }
             | Self::BadCredentials

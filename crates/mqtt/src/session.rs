@@ -29,6 +29,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use crate::addresses::Avoided;
 use crate::answer::Answer;
 use crate::codec::{Accepted, Codec, Connect, Properties, Protocol, Publish, Received};
+use crate::direct::dial::as_client;
+use crate::direct::login::Pass;
 use crate::limit::PacketLimit;
 use crate::link::{Event, Incoming, Link, Outgoing, Receipt, SessionEpoch, SessionSetup, Stop};
 use crate::negotiation::{Features, Objection};
@@ -112,6 +114,9 @@ impl Attempt<'_> {
     /// Connects and subscribes.
     pub(crate) async fn open(&self, setup: &SessionSetup) -> Result<Session, OpenError> {
         setup.validate()?;
+        if let Some(pass) = &self.options.pass {
+            return self.open_with_node(pass, setup).await;
+        }
         loop {
             let route = Route::of(self.options);
             let mut progress = Opening {
@@ -128,6 +133,30 @@ impl Attempt<'_> {
                 opened => return opened,
             }
         }
+    }
+
+    async fn open_with_node(
+        &self,
+        pass: &Pass,
+        setup: &SessionSetup,
+    ) -> Result<Session, OpenError> {
+        let limit = self.patience;
+        let mut progress = Opening {
+            doing: "connecting",
+            address: None,
+            limit,
+        };
+        let opening = async {
+            let stream = as_client(self.options, pass).await?;
+            Session::open(self, setup, stream, &mut progress).await
+        };
+        let opened = timeout(limit, opening).await;
+        let doing = progress.doing;
+        opened.unwrap_or(Err(DisconnectReason::ConnectTimeout {
+            timeout: limit,
+            doing,
+        }
+        .into()))
     }
 
     async fn open_by(

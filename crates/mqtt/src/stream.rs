@@ -178,7 +178,10 @@ pub(crate) struct Eager {
 }
 
 impl Eager {
-    async fn connect(options: &Options, address: SocketAddr) -> Result<Self, DisconnectReason> {
+    pub(crate) async fn connect(
+        options: &Options,
+        address: SocketAddr,
+    ) -> Result<Self, DisconnectReason> {
         let (broker, quick_ack) = (&options.broker, options.quick_ack);
         let unreachable = |source| DisconnectReason::Unreachable {
             address: broker.authority(),

@@ -48,6 +48,8 @@ pub enum Scheme {
     Ws,
     /// `wss://`: WebSocket over TLS, port 443.
     Wss,
+    /// `direct://`: no broker, but the listener of a node, port 7374.
+    Direct,
 }
 
 impl Scheme {
@@ -67,6 +69,7 @@ impl Scheme {
             "mqtts" => Some(Self::Mqtts),
             "ws" => Some(Self::Ws),
             "wss" => Some(Self::Wss),
+            "direct" => Some(Self::Direct),
             _ => None,
         }
     }
@@ -77,6 +80,7 @@ impl Scheme {
             Self::Mqtts => 8883,
             Self::Ws => 80,
             Self::Wss => 443,
+            Self::Direct => 7374,
         }
     }
 
@@ -86,6 +90,7 @@ impl Scheme {
             Self::Mqtts => "mqtts",
             Self::Ws => "ws",
             Self::Wss => "wss",
+            Self::Direct => "direct",
         }
     }
 }

@@ -51,6 +51,9 @@ pub enum Error {
     /// Voters that cannot form a cluster.
     #[error("{0}")]
     Voters(String),
+    /// Direct paths that cannot work as they were given, or whose port cannot be opened.
+    #[error("{0}")]
+    Direct(String),
     /// A frame version that this build does not speak, or one that does not have what the data
     /// directory holds.
     #[error("{0}")]
@@ -291,6 +294,7 @@ impl Error {
             | Error::Tags(_)
             | Error::Timing(_)
             | Error::Voters(_)
+            | Error::Direct(_)
             | Error::FrameVersion(_)
             | Error::Missing(_)
             | Error::Insecure { .. }

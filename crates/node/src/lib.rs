@@ -1,8 +1,8 @@
 //! Exactly one active node, and one agreed state, over the MQTT broker you already have.
 //!
 //! Machines whose only common network is an MQTT broker elect a leader, see which nodes are there and
-//! share a small replicated store. They open no port, know no address but the broker's, and
-//! trust no broker with safety.
+//! share a small replicated store. They need no open port and no address but the broker's, and
+//! trust no broker with safety. Where they do reach each other, [`NodeBuilder::direct`] lets them outlast the broker.
 //!
 //! # First use
 //!
@@ -62,6 +62,7 @@ mod brokers;
 mod client;
 mod clock;
 mod cluster;
+mod direct;
 pub mod doctor;
 mod error;
 mod files;

@@ -19,7 +19,7 @@ macro_rules! settings_table {
     ($derive:ident) => { $derive! {
         BROKER {
             /// Broker URL: mqtt://HOST, mqtts://, ws:// or wss://, with :PORT if it is not the usual one.
-            /// Repeatable: all brokers are used at once, so that one may fail
+            /// Repeatable: all brokers are used at once, so that one may fail. direct://HOST:PORT names a node's --direct
             broker: Vec<String> { value: "URL", split: $crate::input::urls };
             /// User name for the broker
             username: String { value: "NAME" } option username;
@@ -90,6 +90,10 @@ macro_rules! settings_table {
             /// How long a service may be down after its machine vanishes, 1s to 15m; give all machines the same. Other
             /// times follow from it unless they are set. A longer one survives longer outages and causes less traffic
             failover: Time { value: "TIME", default: "none" } option failover => |node, time| node.failover(time.0);
+            /// Listens here for the other nodes, such as 0.0.0.0:7374; port 0 picks one. Nodes that reach each other
+            /// then go on while the broker is away. Only holders of the cluster key get in
+            direct: String { value: "ADDRESS:PORT", default: "off" }
+                option direct => |node, address| node.direct(address);
             /// With `broker`, two machines fail over without a third: their one broker decides which goes on. It must
             /// be a single process on another machine; a clustered or bridged broker may let both go on
             tiebreaker: String { value: "KIND", default: "none", conflicts: &["--fence"] }

@@ -79,6 +79,8 @@ export interface NodeOptions extends ClusterOptions {
   metric?: number;
   /** What others see of the node beside its name. */
   tags?: Record<string, string>;
+  /** Listens here for the other nodes, such as `0.0.0.0:7374`, so that they go on while the broker is away. */
+  direct?: string;
   /** Lets one of two nodes go on without the other. It trusts one broker process on a third machine. */
   tiebreaker?: 'broker' | 'none';
   /** The same with a shell command, which switches the other machine off and ends with 0 once that is confirmed. */

@@ -11,9 +11,9 @@ use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::settings::ConnectionArgs;
 use crate::status::report::{self, Answers, Condition};
-use crate::status::service_table;
 use crate::status::statuses::{agreed, ask_all, leader_of, services};
 use crate::status::survival::Survival;
+use crate::status::{direct, service_table};
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
 #[derive(Args)]
@@ -68,6 +68,7 @@ impl Status {
             || {
                 services_part(services.as_ref(), is_formed)
                     + &set_aside_part(&pairs)
+                    + &direct::line(&client, &statuses)
                     + &report::page(&answers, agreed.as_ref())
             },
             || {
@@ -83,7 +84,7 @@ impl Status {
                     "services": listed,
                     "drained": services.as_ref().map(Services::drained),
                     "set_aside": set_aside(&pairs).map(|(node, file)| json!({ "node": node, "file": file })).collect::<Vec<_>>(),
-                    "nodes": statuses.iter().map(status_json).collect::<Vec<_>>(),
+                    "nodes": statuses.iter().map(|status| status_json(status, client.direct_peers(&status.node))).collect::<Vec<_>>(),
                 })
             },
         )?;
@@ -119,7 +120,7 @@ fn set_aside_part(pairs: &BTreeMap<String, PairStatus>) -> String {
     set_aside(pairs).map(note).collect()
 }
 
-fn status_json(status: &NodeStatus) -> Value {
+fn status_json(status: &NodeStatus, direct_paths: Option<Vec<String>>) -> Value {
     // Voters arrive in the order of their node ids.
     let voters: BTreeSet<&String> = status.voters.iter().collect();
     json!({
@@ -138,5 +139,6 @@ fn status_json(status: &NodeStatus) -> Value {
         "is_leader": status.is_leader,
         "version": status.version,
         "trouble": status.trouble,
+        "direct_paths": direct_paths,
     })
 }

@@ -47,7 +47,7 @@ mod steps;
 
 #[cfg(target_os = "linux")]
 pub(crate) use {
-    address::source_for,
+    address::{own_addresses, source_for},
     args::resources::ResourceArgs,
     readiness::await_usable,
     release::Orphaned,

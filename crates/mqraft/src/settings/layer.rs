@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, NodeBuilder, WriteAccess, input};
+use raft_over_mqtt::{
+    DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, Mqtt, NodeBuilder, WriteAccess, input,
+};
 
 use super::duration::Span as Time;
 use super::mqtt_version::MqttVersion as Version;
@@ -169,6 +171,15 @@ impl Layer {
 
     pub(crate) fn brokers(&self) -> &[String] {
         self.broker.as_deref().unwrap_or_default()
+    }
+
+    /// How many of the URLs name a broker, and not the direct listener of a node.
+    pub(crate) fn broker_count(&self) -> usize {
+        let brokers = self
+            .brokers()
+            .iter()
+            .filter_map(|url| Mqtt::new(url).ok()?.only_brokers());
+        brokers.count()
     }
 
     pub(crate) fn voters(&self) -> &[String] {

@@ -101,6 +101,10 @@ impl NodeSettings {
             .data_dir(&data_dir)
             .keys(connection.keys.clone())
             .hand_over(hand_over);
+        #[cfg(target_os = "linux")]
+        {
+            builder = builder.direct_addresses(crate::service::own_addresses);
+        }
         if let Some(autopilot) = autopilot {
             builder = builder.autopilot(autopilot);
         }

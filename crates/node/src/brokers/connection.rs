@@ -40,7 +40,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// ```
 #[derive(Clone, Debug)]
 pub struct Mqtt {
-    /// At least one.
+    /// At least one, but after [`Mqtt::without_nodes`].
     pub(crate) brokers: Vec<mqtt::Options>,
     pub(crate) client_id: Option<ClientId>,
     /// The brokers are trusted in place of the cluster key.
@@ -53,6 +53,9 @@ pub struct Mqtt {
 impl Mqtt {
     /// The broker at `url`: `mqtt://`, `mqtts://`, `ws://` or `wss://`, with a host, and where
     /// they are not the usual ones a port and, for WebSockets, a path.
+    ///
+    /// `direct://HOST:PORT` names the [`direct`](crate::NodeBuilder::direct) listener of a node, in place of a broker or
+    /// beside one. All nodes may have the same list, their own address included.
     ///
     /// # Errors
     /// When the URL is none of these.
@@ -110,7 +113,7 @@ impl Mqtt {
     /// # Errors
     /// When there is a password, and a broker has no user.
     pub fn login(mut self, username: Option<&str>, password: Option<&str>) -> Result<Mqtt> {
-        for options in &mut self.brokers {
+        for options in self.brokers.iter_mut().filter(|it| !it.is_direct()) {
             let in_url = options.broker.credentials();
             let Some(username) = username.or(in_url.map(Credentials::username)) else {
                 match password {
@@ -182,7 +185,7 @@ impl Mqtt {
     /// # Errors
     /// The first that cannot, with what to do about it.
     pub fn check_files(&self) -> Result<()> {
-        let mut brokers = self.brokers.iter();
+        let mut brokers = self.brokers.iter().filter(|options| !options.is_direct());
         Ok(brokers.try_for_each(mqtt::Options::check_files)?)
     }
 
@@ -300,6 +303,33 @@ impl Mqtt {
     pub(crate) fn urls(&self) -> Vec<String> {
         let url = |options: &mqtt::Options| options.broker.to_string();
         self.brokers.iter().map(url).collect()
+    }
+
+    /// The `direct://` URLs among them.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &mqtt::Options> {
+        self.brokers.iter().filter(|options| options.is_direct())
+    }
+
+    /// Only the brokers, of which there may be none.
+    pub(crate) fn without_nodes(mut self) -> Mqtt {
+        self.brokers.retain(|options| !options.is_direct());
+        self
+    }
+
+    /// These brokers without the `direct://` URLs, for work that needs a broker; `None` if there are only those.
+    pub fn only_brokers(self) -> Option<Mqtt> {
+        Some(self.without_nodes()).filter(|mqtt| !mqtt.brokers.is_empty())
+    }
+
+    /// As [`Mqtt::only_brokers`], with an error that names the reason.
+    pub(crate) fn needing_broker(self) -> Result<Mqtt> {
+        let node = self.first().broker;
+        let missing = mqtt::OptionsError::NoBroker { node };
+        self.only_brokers().ok_or(Error::Mqtt(missing))
+    }
+
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.is_trusted
     }
 
     /// The first of them.

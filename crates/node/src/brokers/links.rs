@@ -37,25 +37,38 @@ impl Links {
         setup: impl Fn(Session) -> SessionSetup + Clone + Send + 'static,
     ) -> Result<Links> {
         let brokers = mqtt.brokers.len();
-        let mut links = Vec::with_capacity(brokers);
+        let mut links = Links {
+            links: Vec::new(),
+            turn: 0,
+        };
         for (place, options) in mqtt.brokers.into_iter().enumerate() {
             let link = Link::new(place).ok_or(Error::TooManyBrokers(brokers))?;
-            let setup = setup.clone();
-            let (publisher, events) = mqtt::connect(options, move |epoch| {
-                setup(Session {
-                    link,
-                    epoch: epoch.0,
-                })
-            })?;
-            links.push(One {
-                link,
-                own: publisher.repeating_while(|| true),
-                background: publisher.in_background(),
-                publisher,
-                events,
-            });
+            links.add(link, options, setup.clone())?;
         }
-        Ok(Links { links, turn: 0 })
+        Ok(links)
+    }
+
+    /// Starts one more session.
+    pub(crate) fn add(
+        &mut self,
+        link: Link,
+        options: mqtt::Options,
+        setup: impl Fn(Session) -> SessionSetup + Send + 'static,
+    ) -> Result<()> {
+        let (publisher, events) = mqtt::connect(options, move |epoch| {
+            setup(Session {
+                link,
+                epoch: epoch.0,
+            })
+        })?;
+        self.links.push(One {
+            link,
+            own: publisher.repeating_while(|| true),
+            background: publisher.in_background(),
+            publisher,
+            events,
+        });
+        Ok(())
     }
 
     /// From now on, what is retained on topics that all nodes share is sent again while the broker refuses it and `leads`
@@ -76,8 +89,10 @@ impl Links {
 
     /// The next event of any session; `None` once one of them has ended for good. Safe to cancel.
     pub(crate) async fn next(&mut self) -> Option<(Link, Event)> {
-        if let [only] = self.links.as_mut_slice() {
-            return Some((only.link, only.events.next().await?));
+        match self.links.as_mut_slice() {
+            [] => return std::future::pending().await,
+            [only] => return Some((only.link, only.events.next().await?)),
+            _ => {}
         }
         self.turn = (self.turn + 1) % self.links.len();
         let first = self.turn;
@@ -156,11 +171,14 @@ impl Links {
         least.unwrap_or_default()
     }
 
-    /// The last round trip to the quickest broker that there is a session with.
+    /// The last round trip to the quickest broker that there is a session with. That to this machine's node counts
+    /// only without any, since it says nothing of the way to the others.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
-        let publishers = self.publishers().map(|(_, publisher)| publisher);
-        let up = publishers.filter(|publisher| publisher.epoch().is_some());
-        up.filter_map(|publisher| publisher.round_trip()).min()
+        let up = self
+            .publishers()
+            .filter(|(_, publisher)| publisher.epoch().is_some());
+        let measured = up.filter_map(|(link, it)| Some((link.is_direct(), it.round_trip()?)));
+        measured.min().map(|(_, took)| took)
     }
 
     fn publish_by(

@@ -71,6 +71,7 @@ impl TopicWatch {
         if !TopicWatch::is_filter(filter) {
             return Err(Error::Refused(format!("{filter:?} is no topic filter")));
         }
+        let mqtt = mqtt.needing_broker()?;
         for options in &mqtt.brokers {
             let has_user = options.credentials.is_some()
                 || options.broker.credentials().is_some()

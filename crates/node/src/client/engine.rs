@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use mqtt::{DisconnectReason, Qos};
 use replica::{
-    ClientEffect, ClientEvent, ClientInput, ClusterId, Done, KeyRing, Link, Name, Publish,
+    ClientEffect, ClientEvent, ClientInput, ClusterId, Done, KeyRing, Link, Name, Publish, Topics,
 };
 use tokio::sync::watch;
 
+use super::own_node::{self, OwnNode};
 use crate::brokers::connection::Mqtt;
 use crate::brokers::links::{Links, Reached};
-use crate::brokers::setup::{random, subscriptions};
+use crate::brokers::setup::random;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::commit_time::CommitTime;
@@ -64,6 +65,7 @@ pub(super) struct Target {
 pub(super) struct Engine {
     client: replica::Client,
     links: Links,
+    own_node: OwnNode,
     reached: Reached,
     pub(super) timeout: Timeout,
     commit_time: CommitTime,
@@ -81,9 +83,9 @@ impl Engine {
     /// # Errors
     /// When something was given that cannot work, or no session came up in time.
     pub(super) async fn connect(target: Target, observed: Observed) -> Result<Engine> {
-        let (brokers, timeout) = (target.mqtt.brokers.len(), target.timeout);
+        let timeout = target.timeout;
         let mut engine = Engine::start(target, observed)?;
-        engine.await_session(brokers).await?;
+        engine.await_session().await?;
         engine.timeout = timeout.fitted_to(engine.links.round_trip().unwrap_or_default());
         Ok(engine)
     }
@@ -97,23 +99,15 @@ impl Engine {
             ring,
             timeout,
         } = target;
-        let client = replica::Client::new(&prefix, &cluster, ring, random()?, clock::now())?;
-        let plan = client.plan();
+        let topics = Topics::new(&prefix, &cluster)?;
+        let client =
+            replica::Client::new(&prefix, &cluster, ring.clone(), random()?, clock::now())?;
         let mqtt = mqtt.with_patience(timeout);
-        let client_id = mqtt.client_id.clone();
-        let mqtt = mqtt.heard_on(&plan.own_topic());
-        let links = Links::connect(mqtt, move |session| {
-            mqtt::SessionSetup::without_will(
-                match &client_id {
-                    Some(id) => id.of(session.link),
-                    None => plan.client_id(session),
-                },
-                subscriptions(&[plan.subscription(), plan.leader_topic()]),
-            )
-        })?;
+        let (links, own_node) = OwnNode::connect(mqtt, client.plan(), topics.root(), ring)?;
         Ok(Engine {
             client,
             links,
+            own_node,
             reached: Reached::default(),
             timeout,
             commit_time: observed.commit_time,
@@ -124,31 +118,62 @@ impl Engine {
         })
     }
 
-    async fn await_session(&mut self, brokers: usize) -> Result<()> {
-        let deadline = deadline_in(self.timeout.left());
+    /// Waits for a session with a broker. One with this machine's node is enough once the brokers have failed, or have
+    /// taken longer than that node expects.
+    async fn await_session(&mut self) -> Result<()> {
+        let brokers = self
+            .links
+            .publishers()
+            .filter(|(link, _)| !link.is_direct())
+            .count();
+        let mut deadline = deadline_in(self.timeout.left());
+        let mut awaits_own_node = self.own_node.is_found();
         let mut last = None;
         loop {
             match tokio::time::timeout_at(deadline, self.links.next()).await {
                 Ok(Some((link, mqtt::Event::Connected { .. }))) => {
                     self.reached.connected(link);
-                    break;
+                    if !link.is_direct() {
+                        break;
+                    }
+                }
+                Ok(Some((Link::DIRECT, mqtt::Event::Message(message)))) => {
+                    if let Some(wait) = own_node::broker_wait(&message) {
+                        deadline = deadline.min(deadline_in(wait.min(self.timeout.left() / 2)));
+                    }
+                }
+                Ok(Some((Link::DIRECT, mqtt::Event::Disconnected { .. }))) => {
+                    self.reached.disconnected(Link::DIRECT, false);
+                    awaits_own_node = false;
                 }
                 Ok(Some((link, mqtt::Event::Disconnected { reason, .. }))) => {
                     self.reached.disconnected(link, reason.is_permanent());
-                    if self.reached.is_hopeless(brokers) {
-                        return Err(reason.into());
-                    }
+                    self.own_node.look(&mut self.links);
                     last = Some(reason);
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return Err(Error::Closed),
+                Err(_) if !self.reached.is_empty() => break,
                 Err(_) => return Err(last.unwrap_or_else(|| self.timeout.no_session()).into()),
+            }
+            if last.is_some() && !self.reached.is_empty() {
+                break;
+            }
+            if let Some(reason) =
+                last.take_if(|_| !awaits_own_node && self.reached.is_hopeless(brokers))
+            {
+                return Err(reason.into());
             }
         }
         self.contact.send_modify(|contact| contact.connected = true);
         let limit = self.new_limit();
         self.step(limit.into_iter().chain([ClientInput::Connected]));
         Ok(())
+    }
+
+    pub(super) fn set_keys(&mut self, ring: KeyRing) -> Vec<ClientEffect> {
+        self.own_node.set_keys(ring.clone());
+        self.step([ClientInput::SetKeys(ring)])
     }
 
     pub(super) fn expect_cluster(&mut self, id: ClusterId) {
@@ -298,6 +323,9 @@ impl Engine {
                     false => ClientInput::Tick,
                 }
             }
+            mqtt::Event::Message(message) if own_node::broker_wait(&message).is_some() => {
+                ClientInput::Tick
+            }
             mqtt::Event::Message(message) => ClientInput::Received {
                 topic: message.topic,
                 payload: message.payload,
@@ -305,9 +333,13 @@ impl Engine {
             mqtt::Event::Disconnected { reason, .. } => {
                 let ended = self.reached.disconnected(link, reason.is_permanent());
                 let connected = !self.reached.is_empty();
+                self.own_node.look(&mut self.links);
                 self.contact.send_modify(|contact| {
                     contact.connected = connected;
-                    contact.last_disconnect = Some(reason);
+                    // The user has named the broker, and is to hear of that.
+                    if !link.is_direct() {
+                        contact.last_disconnect = Some(reason);
+                    }
                 });
                 match ended && !connected {
                     true => ClientInput::Disconnected,

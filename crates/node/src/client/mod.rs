@@ -2,10 +2,11 @@
 //!
 //! `engine.rs` holds the sessions with the brokers, `task.rs` runs it and answers the handles, `nodes.rs` asks
 //! single nodes. All else goes to the leader, through [`Kv`]. `relay.rs` stands in for the first two while the client
-//! goes through a node on its machine.
+//! goes through a node on its machine. `own_node.rs` finds such a node as one more way beside the brokers.
 
 mod engine;
 mod nodes;
+mod own_node;
 mod relay;
 pub(crate) mod remote;
 mod survey;

@@ -226,7 +226,7 @@ impl Client {
     }
 
     /// The nodes that `node` has direct paths to, as of its last answer to [`Client::statuses`] or
-    /// [`Client::status_of`]. `None` for a node without direct paths.
+    /// [`Client::status_of`]. `None` for a node without [`direct`](crate::NodeBuilder::direct) paths.
     pub fn direct_peers(&self, node: &str) -> Option<Vec<String>> {
         self.contact.borrow().direct_peers.get(node).cloned()
     }

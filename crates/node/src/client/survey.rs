@@ -51,7 +51,13 @@ impl Client {
     /// session ends this client's for it, which then reconnects.
     pub async fn survey(&self) -> Survey {
         let mut survey = self.surveyor.empty().clone();
-        let Ok(mqtt) = self.surveyor.mqtt.clone().beside() else {
+        let Ok(mqtt) = self
+            .surveyor
+            .mqtt
+            .clone()
+            .needing_broker()
+            .and_then(Mqtt::beside)
+        else {
             return survey;
         };
         let limit = LIMIT.max(LIMIT_COMMITS * self.commit_time.get());

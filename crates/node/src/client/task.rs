@@ -123,7 +123,7 @@ impl Task {
             }
             Order::Say(inputs) => Some(self.engine.step(inputs)),
             Order::SetKeys(keys, taken) => {
-                let effects = self.engine.step([ClientInput::SetKeys(keys)]);
+                let effects = self.engine.set_keys(keys);
                 let _ = taken.send(());
                 Some(effects)
             }

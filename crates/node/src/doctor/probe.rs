@@ -114,7 +114,7 @@ impl Probe {
     /// [`Error::TimedOut`] if there was still something after `timeout`, for each broker; else as [`Probe::connect`].
     pub async fn clear_retained(mqtt: Mqtt, root: &str, timeout: Duration) -> Result<usize> {
         let mut cleared = 0;
-        for broker in mqtt.each_alone() {
+        for broker in mqtt.without_nodes().each_alone() {
             cleared += Probe::clear_at(broker, root, timeout).await?;
         }
         Ok(cleared)

@@ -1,6 +1,7 @@
 //! The settings of a node before its start, which is in `runtime/start.rs`.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use replica::{Autopilot, ClusterKey, HandOver, KeyRing};
 
 use crate::brokers::common_name;
 use crate::brokers::connection::Mqtt;
+use crate::direct::setting::ListAddresses;
 use crate::handle::node::RaftNode;
 use crate::log::LogFunction;
 use crate::timeout::Timeout;
@@ -39,6 +41,8 @@ pub struct NodeBuilder {
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) failover: Option<Duration>,
+    pub(crate) direct: Option<String>,
+    pub(crate) list_addresses: Option<ListAddresses>,
     pub(crate) tiebreaker: Option<String>,
     pub(crate) fence: Option<String>,
     pub(crate) take_over_after: Option<Duration>,
@@ -92,6 +96,8 @@ impl RaftNode {
             metric: None,
             tags: Vec::new(),
             failover: None,
+            direct: None,
+            list_addresses: None,
             tiebreaker: None,
             fence: None,
             take_over_after: None,
@@ -193,6 +199,26 @@ impl NodeBuilder {
     /// new node, without a vote.
     pub fn data_dir(mut self, data_dir: impl Into<PathBuf>) -> NodeBuilder {
         self.data_dir = Some(data_dir.into());
+        self
+    }
+
+    /// Listens for the other nodes on `ADDRESS:PORT`, such as `0.0.0.0:7374`; port 0 picks one, and keeps it over
+    /// restarts where it can. Default `off`: no port is opened.
+    ///
+    /// Nodes tell each other their addresses, keep them in their data directories, and speak MQTT directly beside the
+    /// broker. So the cluster goes on while the broker is away, and so does a [`Client`](crate::Client) on a node's
+    /// machine. With the address of another node in [`Mqtt::new`], as `direct://HOST:PORT`, no broker is needed at all.
+    /// Only holders of the cluster key get in; without a key, the address must be a loopback one. See docs/direct.md.
+    pub fn direct(mut self, address: impl Into<String>) -> NodeBuilder {
+        self.direct = Some(address.into());
+        self
+    }
+
+    /// Lets `list` name the addresses that are announced for a [`direct`](Self::direct) listener on `0.0.0.0` or `[::]`,
+    /// on a machine with several networks or with floating addresses. It is asked every few seconds, and may block. By
+    /// default they are those from which the machine reaches its brokers and its default routers.
+    pub fn direct_addresses(mut self, list: fn() -> Vec<IpAddr>) -> NodeBuilder {
+        self.list_addresses = Some(list);
         self
     }
 

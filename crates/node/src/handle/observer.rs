@@ -69,6 +69,7 @@ impl Observer {
     ) -> Result<Observer> {
         let (cluster, name) = (checked("cluster", cluster)?, checked("node id", name)?);
         mqtt.check_keys(&ring)?;
+        let mqtt = mqtt.needing_broker()?;
         let tags = Tags::new(tags)?;
         let observer = replica::Observer::new(prefix, &cluster, name, ring, tags, random()?)?;
         let (plan, filters) = (observer.session_plan(), observer.subscriptions());

@@ -33,7 +33,7 @@ pub async fn remove_from_home_assistant(
     timeout: impl Into<Timeout>,
 ) -> Result<()> {
     let timeout = timeout.into();
-    let mqtt = mqtt.with_patience(timeout);
+    let mqtt = mqtt.needing_broker()?.with_patience(timeout);
     let topics = Topics::new(prefix, &checked("cluster", cluster)?)?;
     let wrong = |source| Error::OtherPrefix {
         what: HOME_ASSISTANT,

@@ -17,13 +17,14 @@ use std::time::{Duration, SystemTime};
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
-    Done, Effect, Event, Input, LeaderTask, Link, Metric, Name, PairEvent, Publish, Replica,
-    RequestError, Session, SessionPlan, StopReason, Token, Trouble,
+    Done, Effect, Event, Input, KeyRing, LeaderTask, Link, Metric, Name, PairEvent, Publish,
+    Replica, RequestError, Session, SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
 use crate::brokers::links::{self, Links, Reached};
 use crate::clock;
+use crate::direct::paths::DirectPaths;
 use crate::error::{Error, Result};
 use crate::handle::shared::Shared;
 use crate::handle::status::{Broker, Status};
@@ -50,12 +51,16 @@ const SHOW_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time between two updates of the list of online nodes, for each node in it: a longer list costs more.
 const SHOW_EACH: Duration = Duration::from_micros(100);
 
+/// With so many answers waiting for the broker, one that has gone over a direct path is not sent there as well.
+const BROKER_BEHIND: usize = 8;
+
 /// How often it is told that another client has the node's client id.
 const CONTEST_TOLD: Duration = Duration::from_secs(600);
 
 pub(crate) struct Driver {
     pub(crate) replica: Replica,
     pub(crate) links: Links,
+    pub(crate) direct: Option<DirectPaths>,
     /// By the place of their broker, where they may have to carry requests and the mirror; else empty.
     pub(crate) own_sessions: Vec<Arc<OwnSession>>,
     /// The brokers, as their users write them.
@@ -135,8 +140,8 @@ pub(crate) struct DriverState {
     /// The last turn did not wait, since its deadline had passed: never two in a row, so that a deadline that
     /// stays due leaves time for others.
     was_due: bool,
-    /// The sessions to come need a new plan.
-    new_keys: bool,
+    /// The keys have changed to these, so the sessions to come need a new plan.
+    new_keys: Option<KeyRing>,
     is_leader: bool,
     shown_at: Time,
     /// When the list of online nodes may be updated again.
@@ -194,7 +199,13 @@ impl Driver {
         }
         let (messages, bytes) = self.links.backlog();
         self.replica.set_backlog(messages, bytes);
+        if let Some(direct) = &mut self.direct {
+            direct.inform(&mut self.replica, self.links.round_trip());
+        }
         let effects = self.replica.step(inputs, now);
+        if let Some(direct) = &mut self.direct {
+            direct.learn(&mut self.replica);
+        }
         if let Some(raft) = self.replica.raft() {
             let commits = &self.shared.counters.commits;
             self.state.commit_timer.look(raft, now, commits);
@@ -205,8 +216,11 @@ impl Driver {
         self.shared.renewals.schedule().gatherings = self.replica.gatherings();
         self.shared.commit_time.set(self.replica.commit_time());
         self.cluster_log.campaign_timeout = self.replica.campaign_timeout();
-        if std::mem::take(&mut self.state.new_keys) {
+        if let Some(ring) = self.state.new_keys.take() {
             self.plan.set(self.replica.session_plan());
+            if let Some(direct) = &mut self.direct {
+                direct.set_keys(ring, self.replica.session_plan());
+            }
             self.log.info("cluster keys changed");
         }
         self.repeat_as_leader();
@@ -250,6 +264,10 @@ impl Driver {
         let timer = clock::wait_until(wake_at);
         tokio::select! {
             event = self.links.next() => self.take_event(event),
+            Some(input) = next_direct(self.direct.as_mut()) => {
+                self.take_direct(input);
+                Ok(())
+            }
             written = self.written.recv() => self.take_written(written),
             command = self.commands.recv(), if !abandoned => {
                 // The last handle was dropped, which is final: handled once.
@@ -307,9 +325,7 @@ impl Driver {
                 self.take_written(Some(written))?;
             } else if let Ok(command) = self.commands.try_recv() {
                 self.take_command(command);
-            } else if let Some(event) = self.links.try_next() {
-                self.take_event(Some(event))?;
-            } else {
+            } else if !self.gather_from_links()? {
                 break;
             }
         }
@@ -317,7 +333,50 @@ impl Driver {
         Ok(())
     }
 
+    /// Takes one event of the brokers and one of the direct paths, so that neither waits for the other. False if there
+    /// was none.
+    fn gather_from_links(&mut self) -> Result<bool> {
+        let direct = self.direct.as_mut().and_then(DirectPaths::try_next);
+        let event = self.links.try_next();
+        let found = direct.is_some() || event.is_some();
+        if let Some(input) = direct {
+            self.take_direct(input);
+        }
+        if event.is_some() {
+            self.take_event(event)?;
+        }
+        Ok(found)
+    }
+
+    /// Whether the node reaches neither a broker nor another node.
+    fn is_cut_off(&self) -> bool {
+        self.state.reached.is_empty() && !self.direct.as_ref().is_some_and(DirectPaths::is_up)
+    }
+
     // What came in.
+
+    fn take_direct(&mut self, input: Input) {
+        self.state.changed |= !matches!(input, Input::Received { .. });
+        if matches!(input, Input::Disconnected(_)) && self.is_cut_off() {
+            self.cluster_log.cut_off();
+            self.log.error("the broker is away and no direct path is left: this node can neither lead nor write until it is connected");
+        }
+        self.take_input(input);
+    }
+
+    /// Queues an input. The messages of clients wait behind all others.
+    fn take_input(&mut self, input: Input) {
+        let size = match &input {
+            Input::Received { topic, payload, .. } if replica::is_from_client(topic) => {
+                payload.len()
+            }
+            _ => return self.state.inputs.push(input),
+        };
+        if !self.state.from_clients.push(size, input) {
+            let shared = &self.shared;
+            shared.count_rejection("too much waits that clients ask".to_owned());
+        }
+    }
 
     fn take_event(&mut self, event: Option<(Link, mqtt::Event)>) -> Result<()> {
         let Some((link, event)) = event else {
@@ -366,19 +425,12 @@ impl Driver {
                     retained,
                     ..
                 } = message;
-                let (size, is_from_client) = (payload.len(), replica::is_from_client(&topic));
-                let input = Input::Received {
+                self.take_input(Input::Received {
                     over: link,
                     topic,
                     payload,
                     retained,
-                };
-                if !is_from_client {
-                    self.state.inputs.push(input);
-                } else if !self.state.from_clients.push(size, input) {
-                    let shared = &self.shared;
-                    shared.count_rejection("too much waits that clients ask".to_owned());
-                }
+                });
             }
             mqtt::Event::Disconnected { reason, .. } => {
                 return self.on_disconnected(link, reason);
@@ -432,8 +484,11 @@ impl Driver {
         self.state.inputs.push(Input::Disconnected(link));
         if self.state.reached.disconnected(link, for_good) && self.state.reached.is_empty() {
             self.integrations.on_disconnected();
-            self.cluster_log.cut_off();
-            meaning = "; this node can neither lead nor write until it is connected";
+            meaning = "; this node goes on over its direct paths";
+            if self.is_cut_off() {
+                self.cluster_log.cut_off();
+                meaning = "; this node can neither lead nor write until it is connected";
+            }
         }
         let session = self.own_sessions.get(link.place());
         let is_excused = session.is_some_and(|session| session.is_excused(&reason));
@@ -457,7 +512,7 @@ impl Driver {
             };
             let next = if gives_up { "" } else { "; retrying" };
             let message = format!("{broker}{fault}{meaning}{next}");
-            match self.state.was_connected && self.state.reached.is_empty() {
+            match self.state.was_connected && self.is_cut_off() {
                 true => self.log.error(&message),
                 // A node that starts before its broker waits for it.
                 false => self.log.warn(&message),
@@ -549,11 +604,13 @@ impl Driver {
             Command::SetRelinquishTimeout(timeout) => {
                 return self.replica.set_relinquish_timeout(timeout);
             }
-            Command::SetKeys(ring) if !self.state.new_keys && self.replica.has_keys(&ring) => {
+            Command::SetKeys(ring)
+                if self.state.new_keys.is_none() && self.replica.has_keys(&ring) =>
+            {
                 return;
             }
             Command::SetKeys(ring) => {
-                self.state.new_keys = true;
+                self.state.new_keys = Some(ring.clone());
                 self.shared.on_keys(ring.clone());
                 Input::SetKeys(ring)
             }
@@ -632,6 +689,22 @@ impl Driver {
 
     /// In one session, or in all that are up.
     fn publish(&mut self, over: Option<Link>, publish: Publish) {
+        let direct = self
+            .direct
+            .as_mut()
+            .filter(|_| over.is_none_or(Link::is_direct));
+        let went_directly = direct.is_some_and(|direct| direct.publish(&publish));
+        // A broker that hangs must not slow the answers to clients that do not need it.
+        let spares_broker = went_directly
+            && replica::is_for_client(&publish.topic)
+            && self.links.backlog().0 >= BROKER_BEHIND;
+        let has_no_broker = self.state.reached.is_empty() && !self.is_cut_off();
+        if !(over.is_some_and(Link::is_direct) || spares_broker || has_no_broker) {
+            self.publish_at_brokers(over, publish);
+        }
+    }
+
+    fn publish_at_brokers(&mut self, over: Option<Link>, publish: Publish) {
         let Publish {
             topic,
             payload,
@@ -735,7 +808,7 @@ impl Driver {
         let claim = match self.shared.current_lease() {
             Some(lease) => Claim::Held(lease.epoch.token().0),
             None if self.state.stopping => Claim::Stopping,
-            None if self.state.reached.is_empty() => Claim::CutOff,
+            None if self.is_cut_off() => Claim::CutOff,
             None => Claim::Ended,
         };
         self.cluster_log.claim(&claim, now);
@@ -760,7 +833,7 @@ impl Driver {
     fn show(&mut self) {
         let is_leader = self.shared.current_lease().is_some();
         let now = clock::now();
-        self.cluster_log.time(!self.state.reached.is_empty(), now);
+        self.cluster_log.time(!self.is_cut_off(), now);
         if self.state.is_leader != is_leader {
             self.log_claim(now);
         }
@@ -834,7 +907,7 @@ impl Driver {
             .integrations
             .legacy_status(self.shared.status.borrow().legacy.as_ref());
         Status {
-            connected: !self.state.reached.is_empty(),
+            connected: !self.is_cut_off(),
             brokers: self.brokers(),
             role: self.replica.role(),
             witness: self.replica.is_witness(),
@@ -869,11 +942,18 @@ impl Driver {
                 }
             }
         }
+        if let Some(direct) = self.direct.take() {
+            direct.close().await;
+        }
         self.links.disconnect().await;
         self.state.reached = Reached::default();
         let status = self.status();
         self.shared.status.send_replace(status);
     }
+}
+
+async fn next_direct(direct: Option<&mut DirectPaths>) -> Option<Input> {
+    Some(direct?.next().await)
 }
 
 /// The other process's status stands under our name then, and is to stay.

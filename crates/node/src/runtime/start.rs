@@ -20,6 +20,8 @@ use crate::brokers::connection::Mqtt;
 use crate::brokers::links::Links;
 use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
+use crate::direct::paths::{Owner, Prepared};
+use crate::direct::setting::Setting;
 use crate::error::{Error, Result};
 use crate::files::archive::{is_unused_data_dir, unreadable};
 use crate::files::set_aside;
@@ -55,6 +57,7 @@ struct Checked {
     metric: Metric,
     tags: Tags,
     ring: KeyRing,
+    direct: Option<Setting>,
     integrations: Integrations,
     data_dir: PathBuf,
 }
@@ -88,6 +91,7 @@ struct Begun {
     checked: Checked,
     opened: Opened,
     connected: Connected,
+    direct: Option<Prepared>,
 }
 
 /// The handles that outlive a node when another one takes its place in the process.
@@ -126,13 +130,14 @@ impl NodeBuilder {
             );
         }
         let opened = self.open(&checked).await?;
+        let direct = prepare_direct(&checked, &opened).await?;
         let mut others = checked.integrations.subscriptions();
         if checked.plan.is_auto() {
             // Whether a cluster that is stopped may come back.
             others.push((checked.topics.leader(), mqtt::Qos::AtLeastOnce));
         }
         let connected = connect(
-            checked.timing.mqtt.clone(),
+            checked.timing.mqtt.clone().without_nodes(),
             opened.replica.session_plan(),
             others,
         )?;
@@ -140,6 +145,7 @@ impl NodeBuilder {
             checked,
             opened,
             connected,
+            direct,
         })
     }
 
@@ -161,7 +167,7 @@ impl NodeBuilder {
 
     fn check(&self) -> Result<Checked> {
         let names = self.names()?;
-        let checked = Checked {
+        let mut checked = Checked {
             plan: self.plan(&names)?,
             timing: Timing::of(self)?,
             tiebreaker: self.checked_tiebreaker()?,
@@ -172,6 +178,7 @@ impl NodeBuilder {
                 .unwrap_or_default(),
             tags: Tags::new(self.tags.iter().cloned())?,
             ring: self.checked_ring()?,
+            direct: None,
             integrations: self.integrations(&names)?,
             topics: Topics::new(&self.prefix, &names.cluster)?,
             data_dir: self.data_dir.clone().ok_or(Error::Missing(
@@ -179,6 +186,9 @@ impl NodeBuilder {
             ))?,
             names,
         };
+        let (listen, mqtt) = (self.direct.as_deref(), &checked.timing.mqtt);
+        checked.direct = Setting::check(listen, self.list_addresses, mqtt, &checked.ring)?;
+        self.check_without_broker()?;
         let newest = self.frame_version;
         if !(1..=replica::VERSION).contains(&newest) {
             return Err(Error::FrameVersion(format!(
@@ -193,6 +203,31 @@ impl NodeBuilder {
             checked.topics.check_length(voters.iter().chain([id]))?;
         }
         Ok(checked)
+    }
+
+    /// The URLs of the brokers, without those of nodes.
+    fn broker_urls(&self) -> Vec<String> {
+        self.mqtt.clone().without_nodes().urls()
+    }
+
+    /// Refuses what a node with direct paths alone cannot do.
+    fn check_without_broker(&self) -> Result<()> {
+        let needs = [
+            (
+                self.tiebreaker.as_deref() == Some("broker"),
+                "--tiebreaker broker",
+            ),
+            (self.requests.is_some(), "--requests"),
+            (!self.mirror.is_empty(), "--mirror"),
+            (self.home_assistant.is_some(), "--homeassistant-prefix"),
+            (self.legacy.is_some(), "--legacy-prefix"),
+        ];
+        match needs.iter().find(|(is_set, _)| *is_set) {
+            Some((_, flag)) if self.broker_urls().is_empty() => Err(Error::Direct(format!(
+                "{flag} needs an MQTT broker, and only direct:// addresses are given: add a broker, or leave it out"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     async fn open(&self, checked: &Checked) -> Result<Opened> {
@@ -228,7 +263,8 @@ impl NodeBuilder {
             autopilot: self.autopilot,
             frame_version: self.frame_version,
             witness: self.witness,
-            brokers: self.mqtt.urls(),
+            brokers: self.broker_urls(),
+            has_broker: !self.broker_urls().is_empty(),
             count_services: service::count_services,
             take_over_after: self.take_over_after,
             outdate_files: service::files::outdate_files,
@@ -338,6 +374,7 @@ impl NodeBuilder {
             checked,
             opened,
             connected,
+            direct,
         } = begun;
         let Handles {
             commands,
@@ -350,7 +387,8 @@ impl NodeBuilder {
             replica: opened.replica,
             links: connected.links,
             own_sessions: apis.iter().map(|one| Arc::clone(&one.own)).collect(),
-            urls: self.mqtt.urls(),
+            urls: self.broker_urls(),
+            direct: direct.map(|direct| direct.begin(connected.drawn_ids, log.clone())),
             writer: opened.writer,
             written: opened.written,
             fence: self.fence.clone().map(Fence::new),
@@ -485,7 +523,7 @@ impl NodeBuilder {
 
     fn checked_tiebreaker(&self) -> Result<Option<Tiebreaker>> {
         let refused = |why: String| Err(Error::Voters(why));
-        let brokers = self.mqtt.urls().len();
+        let brokers = self.broker_urls().len();
         let named = self.tiebreaker.as_deref().filter(|name| *name != "none");
         let tiebreaker = match (named, self.fence.as_deref()) {
             (None, None) if self.take_over_after.is_some() && !self.witness => {
@@ -577,6 +615,23 @@ fn connect(
 async fn keep_state(data_dir: PathBuf, root: String) -> Result<PathBuf> {
     let keeping = tokio::task::spawn_blocking(move || set_aside::keep_state(&data_dir, &root));
     keeping.await.map_err(|_| Error::Closed)?
+}
+
+/// Opens the port for direct paths, if the node is to have any.
+async fn prepare_direct(checked: &Checked, opened: &Opened) -> Result<Option<Prepared>> {
+    let Some(setting) = checked.direct.clone() else {
+        return Ok(None);
+    };
+    let owner = Owner {
+        name: &checked.names.id,
+        key: opened.key,
+        topics: &checked.topics,
+        ring: &checked.ring,
+        data_dir: &checked.data_dir,
+    };
+    Prepared::new(setting, owner, &opened.replica)
+        .await
+        .map(Some)
 }
 
 /// Makes the data directory of the node with this key a new node's to use.

@@ -24,7 +24,7 @@ use crate::channel::peers::Peers;
 use crate::channel::speaker::Speaker;
 use crate::name::Name;
 use crate::topic::{Topic, Topics};
-use crate::wire::{Body, Formation, to_vec};
+use crate::wire::{Body, Formation, Neighbour, to_vec};
 use send::Gathered;
 
 pub(crate) use receive::Incoming;
@@ -43,7 +43,7 @@ pub(crate) struct TooLarge {
     pub(crate) receiver: Name,
 }
 
-/// What an admitted process has said of its listener for direct connections.
+/// Where a node listens for direct connections, as an admitted process has said.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announced {
     /// Its name.
@@ -52,6 +52,8 @@ pub struct Announced {
     pub key: NodeKey,
     /// Each as `ADDRESS:PORT`, unchecked. `None`: it has no listener.
     pub addresses: Option<Vec<String>>,
+    /// Another node has said so, which has a direct path to this one.
+    pub is_hearsay: bool,
 }
 
 /// One process's end of the conversation.
@@ -73,6 +75,7 @@ pub(crate) struct Endpoint {
     pub(crate) tiebreaker: Option<u8>,
     /// Where this node listens for direct connections.
     pub(crate) addresses: Option<Vec<String>>,
+    pub(crate) neighbours: Option<Vec<Neighbour>>,
     announced: Vec<Announced>,
     /// The frame version that all receivers of broadcasts read.
     broadcast_version: u8,
@@ -145,6 +148,7 @@ impl Endpoint {
             lease_ms: None,
             tiebreaker: None,
             addresses: None,
+            neighbours: None,
             announced: Vec::new(),
             admitted: Vec::new(),
         }

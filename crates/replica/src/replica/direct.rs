@@ -9,6 +9,11 @@
 use crate::channel::endpoint::Announced;
 use crate::channel::link::Link;
 use crate::replica::Replica;
+use crate::wire::Neighbour;
+
+/// How many other nodes a handshake names, and how many addresses of each: it has to fit the smallest packet.
+const MAX_NEIGHBOURS: usize = 8;
+const NEIGHBOUR_ADDRESSES: usize = 4;
 
 /// What a node knows of its direct paths.
 pub(super) struct DirectPaths {
@@ -32,6 +37,30 @@ impl Replica {
         self.direct.peers.get_or_insert_default();
         if self.endpoint.addresses.as_ref() != Some(&addresses) {
             self.endpoint.addresses = Some(addresses);
+            self.announce_addresses();
+        }
+    }
+
+    /// Sets the nodes whose addresses this one passes on. Without a broker, two nodes that know only a third find each
+    /// other in this way. The next step announces a change.
+    pub fn set_direct_neighbours(&mut self, nodes: impl Iterator<Item = Announced>) {
+        let neighbour = |Announced {
+                             node,
+                             key,
+                             addresses,
+                             ..
+                         }| Neighbour {
+            node: node.to_string(),
+            key,
+            addresses: addresses
+                .into_iter()
+                .flatten()
+                .take(NEIGHBOUR_ADDRESSES)
+                .collect(),
+        };
+        let nodes: Vec<Neighbour> = nodes.take(MAX_NEIGHBOURS).map(neighbour).collect();
+        let nodes = (!nodes.is_empty()).then_some(nodes);
+        if std::mem::replace(&mut self.endpoint.neighbours, nodes) != self.endpoint.neighbours {
             self.announce_addresses();
         }
     }

@@ -127,6 +127,7 @@ fn addresses_reach_the_nodes_that_have_some_and_are_not_played_back() {
         node: name("b"),
         key: NodeKey(2 << 100),
         addresses: Some(vec!["192.0.2.9:7374".to_owned()]),
+        is_hearsay: false,
     };
     assert_eq!(
         replica(&mut world, "a").take_announced().last(),

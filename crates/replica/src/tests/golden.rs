@@ -233,6 +233,7 @@ fn handshake(challenge: Option<u64>, echo: Option<u64>) -> Body {
         lease_ms: None,
         tiebreaker: None,
         addresses: None,
+        neighbours: None,
     })
 }
 
@@ -247,6 +248,7 @@ fn handshake_without_parts() -> Body {
         lease_ms: None,
         tiebreaker: None,
         addresses: None,
+        neighbours: None,
     })
 }
 
@@ -261,6 +263,7 @@ fn handshake_with_parts() -> Body {
         lease_ms: None,
         tiebreaker: None,
         addresses: None,
+        neighbours: None,
     })
 }
 
@@ -275,6 +278,7 @@ fn handshake_of_this_build() -> Body {
         lease_ms: None,
         tiebreaker: None,
         addresses: None,
+        neighbours: None,
     })
 }
 

@@ -291,6 +291,7 @@ fn other_lies() {
             lease_ms: Some(u32::MAX),
             tiebreaker: Some(u8::MAX),
             addresses: Some(vec![String::new(), "[::1]:0".to_owned()]),
+            neighbours: Some(Vec::new()),
         }),
         Body::Several(Vec::new()),
         Body::Several(vec![Value(huge.clone())]),

@@ -157,6 +157,23 @@ pub(crate) struct Handshake {
     /// while its machine has no address.
     #[n(8)]
     pub(crate) addresses: Option<Vec<String>>,
+    /// Nodes that the sender has direct paths to, while no broker lets the receiver hear them itself.
+    #[n(9)]
+    pub(crate) neighbours: Option<Vec<Neighbour>>,
+}
+
+/// Where another node listens for direct connections.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Neighbour {
+    /// Its name.
+    #[n(0)]
+    pub(crate) node: String,
+    /// Its node id.
+    #[n(1)]
+    pub(crate) key: NodeKey,
+    /// Each as `ADDRESS:PORT`.
+    #[n(2)]
+    pub(crate) addresses: Vec<String>,
 }
 
 /// A part of a body; see `parts.rs`.

@@ -194,6 +194,7 @@ class RaftNode(State):
         metric: float | None = None,
         tags: Mapping[str, str] | None = None,
         failover: float | None = None,
+        direct: str | None = None,
         tiebreaker: str | None = None,
         fence: str | None = None,
         take_over_after: float | None = None,
@@ -235,6 +236,8 @@ class RaftNode(State):
         One of two nodes goes on without the other with `tiebreaker="broker"`, or with a `fence` command that switches
         the other machine off. Where neither can decide, `take_over_after` lets it go on after so many seconds without a
         sign of its peer. docs/pair.md says what each trusts.
+
+        With `direct="0.0.0.0:7374"` nodes that reach each other go on while the broker is away: docs/direct.md.
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, `on_error` when it has stopped by itself, and `log` with each line that it logs. Without `on_error`

@@ -52,7 +52,7 @@ impl DoctorArgs {
 
 async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<(), Failure> {
     let id = layer.id.clone().map_or_else(places::node_name, Ok)?;
-    if layer.is_broker_tiebreaker() && layer.brokers().len() > 1 {
+    if layer.is_broker_tiebreaker() && layer.broker_count() > 1 {
         return Err(Failure::usage(
             "--tiebreaker broker trusts one broker, and several are given: use one broker, --fence, or a witness",
         ));
@@ -66,6 +66,9 @@ async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<
         keys,
         ..
     } = Connection::resolve(&layer)?;
+    let mqtt = mqtt.only_brokers().ok_or_else(|| {
+        Failure::usage("there is no broker to examine, only direct:// addresses: `mqraft status` shows the direct paths")
+    })?;
     let words = Words::new(&prefix, &cluster, &id);
     let mut reports = Vec::new();
     // An interrupted examination still removes its retained messages.

@@ -35,7 +35,7 @@ pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
     loop {
         match ask(QUESTION)?.to_lowercase().as_str() {
             "" | "none" => {}
-            "broker" if layer.brokers().len() > 1 => {
+            "broker" if layer.broker_count() > 1 => {
                 eprintln!("The broker decides only if there is one, and several are given.");
                 continue;
             }

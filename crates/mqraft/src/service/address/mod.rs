@@ -26,5 +26,5 @@ mod spec;
 pub(super) use floating::{Floating, clear_lingering};
 pub(super) use held::remove;
 pub(super) use interface::{check_link, find};
-pub(crate) use source::source_for;
+pub(crate) use source::{own_addresses, source_for};
 pub(crate) use spec::Address;

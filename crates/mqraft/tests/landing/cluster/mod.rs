@@ -2,6 +2,7 @@
 
 mod auto;
 mod boot;
+mod direct;
 mod failover;
 mod members;
 mod new_disks;

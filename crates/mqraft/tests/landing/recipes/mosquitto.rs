@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use testkit::number_from_env;
 
-use super::site::{MACHINES, Site, other};
+use super::site::{Site, other};
 
 pub(crate) const ADDRESSES: [&str; 2] = ["192.0.2.7", "2001:db8::7"];
 const LOGIN: &str = "-u device -P secret";
@@ -36,7 +36,7 @@ pub(crate) fn has_retained(site: &Site, address: &str, word: &str) -> bool {
 #[test]
 #[ignore = "needs MQRAFT_RECIPES"]
 fn a_client_has_its_retained_messages_within_four_seconds_of_a_power_loss() {
-    let mut site = site(&MACHINES);
+    let mut site = site(&[]);
     let first = site.boot();
     retain(&site, "moved");
     site.move_to(other(first));

@@ -1,4 +1,4 @@
-//! Two machines with one recipe, a witness, and the cluster's brokers.
+//! Two machines with one recipe, a witness, and the cluster's broker or direct paths.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -16,6 +16,8 @@ pub(crate) const MACHINES: [usize; 2] = [1, 2];
 pub(crate) const BROKER: &str = "192.0.2.1";
 pub(crate) const DEVICE: &str = "192.0.2.20";
 
+const CLUSTER_BROKER: &str = "listener 1884\nset_tcp_nodelay true\nallow_anonymous true\n";
+
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/landing/recipes");
 pub(crate) const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../contrib/recipes");
 
@@ -26,6 +28,7 @@ pub(crate) struct Site {
     pub(crate) lan: Lan,
     dir: TempDir,
     recipe: &'static str,
+    /// The machines with a broker for the cluster. Without any, the nodes have direct paths.
     broker_machines: &'static [usize],
     /// Those of `contrib/systemd/address.conf` if the recipe has an address, as `setpriv` takes them.
     capabilities: &'static str,
@@ -100,8 +103,13 @@ impl Site {
                 0 => ("data", ""),
                 _ => ("/var/lib/mqraft", section.as_str()),
             };
+            let direct = if broker_machines.is_empty() {
+                "0.0.0.0:7374"
+            } else {
+                "off"
+            };
             let configuration = format!(
-                "broker = {:?}\nid = 'gw-{machine}'\nvoters = ['gw-0', 'gw-1', 'gw-2']\nfailover = '2s'\n\
+                "broker = {:?}\ndirect = '{direct}'\nid = 'gw-{machine}'\nvoters = ['gw-0', 'gw-1', 'gw-2']\nfailover = '2s'\n\
                  cluster-key-file = 'cluster.key'\ndata-dir = '{data}'\n{section}",
                 site.urls()
             );
@@ -114,6 +122,11 @@ impl Site {
     }
 
     fn urls(&self) -> Vec<String> {
+        if self.broker_machines.is_empty() {
+            return MACHINES
+                .map(|machine| format!("direct://{}", Lan::address(machine)))
+                .into();
+        }
         let url = |machine: &usize| format!("mqtt://{}:1884", Lan::address(*machine));
         self.broker_machines.iter().map(url).collect()
     }
@@ -189,8 +202,9 @@ impl Site {
                 .get_mut(&machine)
                 .is_none_or(Process::has_ended)
             {
-                let line = format!("mosquitto -c '{RECIPES}/mosquitto/cluster.conf'");
-                self.brokers.insert(machine, self.spawn(machine, &line));
+                fs::write(self.dir.path().join("cluster.conf"), CLUSTER_BROKER).expect("a file");
+                self.brokers
+                    .insert(machine, self.spawn(machine, "mosquitto -c cluster.conf"));
             }
         }
         for machine in [0, 1, 2] {

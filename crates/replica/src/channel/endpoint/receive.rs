@@ -347,15 +347,31 @@ impl Endpoint {
     /// its sender has none.
     fn hear_addresses(&mut self, node: Name, header: &Header, handshake: Handshake) {
         let (key, addresses) = (header.node_key, handshake.addresses);
-        let is_wanted = self.addresses.is_some() && self.announced.len() < MAX_ANNOUNCED;
         let tells = addresses.is_some() || handshake.echo.is_some();
-        if is_wanted && tells && self.peers.is_admitted(key, header.incarnation) {
-            self.announced.push(Announced {
-                node,
-                key,
-                addresses,
-            });
+        if !(tells && self.addresses.is_some() && self.peers.is_admitted(key, header.incarnation)) {
+            return;
         }
+        let own = Announced {
+            node,
+            key,
+            addresses,
+            is_hearsay: false,
+        };
+        let others = handshake
+            .neighbours
+            .into_iter()
+            .flatten()
+            .filter_map(|other| {
+                Some(Announced {
+                    node: Name::new(&other.node).ok()?,
+                    key: other.key,
+                    addresses: Some(other.addresses),
+                    is_hearsay: true,
+                })
+            });
+        let room = MAX_ANNOUNCED - self.announced.len();
+        self.announced
+            .extend([own].into_iter().chain(others).take(room));
     }
 
     /// Admits the sender if its echo fits, and takes what was kept of it.

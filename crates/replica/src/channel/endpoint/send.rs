@@ -243,6 +243,7 @@ impl Endpoint {
             lease_ms: self.lease_ms.filter(|_| is_new),
             tiebreaker: self.tiebreaker,
             addresses: self.addresses.clone(),
+            neighbours: self.neighbours.clone(),
         })
     }
 
@@ -251,6 +252,7 @@ impl Endpoint {
         if self.addresses.is_some() {
             self.broadcast_in_lobby(&Body::Handshake(Handshake {
                 addresses: self.addresses.clone(),
+                neighbours: self.neighbours.clone(),
                 ..Handshake::default()
             }));
         }
