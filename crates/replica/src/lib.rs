@@ -54,7 +54,7 @@ pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use hash::{digest, sha256};
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
-pub use pair::{OutdateFiles, PairEvent, PairStatus, Tiebreaker};
+pub use pair::{Loss, OutdateFiles, PairEvent, PairStatus, Tiebreaker};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
@@ -76,7 +76,7 @@ pub use state::restore::{FoundError, Founder, Founding, Survivor};
 pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
 pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};
 pub use state::store::Store;
-pub use state::tokens::{INDEX_RAISE, TERM_RAISE};
+pub use state::tokens::{INDEX_RAISE, LEAST_TERM_RAISE, TERM_RAISE, WallClock};
 pub use state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue,
     LEASE_TTL_MS, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, MAX_ANSWER_BYTES, MAX_DELETED,

@@ -41,7 +41,7 @@ impl Client {
             let Some(status) = self.status_of(&seen.node, left).await? else {
                 break;
             };
-            let has_skipped = status.term >= seen.term + replica::TERM_RAISE;
+            let has_skipped = status.term >= seen.term + replica::LEAST_TERM_RAISE;
             let awaits = self.pair_status(&seen.node);
             let awaits = awaits.is_some_and(|pair| pair.awaits_operator);
             let is_same = (status.process(), status.term) == (seen.process(), seen.term);

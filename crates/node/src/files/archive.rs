@@ -9,11 +9,11 @@ use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Persist};
-use replica::{Founder, Founding, SavedError, SavedSnapshot, Survivor};
+use replica::{Founder, Founding, SavedError, SavedSnapshot, Survivor, WallClock};
 use store::{OpenError, RealDisk, Store, StoreOptions, WriteError};
 
 use crate::brokers::setup::{checked, random};
@@ -378,6 +378,7 @@ fn founder(id: &str) -> Result<Founder> {
         name: checked("node id", id)?,
         key: NodeKey(u128::from_be_bytes(random()?)),
         nonce: random()?,
+        clock: UNIX_EPOCH.elapsed().ok().and_then(WallClock::of),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Log lines about a pair and its tiebreaker.
 
 use raft::Time;
-use replica::{PairEvent, Tiebreaker};
+use replica::{Loss, PairEvent, Tiebreaker};
 use tracing::Level;
 
 use super::{ClusterLog, Fields};
@@ -37,6 +37,16 @@ impl ClusterLog {
                 let message = format!("the tiebreaker is ready: this node goes on if {peer} fails");
                 ("tiebreaker ready", Level::INFO, peer, message)
             }
+            PairEvent::Outlasts { peer, loss } => {
+                let what = match loss {
+                    Loss::NewDisk => "an empty data directory",
+                    Loss::OldImage => "an old copy of its data directory",
+                };
+                let message = format!(
+                    "taking over without {peer}: it is back with {what}. Writes that only {peer} had acknowledged are missing"
+                );
+                ("peer lost its data", Level::WARN, peer, message)
+            }
             PairEvent::GoesAlone { peer, by } => {
                 let why = match by {
                     Some(Tiebreaker::Broker) => "it is missing, and the broker has allowed it",
@@ -65,7 +75,7 @@ impl ClusterLog {
                 ("take-over", Level::WARN, peer, message)
             }
             PairEvent::KeepsState { peer } => {
-                let message = format!("{peer} has taken over while this node was away");
+                let message = format!("{peer} goes on with another history than this node's");
                 ("set aside", Level::WARN, peer, message)
             }
         };

@@ -141,6 +141,10 @@ impl NodeBuilder {
             opened.replica.session_plan(),
             others,
         )?;
+        if !checked.plan.is_auto() {
+            // For the fencing tokens of before. A broker that refuses this subscription does no harm.
+            connected.links.subscribe(&checked.topics.leader());
+        }
         Ok(Begun {
             checked,
             opened,

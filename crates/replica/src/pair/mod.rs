@@ -84,6 +84,15 @@ pub struct PairStatus {
     pub set_aside: Option<String>,
 }
 
+/// How the peer has lost what it had stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// It is back with an empty data directory.
+    NewDisk,
+    /// It is back with an old copy of its data directory.
+    OldImage,
+}
+
 /// A step of a pair, for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PairEvent {
@@ -91,6 +100,13 @@ pub enum PairEvent {
     Ready {
         /// The peer.
         peer: String,
+    },
+    /// This node takes over by itself, since its peer is back without its data.
+    Outlasts {
+        /// The peer.
+        peer: String,
+        /// What has become of its data directory.
+        loss: Loss,
     },
     /// This node goes on as the only voter.
     GoesAlone {

@@ -35,6 +35,11 @@ impl ConsensusState {
             ..ConsensusState::default()
         }
     }
+
+    /// The contents of the disk, until consensus starts.
+    pub(super) fn unstarted(&self) -> Option<&Durable> {
+        self.durable.as_ref()
+    }
 }
 
 impl Replica {

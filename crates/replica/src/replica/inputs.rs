@@ -164,7 +164,7 @@ impl Replica {
         retained: bool,
     ) -> Result<(), Refused> {
         let is_noted = self.note_leader_hint(topic, payload);
-        if self.is_leader_hint(topic, payload) || is_noted {
+        if self.is_leader_hint(topic, payload, retained) || is_noted {
             return Ok(());
         }
         if let Some(node) = self.endpoint.topics.flag_of(topic) {
@@ -313,7 +313,9 @@ impl Replica {
         }
         match (body, lobby) {
             (Body::Probe, true) => self.on_probe(&from, incarnation),
-            (Body::Occupied(occupied), true) => self.on_occupied(&from, occupied),
+            (Body::Occupied(occupied), true) => {
+                self.on_occupied(&from, (key, incarnation), occupied)
+            }
             (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
             (Body::Status(..) | Body::Stale(_), _) => {}

@@ -60,6 +60,7 @@ use serve::Serving;
 use serve::lease_clock::LeaseClock;
 use serve::room::Room;
 use serve::tasks::Tasks;
+use serve::tokens::Tokens;
 use serve::watches::Watches;
 use status::board::StatusBoard;
 
@@ -131,6 +132,7 @@ pub struct Replica {
     lease_clock: LeaseClock,
     room: Room,
     tasks: Tasks,
+    tokens: Tokens,
     watches: Watches,
     // `disk`
     compaction: Compaction,
@@ -270,6 +272,7 @@ impl Replica {
             lease_clock: LeaseClock::default(),
             room: Room::default(),
             tasks: Tasks::default(),
+            tokens: Tokens::default(),
             watches: Watches::default(),
             compaction: Compaction::new(bounds.log_bytes),
             disk: DiskProgress::default(),
@@ -435,7 +438,10 @@ impl Replica {
         self.watch_quorum();
         self.report_missing_voters();
         self.report_voters();
-        self.with_split_brain(|split, node, _| split.poll_others(node));
+        self.with_split_brain(|split, node, _| {
+            split.poll_others(node);
+            split.ask_for_peer(node);
+        });
         self.check_duplicates();
         self.call_the_roll();
     }

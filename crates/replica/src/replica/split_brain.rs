@@ -17,6 +17,7 @@ macro_rules! situation {
     ($node:ident) => {
         Situation {
             now: $node.now,
+            clock: $node.wall_clock(),
             name: &$node.endpoint.name,
             key: $node.endpoint.key,
             incarnation: $node.endpoint.incarnation,
@@ -80,6 +81,7 @@ impl Replica {
                 let peer = peer.to_string();
                 self.event(Event::Pair(PairEvent::KeepsState { peer }));
             }
+            Action::TakeOver(peer, loss) => self.outlast(&peer, loss),
             Action::Retire(other) => {
                 self.flush_publishes();
                 self.shut_down();
@@ -114,7 +116,10 @@ impl Replica {
     }
 
     fn pair_skipped_tokens(&self) -> Option<u64> {
-        let pair = self.pair.as_ref().filter(|_| self.is_in_pair());
+        // A node that is alone may be an image from before its peer joined.
+        let is_alone = |raft: &raft::Raft| raft.configuration().member_count() == 1;
+        let is_ranked = || self.is_in_pair() || self.raft.as_ref().is_some_and(is_alone);
+        let pair = self.pair.as_ref().filter(|_| is_ranked());
         pair.map(|pair| pair.skipped_tokens)
     }
 

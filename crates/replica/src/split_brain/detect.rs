@@ -123,6 +123,7 @@ impl SplitBrain {
         } else if is_formed && !hello.question {
             self.close_check(node, from, process, hello);
         }
+        self.judge_peer(node, from, key, hello);
     }
 
     /// A hello of a node of another formed cluster, or of another history of ours.
@@ -211,6 +212,7 @@ impl SplitBrain {
             is_led: node.is_led,
             is_older_build: false,
             pair_token_floor: node.pair_token_floor(),
+            pairings: is_fork.then(|| node.pairings()),
             is_recovered_from_other: ours.is_recovered_from(theirs),
             knows_founder: self.knows_founder(node, newcomer(theirs, is_fork), speaker),
             must_stay: !(ours.is_auto() && node.is_free_of_keys()),

@@ -29,7 +29,7 @@ use super::{Action, SplitBrain};
 use crate::channel::keys::Nonces;
 use crate::name::Name;
 use crate::presence::agreed::AgreedRole;
-use crate::state::tokens::Floors;
+use crate::state::tokens::{Floors, Told, term_after_take_over};
 use crate::trouble::Trouble;
 use crate::wire::{Answer, Report, Write};
 
@@ -44,7 +44,7 @@ const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
 pub(super) struct Handshake {
     stance: Stance,
     pub(super) floors: Floors,
-
+    told: Told,
     propose_at: Time,
     /// The floor in the state, and whether a claim with a token at or below it is left.
     outdated: (u64, bool),
@@ -83,11 +83,43 @@ impl SplitBrain {
         split.map(|(name, ..)| name)
     }
 
-    /// An operator has chosen this node. Puts all later tokens far above those that are known, and returns their floor.
+    /// This node takes over. Puts all later tokens far above those that are known, and returns their floor.
     pub(crate) fn on_take_over(&mut self, node: &Situation<'_>) -> u64 {
         // The other history is to learn of the choice at once.
         self.others.on_reconnected(node.now);
-        self.handshake.floors.skip_tokens(node.highest_token())
+        let by_clock = node
+            .clock
+            .and_then(|clock| node.logged_state().token_at(clock));
+        let known = node.highest_token().max(self.told_revision());
+        let highest = known.max(by_clock.unwrap_or(0));
+        let mut members = node
+            .raft
+            .iter()
+            .flat_map(|raft| raft.configuration().all_members());
+        let is_odd = members.any(|key| key < node.key);
+        self.handshake.floors.skip_tokens(highest, is_odd)
+    }
+
+    /// The term above which this node takes over.
+    pub(crate) fn take_over_term(&self, node: &Situation<'_>) -> Term {
+        let by_clock = node.logged_state().term_at(node.term(), node.clock);
+        term_after_take_over(by_clock.max(self.handshake.told.term))
+    }
+
+    /// The topic `leader` tells that tokens and terms have come so far, or is to tell it.
+    pub(crate) fn on_told(&mut self, revision: u64, term: Term) {
+        // Programs for 1.2.1 have no tokens, and would wait for a second election.
+        let term = if self.refounding.is_on { Term(0) } else { term };
+        self.handshake.told.note(revision, term);
+    }
+
+    pub(crate) fn told_revision(&self) -> u64 {
+        self.handshake.told.revision
+    }
+
+    /// Whether this leader cannot tell yet if its revision is behind the broker's.
+    fn may_be_behind_broker(&self, node: &Situation<'_>) -> bool {
+        node.applied_term != node.term() && self.told_revision() > node.store.revision()
     }
 
     /// How this node and its cluster stand, for the process with this key.
@@ -110,6 +142,7 @@ impl SplitBrain {
             report.longest_claim_ms = self.longest_claim(node).as_millis() as u64;
             report.active_members = announced.active_members;
             report.token_floor = node.pair_token_floor().filter(|_| state.is_fork);
+            report.pairings = report.token_floor.map(|_| node.pairings());
             report.forked_from = state.is_fork.then_some(state.incarnation.0.into());
         }
         report
@@ -185,6 +218,7 @@ impl SplitBrain {
         self.awaits_operator(node)
             || !self.is_unopposed(node)
             || self.handshake.floors.term >= node.term()
+            || self.handshake.told.term >= node.term()
     }
 
     /// Whether only an operator can tell which cluster holds the right state: the other one was formed on purpose, or
@@ -209,6 +243,7 @@ impl SplitBrain {
             || !self.is_unopposed(node)
             || self.lacks_token_floor(node)
             || self.has_outdated_claims(node)
+            || self.may_be_behind_broker(node)
     }
 
     /// This node has founded its cluster. Others that it has heard may not have heard it, and done the same.
@@ -286,6 +321,11 @@ impl SplitBrain {
     pub(crate) fn rise_above_others(&mut self, node: &Situation<'_>) {
         if !node.leads() || !self.is_unopposed(node) {
             return;
+        }
+        // The broker's term may be that of a leader that is still there, and is heard within a lease.
+        let has_waited = node.raft.and_then(Raft::lease).is_some();
+        if has_waited && !self.others.has_suspects(|key| node.is_member(key)) {
+            self.handshake.floors.note(0, self.handshake.told.term);
         }
         if self.handshake.floors.term >= node.term() && !self.awaits_operator(node) {
             return self.act(Action::Consensus(raft::Input::SkipTerms(

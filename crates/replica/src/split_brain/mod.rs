@@ -8,6 +8,7 @@
 //!
 //! `rejoin.rs` ends the side of a pair that has lost to a take-over, and keeps its state for the operator.
 //! `refound.rs` gives up a cluster that has lost its majority, and relies on the rest if that one comes back.
+//! `intact.rs` lets the node of a pair go on whose peer is back with a new disk or an old image.
 //! `docs/internals/split-brain.md` has the reasons and the limits.
 //!
 //! [`SplitBrain`] reads its node through a [`Situation`], and asks for [`Action`]s. It sends, stores and applies nothing
@@ -16,6 +17,7 @@
 mod detect;
 mod handshake;
 mod history;
+mod intact;
 mod others;
 mod rank;
 mod refound;
@@ -29,6 +31,7 @@ use std::collections::VecDeque;
 use raft::{NodeKey, Time};
 
 use crate::name::Name;
+use crate::pair::Loss;
 use crate::trouble::Trouble;
 use crate::wire::Write;
 use handshake::Handshake;
@@ -56,6 +59,8 @@ pub(crate) enum Action {
     StatusChanged,
     /// Have the state kept for the operator, since this peer has taken over.
     KeepState(Name),
+    /// Go on without this peer, which is back with a new disk or with an old image.
+    TakeOver(Name, Loss),
     /// Stop, and start with an empty disk: for the cluster of this node, or with the own name for a new one.
     Retire(Name),
 }
@@ -66,6 +71,8 @@ pub(crate) struct SplitBrain {
     others: Others,
     history: History,
     handshake: Handshake,
+    /// When to ask the peer again whether it has its disk.
+    ask_peer_at: Time,
     retirement: Retirement,
     refounding: Refounding,
     actions: VecDeque<Action>,
@@ -93,6 +100,7 @@ impl SplitBrain {
                 .deadline()
                 .filter(|_| node.is_running && node.is_connected),
             self.handshake_deadline(node).filter(|_| node.is_running),
+            self.peer_deadline(node),
             self.retirement_deadline(node),
             self.refounding_deadline(node),
         ];

@@ -21,7 +21,8 @@ pub(super) struct Rank {
 /// The rules, in the order in which they are tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
-    /// Of two histories of a pair, an operator has chosen the one with the higher floor of tokens, or has yet to choose.
+    /// Of two histories of a pair, the one with the higher floor of tokens has taken over. Else the one that was a pair
+    /// less often is an old image. Else an operator has yet to choose.
     Operator,
     /// A cluster without a leader makes no other one yield.
     Leaderless,
@@ -47,7 +48,7 @@ impl Rank {
         self.order.is_gt()
     }
 
-    /// For two histories of a pair: whether an operator has chosen ours, neither, or the other.
+    /// For two histories of a pair: whether ours is chosen, neither, or the other.
     pub(super) fn by_operator(self) -> Option<Ordering> {
         (self.rule == Rule::Operator).then_some(self.order)
     }
@@ -60,6 +61,7 @@ pub(super) struct Credentials {
     /// Its hellos have no report.
     pub(super) is_older_build: bool,
     pub(super) pair_token_floor: Option<u64>,
+    pub(super) pairings: Option<u64>,
     pub(super) is_recovered_from_other: bool,
     /// The other cluster's founder is a member of this one that came back with an empty disk.
     pub(super) knows_founder: bool,
@@ -88,6 +90,7 @@ impl Credentials {
             is_led: report.is_led,
             is_older_build: hello.report.is_none(),
             pair_token_floor: report.token_floor,
+            pairings: report.pairings,
             is_recovered_from_other: theirs.is_recovered_from(ours),
             knows_founder: report.knows_founder,
             must_stay: !(theirs.is_auto() && is_free_of_keys),
@@ -108,16 +111,24 @@ impl Credentials {
     }
 }
 
+/// The order of two histories by [`Rule::Operator`], if that applies.
+fn order_in_pair(ours: &Credentials, theirs: &Credentials) -> Option<Ordering> {
+    let by_floor = ours.pair_token_floor?.cmp(&theirs.pair_token_floor?);
+    // Both nodes of a split pair hold all that was written before the second vote was given.
+    let age = |of: &Credentials| Some((of.pairings?, of.members > 1));
+    let by_age = age(ours)
+        .zip(age(theirs))
+        .map(|(ours, theirs)| ours.cmp(&theirs));
+    let order = by_floor.then(by_age.unwrap_or(Ordering::Equal));
+    // A history that has nothing to lose needs no operator: it can end by itself.
+    (order.is_ne() || (ours.must_stay && theirs.must_stay)).then_some(order)
+}
+
 /// Ranks our cluster by the first rule that tells it from the other. `is_fork`: they are two histories of one cluster.
 pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> Rank {
-    if is_fork && let Some((our_floor, their_floor)) = ours.pair_token_floor.zip(theirs.pair_token_floor)
-// A history that has nothing to lose needs no operator: it can end by itself.
-&& (our_floor != their_floor || (ours.must_stay && theirs.must_stay))
-    {
-        return Rank {
-            order: our_floor.cmp(&their_floor),
-            rule: Rule::Operator,
-        };
+    if is_fork && let Some(order) = order_in_pair(ours, theirs) {
+        let rule = Rule::Operator;
+        return Rank { order, rule };
     }
     let only_if = |applies: bool, order: Ordering| if applies { order } else { Ordering::Equal };
     let followers = |of: &Credentials| (of.active_members, of.members);
@@ -166,6 +177,7 @@ mod tests {
             is_led: true,
             members: 3,
             pair_token_floor: Some(0),
+            pairings: Some(0),
             founder: Some((format!("n{founder}"), NodeKey(founder))),
             leader: Some(NodeKey(founder)),
             ..Credentials::default()
@@ -176,13 +188,14 @@ mod tests {
     #[test]
     fn each_rule_overrides_all_later_ones() {
         type Gain = fn(&mut Credentials);
-        let gains: [(Rule, Gain); 7] = [
+        let gains: [(Rule, Gain); 8] = [
             (Rule::FounderName, |_| ()),
             (Rule::Seniority, |of| of.term = Term(3)),
             (Rule::MustStay, |of| of.must_stay = true),
             (Rule::KnowsFounder, |of| of.knows_founder = true),
             (Rule::Followers, |of| of.active_members = 2),
             (Rule::Recovered, |of| of.is_recovered_from_other = true),
+            (Rule::Operator, |of| of.pairings = Some(1)),
             (Rule::Operator, |of| of.pair_token_floor = Some(1)),
         ];
         let (mut one, mut other) = (cluster(1), cluster(2));

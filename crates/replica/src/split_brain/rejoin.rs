@@ -1,8 +1,8 @@
 //! A node of a pair whose history has lost to a take-over leaves that history, and joins its peer as a new node.
 //!
 //! Unlike a cluster that retires (`retire.rs`), it may hold writes of users. So its state is kept as a snapshot for the
-//! operator first. Only a node with `--take-over-after` does this: without it, an operator has caused the take-over, and
-//! decides about the other node too.
+//! operator first. An old image and a new disk always do this. Any other node needs `--take-over-after`: without it, an
+//! operator has caused the take-over, and decides about the other node too.
 
 use std::cmp::Ordering;
 
@@ -14,10 +14,10 @@ use super::{Action, SplitBrain};
 
 impl SplitBrain {
     pub(crate) fn consider_rejoining(&mut self, node: &Situation<'_>) {
-        if !node.rejoins || self.is_retiring() {
+        if (node.pair_skipped_tokens.is_none() && !node.rejoins) || self.is_retiring() {
             return;
         }
-        let is_winner = |state| has_won(state) && has_risen_above(state, node);
+        let is_winner = |state| has_won(state, node) && has_risen_above(state, node);
         let winner = self.others.leaders().find(|(_, state)| is_winner(state));
         let winner = winner.map(|(name, _)| name.clone());
         if let Some(winner) = winner.filter(|_| self.have_claims_ended(node)) {
@@ -27,8 +27,18 @@ impl SplitBrain {
     }
 }
 
-fn has_won(state: &ForeignClusterState) -> bool {
-    state.rank.by_operator() == Some(Ordering::Less)
+fn has_won(state: &ForeignClusterState, node: &Situation<'_>) -> bool {
+    let report = &state.report;
+    let has_no_peer = node.member_count() == 1 && report.members > 1;
+    if !state.is_fork {
+        // This node has founded a cluster on a new disk. Without keys that one retires, and leaves no snapshot.
+        return has_no_peer
+            && report.knows_founder
+            && state.outranks_us()
+            && !node.is_free_of_keys();
+    }
+    let is_image = || has_no_peer || report.pairings > Some(node.pairings());
+    state.rank.by_operator() == Some(Ordering::Less) && (node.rejoins || is_image())
 }
 
 /// Whether the other history has stored its take-over, and tokens and a term above this node's. Until then a restart

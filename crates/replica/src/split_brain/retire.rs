@@ -30,7 +30,7 @@ use raft::Time;
 
 use super::rank::Rank;
 use super::situation::Situation;
-use super::summary::{holds_only_presence_and, retired_for};
+use super::summary::{BOOKKEEPING, holds_only_presence_and, retired_for};
 use super::{Action, SplitBrain};
 use crate::name::Name;
 use crate::state::reserved::{DRAINS, RETIRED, SERVICES};
@@ -237,6 +237,7 @@ impl SplitBrain {
         }
         let leads = node.leads() && node.applied_term == node.term();
         let records = [SERVICES, DRAINS].map(|prefix| KeyRange::Prefix(prefix.into()));
+        let records = [records, BOOKKEEPING.map(|key| KeyRange::Key(key.into()))].concat();
         let is_record = |key: &Bytes| records.iter().any(|range| range.contains(key));
         if !leads || node.is_mixed || !holds_only_presence_and(node.store, is_record) {
             return;
@@ -247,7 +248,7 @@ impl SplitBrain {
         let value = Bytes::copy_from_slice(other.as_str().as_bytes());
         self.retirement.propose_at = node.now + AGAIN;
         // The records of services outlast their leases, and the machines write them anew in the other cluster.
-        let mut actions = Vec::from(records.map(state::Action::Delete));
+        let mut actions = Vec::from_iter(records.into_iter().map(state::Action::Delete));
         actions.push(state::Action::put(Bytes::from_static(RETIRED), value));
         self.act(Action::Propose(Write::Own(actions)));
     }

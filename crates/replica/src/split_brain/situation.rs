@@ -11,11 +11,13 @@ use crate::name::Name;
 use crate::presence::Presence;
 use crate::presence::agreed::Agreed;
 use crate::state::store::Store;
+use crate::state::tokens::WallClock;
 use crate::wire::{Formation, name};
 
 /// The node at this moment.
 pub(crate) struct Situation<'a> {
     pub(crate) now: Time,
+    pub(crate) clock: Option<WallClock>,
     pub(crate) name: &'a Name,
     pub(crate) key: NodeKey,
     pub(crate) incarnation: Incarnation,
@@ -141,7 +143,9 @@ impl Situation<'_> {
         if self.has_lost_majority() && voters.values().any(|voter| voter == asker.as_str()) {
             voters.retain(|_, voter| voter == asker.as_str());
         }
-        match !is_led && is_auto && self.is_log_free_of_keys() {
+        // The node of a pair takes over once the asker has joined, and a new cluster would start a stopped service.
+        let may_end = || self.needed_peer().is_none() && !self.log_summary().has_stopped_service;
+        match !is_led && is_auto && may_end() && self.is_log_free_of_keys() {
             true => voters,
             false => BTreeMap::new(),
         }
@@ -178,6 +182,26 @@ impl Situation<'_> {
 
     pub(super) fn pair_token_floor(&self) -> Option<u64> {
         Some(self.pair_skipped_tokens?.max(self.token_floor()))
+    }
+
+    /// How often the second node of a pair has got its vote, also by entries that are not applied.
+    pub(super) fn pairings(&self) -> u64 {
+        match self.applied_term == self.term() {
+            true => self.store.pairings(),
+            false => self.log_summary().pairings,
+        }
+    }
+
+    /// A copy of the state after all entries of the log.
+    pub(super) fn logged_state(&self) -> Store {
+        let mut store = self.saved_state().unwrap_or_default();
+        for entry in self
+            .raft
+            .map_or(Vec::new(), |raft| raft.entries(store.applied() + 1))
+        {
+            store.apply(&entry);
+        }
+        store
     }
 
     /// A copy of the state that the log goes on from; `None` if a witness cannot read its snapshot.

@@ -6,10 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{LogPosition, Payload, Raft};
 
-use crate::state::NODES;
-use crate::state::reserved::{RETIRED, TOKEN_FLOOR};
+use crate::state::reserved::{PAIRED, RETIRED, SERVICES, TOKEN_CLOCK, TOKEN_FLOOR};
 use crate::state::store::Store;
+use crate::state::{KeyRange, NODES};
 use crate::wire::command;
+
+/// Keys that a cluster keeps about itself. Its end deletes them, since older releases take them for a reason to stay.
+pub(super) const BOOKKEEPING: [&[u8]; 2] = [PAIRED, TOKEN_CLOCK];
 
 /// Whether a state holds nothing but the list of nodes.
 fn holds_only_presence(store: &Store) -> bool {
@@ -35,6 +38,18 @@ pub(super) fn retired_for(store: &Store) -> Option<Bytes> {
     (end.modified == store.revision() && holds_only_presence(store)).then_some(other)
 }
 
+/// Whether an order says that a service is to run nowhere. `crates/service/src/record.rs` has the format.
+fn has_stopped_service(store: &Store) -> bool {
+    let services = KeyRange::Prefix(SERVICES.into());
+    let mut orders = store
+        .pairs_of(&services)
+        .filter(|(key, _)| key.ends_with(b"/order"));
+    orders.any(|(_, order)| {
+        let order = serde_json::from_slice::<serde_json::Value>(&order.value);
+        order.is_ok_and(|order| order["stopped"] == true)
+    })
+}
+
 /// A summary of the state after all entries of the log, committed or not.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LogSummary {
@@ -44,6 +59,8 @@ pub(super) struct LogSummary {
     pub(super) longest_claim: Duration,
     pub(super) highest_token: u64,
     pub(super) token_floor: u64,
+    pub(super) pairings: u64,
+    pub(super) has_stopped_service: bool,
 }
 
 impl LogSummary {
@@ -53,6 +70,8 @@ impl LogSummary {
             longest_claim: store.longest_claim(),
             highest_token: store.highest_token(),
             token_floor: store.token_floor(),
+            pairings: store.pairings(),
+            has_stopped_service: has_stopped_service(store),
             is_free_of_keys: store.is_free_of_user_keys(),
             longest_lease: Duration::from_millis(longest.unwrap_or(0)),
         }

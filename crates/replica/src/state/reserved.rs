@@ -56,3 +56,9 @@ pub(crate) const RETIRED: &[u8] = b"_/retired";
 
 /// The key of the highest token that another cluster is known to have given out, as a decimal number.
 pub(crate) const TOKEN_FLOOR: &[u8] = b"_/token-floor";
+
+/// The key that ties revisions to the clock: its value is the Unix time of its own revision, in milliseconds.
+pub(crate) const TOKEN_CLOCK: &[u8] = b"_/token-clock";
+
+/// The key that is written each time before the second node of a pair gets its vote. Its version counts those times.
+pub(crate) const PAIRED: &[u8] = b"_/paired";

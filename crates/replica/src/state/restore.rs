@@ -18,7 +18,7 @@ use crate::channel::keys::ClusterId;
 use crate::name::Name;
 use crate::state::snapshot_file::SavedSnapshot;
 use crate::state::store::Store;
-use crate::state::tokens::{INDEX_RAISE, TERM_RAISE, can_be_raised};
+use crate::state::tokens::{INDEX_RAISE, TERM_RAISE, WallClock, can_be_raised};
 use crate::wire::{Formation, Holds, Origin, SavedMeta, from_slice, to_vec};
 
 /// The node that is to be the new cluster's only voter.
@@ -30,6 +30,8 @@ pub struct Founder {
     pub key: NodeKey,
     /// Drawn for this: what is restored twice makes two clusters.
     pub nonce: [u8; 16],
+    /// The time, so that a later restore of the same state has later terms.
+    pub clock: Option<WallClock>,
 }
 
 /// What a data directory has to hold to be the new cluster's.
@@ -93,7 +95,12 @@ fn found(
         return Err(FoundError::TooFar { term, index });
     }
     let settings = agreed.settings;
-    let Founder { name, key, nonce } = founder;
+    let Founder {
+        name,
+        key,
+        nonce,
+        clock,
+    } = founder;
     let voters = BTreeMap::from([(key, name.to_string())]);
     let formation = Formation {
         voters: voters.clone(),
@@ -105,7 +112,7 @@ fn found(
         }),
     };
     let store = store.raised(INDEX_RAISE);
-    let term = Term(term.0 + TERM_RAISE);
+    let term = Term(store.term_at(term, clock).0 + TERM_RAISE);
     let index = store.applied();
     let snapshot = Snapshot {
         meta: SnapshotMeta {
@@ -261,6 +268,7 @@ mod tests {
             name: Name::new("gw-9").expect("a name"),
             key: NodeKey(u128::from(n) << 64),
             nonce: [n; 16],
+            clock: None,
         }
     }
 

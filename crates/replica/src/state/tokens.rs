@@ -1,24 +1,33 @@
 //! Keeping fencing tokens above those that another cluster or history has given out.
 //!
-//! A claim's token is a revision, and a leader's token comes from its term. Both jump ahead on three occasions:
+//! A claim's token is a revision, and a leader's token comes from its term. Both jump ahead on these occasions:
 //!
 //! | occasion | revisions | terms |
 //! |---|---|---|
 //! | two clusters meet | [`MARGIN`] above the other's highest token | above the other's |
-//! | an operator has a node of a pair take over | by [`INDEX_RAISE`] and the margin | by [`TERM_RAISE`] |
-//! | a cluster is restored or recovered | by [`INDEX_RAISE`] | by [`TERM_RAISE`] |
+//! | the broker tells of higher ones | the margin above them | above them |
+//! | a term has its first claim | to the clock's token | |
+//! | a node of a pair takes over | [`INDEX_RAISE`] above all these | by [`TERM_RAISE`] and the seconds that have passed |
+//! | a cluster is restored or recovered | by [`INDEX_RAISE`], and so does the clock's token | likewise |
+//!
+//! The *clock's token* grows by one in each millisecond. A copy of a state therefore finds a higher one than its original
+//! has given out, unless that has made more than a thousand writes a second, or has jumped since the copy was made.
 //!
 //! A token has no epoch, because clusters that cannot hear each other would choose the same one.
+
+use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Index, Term};
 
 use crate::state::Action;
-use crate::state::reserved::TOKEN_FLOOR;
+use crate::state::reserved::{TOKEN_CLOCK, TOKEN_FLOOR};
+use crate::state::store::Store;
 use crate::wire::Write;
 
 /// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
-const MARGIN: u64 = 1 << 20;
+pub(crate) const MARGIN: u64 = 1 << 20;
 
 /// The highest floor. Above it, tokens would soon not fit a number of JavaScript.
 pub(crate) const MAX_TOKEN_FLOOR: u64 = 1 << 52;
@@ -27,7 +36,10 @@ pub(crate) const MAX_TOKEN_FLOOR: u64 = 1 << 52;
 /// election a second reaches it after twelve days.
 pub const TERM_RAISE: u64 = 1 << 20;
 
-/// How far its index and its revision do. A thousand writes a second take fifty days.
+/// How far a take-over raises the term once half of all terms are used up. The other half lasts for 260,000 more.
+pub const LEAST_TERM_RAISE: u64 = 1 << 12;
+
+/// How far a restored cluster's index and revision lie above the source's. A thousand writes a second take fifty days.
 pub const INDEX_RAISE: u64 = 1 << 32;
 
 /// A node takes no term that is 2^32 ahead of its own, and a node that joins begins at zero.
@@ -35,6 +47,79 @@ pub(super) const MAX_TERM: u64 = 1 << 31;
 
 /// Half of the largest index of a snapshot that a node takes.
 pub(super) const MAX_INDEX: u64 = 1 << 61;
+
+/// No clock and no broker raises a token further, so that a wrong one leaves room for take-overs and restores.
+const MAX_TOLD_TOKEN: u64 = MAX_TOKEN_FLOOR / 2;
+
+/// The Unix times that a clock which is set may show, in milliseconds: from 2025 to 2248.
+const SET_CLOCKS: Range<u64> = 1_735_689_600_000..1 << 43;
+
+/// A clock that was a year ahead of the present one was wrong.
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+
+/// The time on a wall clock that is set, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WallClock(u64);
+
+impl WallClock {
+    /// `None` for a time since the Unix epoch that only a clock which is not set can show.
+    pub fn of(shown: Duration) -> Option<WallClock> {
+        let ms = u64::try_from(shown.as_millis()).ok();
+        ms.filter(|ms| SET_CLOCKS.contains(ms)).map(WallClock)
+    }
+}
+
+impl Store {
+    /// The time and the revision at which revisions were last tied to a clock.
+    fn tied(&self) -> Option<(u64, u64)> {
+        let pair = self.pair(TOKEN_CLOCK)?;
+        Some((parse_floor(&pair.value)?, pair.modified))
+    }
+
+    /// The clock's token. `None` if the clock is a little behind an earlier one, and so tells nothing.
+    pub(crate) fn token_at(&self, WallClock(now): WallClock) -> Option<u64> {
+        let (then, revision) = self.tied().unwrap_or_default();
+        let token = revision.saturating_add(now.saturating_sub(then));
+        let tells = now >= then || then - now > YEAR_MS;
+        tells.then_some(token.min(MAX_TOLD_TOKEN))
+    }
+
+    /// The term that a cluster with an election in each second would have reached from `term`.
+    pub(crate) fn term_at(&self, term: Term, clock: Option<WallClock>) -> Term {
+        let reached = match (clock, self.tied()) {
+            (None, _) => 0,
+            (Some(WallClock(now)), None) => (now - SET_CLOCKS.start) / 1_000,
+            (Some(WallClock(now)), Some((then, _))) => {
+                term.0.saturating_add(now.saturating_sub(then) / 1_000)
+            }
+        };
+        term.max(Term(reached.min(MAX_TERM / 2)))
+    }
+}
+
+/// The term above which a node takes over, if its peer may have reached `term`.
+pub(crate) fn term_after_take_over(term: Term) -> Term {
+    match term.0 < MAX_TERM / 2 {
+        true => Term(term.0 + TERM_RAISE),
+        false => Term(term.0 + LEAST_TERM_RAISE),
+    }
+}
+
+/// The highest revision and term that the topic `leader` has told of.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Told {
+    pub(crate) revision: u64,
+    pub(crate) term: Term,
+}
+
+impl Told {
+    pub(crate) fn note(&mut self, revision: u64, term: Term) {
+        if revision <= MAX_TOLD_TOKEN && term.0 <= MAX_TERM - MAX_TERM / 4 {
+            self.revision = self.revision.max(revision);
+            self.term = self.term.max(term);
+        }
+    }
+}
 
 /// The token and the term that this cluster has to rise above. They are in memory until its leader has done so.
 #[derive(Default)]
@@ -52,9 +137,11 @@ impl Floors {
         }
     }
 
-    /// Skips the tokens that an unreachable node may have given out after `highest`, and returns the new floor.
-    pub(crate) fn skip_tokens(&mut self, highest: u64) -> u64 {
-        self.token = (self.token.max(highest) + INDEX_RAISE).min(MAX_TOKEN_FLOOR);
+    /// Skips the tokens that an unreachable node may have given out after `highest`, and returns the new floor. One node
+    /// of a pair takes odd floors and the other even ones, so that two take-overs never rank alike.
+    pub(crate) fn skip_tokens(&mut self, highest: u64, is_odd: bool) -> u64 {
+        let floor = (self.token.max(highest) + INDEX_RAISE).next_multiple_of(2);
+        self.token = (floor + u64::from(is_odd)).min(MAX_TOKEN_FLOOR);
         self.token
     }
 }
@@ -78,6 +165,20 @@ impl Write {
         )])
     }
 
+    /// The leader's two writes that put all later tokens above `revision`, and end no claim: the second one puts the
+    /// `floor` back. All releases that know the floor apply them alike.
+    pub(crate) fn skip_revisions(
+        revision: u64,
+        floor: u64,
+        clock: Option<WallClock>,
+    ) -> [Write; 2] {
+        let put = |key, number: u64| Action::put(Bytes::from_static(key), number.to_string());
+        let mut after = vec![put(TOKEN_FLOOR, floor)];
+        after.extend(clock.map(|WallClock(now)| put(TOKEN_CLOCK, now)));
+        let raise = Write::raise_tokens(revision.saturating_sub(MARGIN));
+        [raise, Write::Own(after)]
+    }
+
     /// The lowest revision that the state has before this write, if it is one of [`Write::raise_tokens`].
     pub(crate) fn raises_revision_to(&self) -> Option<u64> {
         let Write::Own(actions) = self else {
@@ -89,5 +190,21 @@ impl Write {
             }
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn there_is_room_for_a_quarter_of_a_million_take_overs() {
+        let (mut floors, mut term) = (Floors::default(), Term(2));
+        for _ in 0..250_000 {
+            let before = floors.token;
+            assert!(floors.skip_tokens(before + MARGIN, true) > before);
+            term = term_after_take_over(term);
+        }
+        assert!(can_be_raised(term, Index(0)), "{term}");
     }
 }

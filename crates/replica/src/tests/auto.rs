@@ -44,7 +44,9 @@ pub(super) fn begin_anew(world: &mut World, keys: &mut u128) -> usize {
     for who in &gone {
         world.kill(who);
         *keys += 1;
-        world.start(config(who, *keys), None, Durable::default());
+        let mut config = config(who, *keys);
+        config.tiebreaker = world.node(who).config.tiebreaker;
+        world.start(config, None, Durable::default());
     }
     gone.len()
 }
@@ -432,6 +434,25 @@ fn the_old_vote_of_a_wiped_node_ends_though_it_has_got_the_vote_of_another() {
     assert!(members(&world).is_voter(old) && members(&world).is_voter(new));
     world.run(15 * SECOND);
     assert!(!members(&world).is_member(old));
+}
+
+#[test]
+fn a_former_self_does_not_stay_to_make_the_voters_odd() {
+    let mut world = World::empty();
+    start(&mut world, &["a", "b", "c", "d"], 1);
+    world.run(15 * SECOND);
+    world.kill("c");
+    start(&mut world, &["c"], 11);
+    world.run(SECOND);
+    let promote = ["c", "d"].map(|who| MemberOperation::Promote(who.into()));
+    world
+        .ask("a", change(promote.into()), 2 * SECOND)
+        .expect("five voters");
+    assert_eq!(voters(&world, "a").len(), 5);
+    world.run(15 * SECOND);
+    let raft = world.node("a").replica.raft().expect("in the cluster");
+    assert!(!raft.configuration().is_member(NodeKey(3 << 100)));
+    assert_eq!(voters(&world, "a").len(), 3);
 }
 
 #[test]

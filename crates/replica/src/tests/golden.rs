@@ -484,6 +484,8 @@ fn bodies() -> Vec<(&'static str, Body)> {
             "occupied",
             Body::Occupied(Occupied {
                 incarnation: INCARNATION.0,
+                idle_at: None,
+                outgrown_at: None,
             }),
         ),
         (
@@ -1022,6 +1024,8 @@ fn frames_about_other_clusters() {
             has_compared: true,
             token_floor: None,
             pair: None,
+            pairings: None,
+            lacks: None,
             forked_from: Some([9; 16].into()),
         }));
     }

@@ -13,7 +13,7 @@ use crate::replica::Config;
 use crate::state::store::Store;
 use crate::state::{Action, ActionResult, KeyRange, LeaseId, Transaction};
 use crate::wire::{Answer, Operation, Write};
-use crate::{Event, Founder, PairEvent, Survivor};
+use crate::{Event, Founder, PairEvent, Survivor, WallClock};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
@@ -145,6 +145,7 @@ impl Plant {
             name: disk.config.name.clone(),
             key: disk.config.key,
             nonce: [1; 16],
+            clock: self.world.wall_clock().and_then(WallClock::of),
         };
         let founding = survivor.found(founder).expect("a new cluster");
         save(&mut disk.durable, founding.persist);

@@ -118,6 +118,7 @@ fn a_recovered_cluster_gives_votes_to_nodes_that_run_with_auto() {
             name: name("a"),
             key: NodeKey(21 << 100),
             nonce: [1; 16],
+            clock: None,
         };
         let founding = survivor.found(founder).expect("a new cluster");
         let (mut world, mut disk) = (World::second(), Durable::default());

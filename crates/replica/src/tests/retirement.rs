@@ -313,6 +313,7 @@ fn a_cluster_that_another_was_recovered_from_renews_no_leases() {
         name: name("b"),
         key: NodeKey(21 << 100),
         nonce: [1; 16],
+        clock: None,
     };
     let founding = survivor.found(founder).expect("a new cluster");
     let mut disk = Durable::default();

@@ -35,6 +35,8 @@ pub(super) fn cluster_key(byte: u8) -> ClusterKey {
 
 pub(super) struct World {
     pub(super) now: Time,
+    /// What the wall clocks of all nodes show at time zero; `None`: they have none.
+    pub(super) unix_time: Option<Duration>,
     pub(super) nodes: BTreeMap<Name, Node>,
     /// A process with the cluster key that says what the test wants.
     pub(super) member: Option<Member>,
@@ -127,6 +129,7 @@ impl World {
     pub(super) fn empty() -> World {
         World {
             now: Time(1_000_000),
+            unix_time: None,
             nodes: BTreeMap::new(),
             member: None,
             captured: Vec::new(),
@@ -152,6 +155,10 @@ impl World {
             seeds: 100,
             ..World::empty()
         }
+    }
+
+    pub(super) fn wall_clock(&self) -> Option<Duration> {
+        Some(self.unix_time? + self.now.since(Time(0)))
     }
 
     /// What another broker brings over.
@@ -413,7 +420,11 @@ impl World {
         let mut published = Vec::new();
         let (mut inputs, mut reads) = (inputs, Vec::new());
         while !inputs.is_empty() {
+            let shown = self.wall_clock();
             let node = self.nodes.get_mut(who).unwrap();
+            if let Some(shown) = shown {
+                node.replica.set_wall_clock(shown, self.now);
+            }
             if node.down {
                 break;
             }

@@ -112,6 +112,12 @@ pub(crate) struct Report {
     /// From a node with a tiebreaker.
     #[n(17)]
     pub(crate) pair: Option<PairReport>,
+    /// Beside the floor: how often the second node of the pair has got its vote in the sender's history.
+    #[n(18)]
+    pub(crate) pairings: Option<u64>,
+    /// In an answer: the committed entry of the question, if the sender's log ends before it.
+    #[n(19)]
+    pub(crate) lacks: Option<Index>,
 }
 
 /// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.

@@ -204,6 +204,12 @@ pub(crate) struct Occupied {
     /// The process that this answers: of all with this name, only that one stops.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub(crate) incarnation: [u8; 16],
+    /// Where the sender's log ends, if its process has never known a leader.
+    #[n(1)]
+    pub(crate) idle_at: Option<raft::Index>,
+    /// How far the sender's log is committed, if it has found the receiver to be an old copy of its own directory.
+    #[n(2)]
+    pub(crate) outgrown_at: Option<raft::Index>,
 }
 
 /// The name in a wire field, where it is one.

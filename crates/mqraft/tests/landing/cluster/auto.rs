@@ -167,9 +167,23 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     assert!(are_two, "{}\n{}", a.log(), x.log());
     let sites = [a, x];
     await_members(&benches[0], (2, 1), &sites);
-    // Both had the same token, so the program that goes on is started again with a higher one.
+    // Unless a had the higher token anyway, the program is started again with one.
     let logs = || logs_of(&sites);
-    let has_risen = || logs().contains("won election \"default\", fencing token 10485");
+    let highest_token = |log: &str| {
+        let wins = log
+            .split("won election \"default\", fencing token ")
+            .skip(1);
+        let token = |rest: &str| {
+            rest.split(|c: char| !c.is_ascii_digit())
+                .next()?
+                .parse()
+                .ok()
+        };
+        wins.filter_map(token).max().unwrap_or(0u64)
+    };
+    let ended = highest_token(before);
+    assert!(ended > 0, "{log}");
+    let has_risen = || highest_token(&logs()) > ended;
     eventually!(has_risen, "{}", logs());
 }
 

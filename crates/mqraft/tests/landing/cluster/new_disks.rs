@@ -91,23 +91,16 @@ fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
 #[test]
 fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
     let mut bench = bench_or_skip!();
-    let mut a = boot(&bench, "a");
+    let a = boot(&bench, "a");
     await_program(&bench, Duration::ZERO, &[&a]);
-    a.signal(Signal::TERM);
-    a.exit_code();
-    let copy = Command::new("cp")
-        .arg("-a")
-        .args([bench.path("a"), bench.path("image")])
-        .status();
-    assert!(copy.unwrap().success());
+    take_image(&bench, a, "a");
     let a = boot(&bench, "a");
     await_status(&bench, "a is leader");
     let machines = [a, boot(&bench, "b"), boot(&bench, "c")];
     await_status(&bench, "3 of 3 voters online");
     put(&bench, "door");
     cut_power(&mut bench, machines);
-    bench.replace_disk("a");
-    fs::rename(bench.path("image"), bench.path("a")).unwrap();
+    put_image_back(&bench, "a");
     let cut = now();
     let a = boot(&bench, "a");
     await_program(&bench, cut, &[&a]);
@@ -140,6 +133,90 @@ fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     let (a, replaced) = (boot(&bench, "a"), now());
     await_program(&bench, replaced, &[&a, &b]);
     assert_highest_token(&bench);
+}
+
+fn boot_in_pair(bench: &Bench, id: &str, plan: &str) -> Process {
+    let flags = format!("{plan} --tiebreaker broker {}", bench.insecure());
+    bench.machine(id, &flags)
+}
+
+/// Stops the machine, and makes the directory `image` of its disk.
+fn take_image(bench: &Bench, mut machine: Process, id: &str) {
+    machine.signal(Signal::TERM);
+    machine.exit_code();
+    let copy = Command::new("cp")
+        .arg("-a")
+        .args([bench.path(id), bench.path("image")])
+        .status();
+    assert!(copy.unwrap().success());
+}
+
+fn put_image_back(bench: &Bench, id: &str) {
+    bench.replace_disk(id);
+    fs::rename(bench.path("image"), bench.path(id)).unwrap();
+}
+
+#[test]
+fn the_intact_machine_of_a_pair_wins_over_an_image_that_boots_first() {
+    let mut bench = bench_or_skip!();
+    let a = boot_in_pair(&bench, "a", "--auto");
+    await_program(&bench, Duration::ZERO, &[&a]);
+    put(&bench, "old");
+    take_image(&bench, a, "a");
+    let machines =
+        [("a", "--auto"), ("b", "--join")].map(|(id, plan)| boot_in_pair(&bench, id, plan));
+    await_status(&bench, "the loss of a or b");
+    put(&bench, "door");
+    put(&bench, "gate");
+    cut_power(&mut bench, machines);
+    put_image_back(&bench, "a");
+    let cut = now();
+    let a = boot_in_pair(&bench, "a", "--auto");
+    await_program(&bench, cut, &[&a]);
+    // The broker has forgotten, so only the clock can tell.
+    assert_highest_token(&bench);
+
+    let b = boot_in_pair(&bench, "b", "--join");
+    b.expect_log("taking over without a: it is back with an old copy");
+    await_program(&bench, now(), &[&a, &b]);
+    assert_highest_token(&bench);
+    assert_eq!(ask(&bench, "get gate").trim(), "open");
+}
+
+#[test]
+fn a_stopped_service_stays_stopped_beside_a_new_disk() {
+    let mut bench = bench_or_skip!();
+    let machines =
+        [("a", "--auto"), ("b", "--join")].map(|(id, plan)| boot_in_pair(&bench, id, plan));
+    await_status(&bench, "the loss of a or b");
+    bench.ask_ok("service stop default");
+    cut_power(&mut bench, machines);
+    bench.replace_disk("a");
+    let lives = bench.lives().len();
+    let [_a, b] = ["a", "b"].map(|id| boot_in_pair(&bench, id, "--join"));
+    b.expect_log("taking over without a: it is back with an empty data directory");
+    await_status(&bench, "2 of 2 voters online");
+    await_status(&bench, "stopped");
+    assert_eq!(bench.lives().len(), lives);
+}
+
+/// A node with `--voters` reads the broker's record too.
+#[test]
+fn the_broker_tells_a_cluster_on_a_new_disk_of_earlier_terms() {
+    let bench = bench_or_skip!();
+    let start = || bench.launch("node --id a --data-dir a --voters a");
+    let term = || {
+        let status: serde_json::Value =
+            serde_json::from_str(&ask(&bench, "status -o json")).unwrap_or_default();
+        let node = &status["nodes"][0];
+        node["term"].as_u64().filter(|_| node["is_leader"] == true)
+    };
+    let mut a = start();
+    a.expect_soon(|| term().is_some());
+    let before = term();
+    a.kill();
+    bench.replace_disk("a");
+    start().expect_soon(|| term() > before);
 }
 
 /// The second of three machines stops long after the first.

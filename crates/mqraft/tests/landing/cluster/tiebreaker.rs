@@ -91,8 +91,7 @@ fn an_operator_is_told_what_to_do_and_asked_before_it_is_done() {
     // The other machine returns with a new disk.
     bench.replace_disk("a");
     let a = start("a");
-    a.expect_log("mqraft member replace a");
-    bench.ask_ok("member replace a");
+    a.expect_log("the tiebreaker is ready");
     await_ready(&bench);
 }
 

@@ -161,6 +161,11 @@ impl Replica {
         long(self.duplicates.led_since) && !long(self.duplicates.leaderless_since)
     }
 
+    /// Whether this process has ever known a leader.
+    pub(crate) fn has_known_leader(&self) -> bool {
+        self.duplicates.led_since.is_some()
+    }
+
     /// Consensus knows another leader, or none any more.
     pub(crate) fn on_leader_known(&mut self, known: bool) {
         let (now, duplicates) = (self.now, &mut self.duplicates);
@@ -216,7 +221,6 @@ impl Replica {
         let (voters, name) = (self.voters(), &self.endpoint.name);
         let votes = voters.contains_key(&self.endpoint.key);
         let is_there = !votes && voters.values().any(|voter| voter == name.as_str());
-        let is_there = is_there || self.replaces_peer();
         is_there.then(|| Trouble::Wiped { name: name.clone() })
     }
 

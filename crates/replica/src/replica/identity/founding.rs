@@ -16,13 +16,13 @@ impl Replica {
         self.lobby.set_cluster_given_up();
     }
 
-    /// Takes a message on the topic `leader`, which only such a node subscribes to. It decides nothing
-    /// but whether to found.
-    pub(crate) fn is_leader_hint(&mut self, topic: &str, payload: &[u8]) -> bool {
+    /// Takes a message on the topic `leader`. It decides nothing but whether to found, and how far tokens skip.
+    pub(crate) fn is_leader_hint(&mut self, topic: &str, payload: &[u8], retained: bool) -> bool {
         let root = self.endpoint.topics.root();
-        let is_hint = self.lobby.is_auto() && topic.strip_prefix(root) == Some("/leader");
+        let is_hint = topic.strip_prefix(root) == Some("/leader");
         if is_hint {
             self.lobby.on_leader_hint(topic.to_owned(), payload);
+            self.read_hint(topic, payload, retained);
         }
         is_hint
     }

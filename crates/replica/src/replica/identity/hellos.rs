@@ -49,6 +49,7 @@ impl Replica {
             && !is_hidden
             && !self.split_brain.is_retiring();
         let has_compared = self.split_brain.has_compared(&self.situation(), &hello);
+        let lacks = self.situation().lacks(&hello);
         let step = self.lobby.on_hello(from, key, hello, self.now);
         self.form(step);
         if wants_answer {
@@ -56,6 +57,7 @@ impl Replica {
             if let Some(report) = &mut answer.report {
                 report.has_compared = has_compared;
                 report.pair = self.pair_report(asked_at);
+                report.lacks = lacks;
             }
             self.endpoint.send_in_lobby(from, &Body::Hello(answer));
         }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{Raft, Time};
+use raft::{Durable, Index, NodeKey, Raft, Time};
 
 use crate::channel::keys::Incarnation;
 use crate::channel::link::Link;
@@ -76,6 +76,8 @@ impl Replica {
         if here_first || ours < incarnation {
             let occupied = Occupied {
                 incarnation: incarnation.0,
+                idle_at: self.idle_at(),
+                outgrown_at: None,
             };
             let me = self.endpoint.name.clone();
             self.endpoint.send_in_lobby(&me, &Body::Occupied(occupied));
@@ -200,9 +202,52 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_occupied(&mut self, from: &Name, occupied: Occupied) {
+    /// Where the log ends, if this process has never known a leader: then nothing runs that its end would interrupt.
+    fn idle_at(&self) -> Option<Index> {
+        let last = match (&self.raft, self.consensus.unstarted()) {
+            (Some(raft), _) => raft.last_index(),
+            (None, durable) => last_index(durable?),
+        };
+        (!self.has_known_leader()).then_some(last)
+    }
+
+    /// Settles it if one of two processes with one node id is an old copy of the other, and waits for a leader.
+    fn outgrows_copy(&mut self, copy: Incarnation, occupied: Occupied) -> bool {
+        if let Some(committed) = occupied.outgrown_at {
+            if self.idle_at().is_some_and(|last| last < committed) {
+                self.stop(StopReason::Twin(self.endpoint.name.clone()));
+            }
+            return true;
+        }
+        let committed = self
+            .consensus
+            .unstarted()
+            .map(|durable| durable.hard_state.committed);
+        let outgrown_at =
+            committed.filter(|ours| occupied.idle_at.is_some_and(|last| last < *ours));
+        if outgrown_at.is_some() {
+            let answer = Body::Occupied(Occupied {
+                incarnation: copy.0,
+                idle_at: None,
+                outgrown_at,
+            });
+            let me = self.endpoint.name.clone();
+            self.endpoint.send_in_lobby(&me, &answer);
+        }
+        outgrown_at.is_some()
+    }
+
+    pub(crate) fn on_occupied(
+        &mut self,
+        from: &Name,
+        (key, sender): (NodeKey, Incarnation),
+        occupied: Occupied,
+    ) {
         let meant =
             *from == self.endpoint.name && occupied.incarnation == self.endpoint.incarnation.0;
+        if meant && key == self.endpoint.key && self.outgrows_copy(sender, occupied) {
+            return;
+        }
         let starting = matches!(self.phase, Phase::Probing { .. });
         let reconnected = self
             .name_probe
@@ -214,13 +259,23 @@ impl Replica {
     }
 }
 
+fn last_index(durable: &Durable) -> Index {
+    let saved = durable
+        .snapshot
+        .as_ref()
+        .map(|snapshot| snapshot.meta.last.index);
+    let logged = durable.entries.last().map(|entry| entry.index);
+    logged.max(saved).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::channel::endpoint::Publish;
     use crate::channel::link::Session;
     use crate::replica::{Config, Effect, Input};
-    use raft::{Durable, NodeKey};
+    use crate::wire::{Formation, Holds, to_vec};
+    use raft::{Entry, HardState, Payload, Term};
 
     fn node(seed: u8) -> Replica {
         let name = |text| Name::new(text).expect("a name");
@@ -250,6 +305,42 @@ mod tests {
             _ => None,
         });
         publishes.filter(|p| p.topic.ends_with("rpc/a/a")).collect()
+    }
+
+    /// A node of two voters whose log is committed up to this index.
+    fn copy(seed: u8, committed: u64) -> Replica {
+        let name = |text| Name::new(text).expect("a name");
+        let voters = [(NodeKey(1), "a".to_owned()), (NodeKey(2), "b".to_owned())];
+        let formation = Formation::new(voters.into(), raft::Settings::default());
+        let later = (2..=committed).map(|index| Entry::new(Index(index), Term(2), Payload::Noop));
+        let entries = [formation.first_entry()].into_iter().chain(later).collect();
+        let mut durable = Durable::of_log(HardState::new(Term(2), None), entries);
+        durable.hard_state.committed = Index(committed);
+        let config = Config::new(name("a"), NodeKey(1), name("plant"), Vec::new());
+        let record = to_vec(&Holds::Formed(formation));
+        Replica::new(config, Some(&record), durable, [seed; 32], Time(0)).expect("a record")
+    }
+
+    #[test]
+    fn an_old_copy_that_waits_for_a_leader_stops_for_its_original() {
+        for (first, second, has_led, stays) in [
+            (3, 9, false, false),
+            (9, 3, false, true),
+            (3, 3, false, true),
+            (3, 9, true, true),
+        ] {
+            let (mut here, mut comes) = (copy(7, first), copy(8, second));
+            connect(&mut here, 0, Time(0));
+            here.step([Input::Tick], Time(0) + PROBE_GIVEN_UP);
+            here.on_leader_known(has_led);
+            let now = Time(0) + 2 * PROBE_GIVEN_UP;
+            let asks = connect(&mut comes, 0, now);
+            let answers = hear(&mut here, &asks, now);
+            let objections = hear(&mut comes, &answers, now);
+            hear(&mut here, &objections, now);
+            let have_stopped = [here, comes].map(|node| node.phase == Phase::Stopped);
+            assert_eq!(have_stopped, [!stays, stays], "{first} {second} {has_led}");
+        }
     }
 
     /// A node that reconnects to one of several brokers keeps its name: a process that starts under it stops.

@@ -74,9 +74,10 @@ impl Replica {
             Some(plan) => self.next_pair_vote().or_else(|| self.next_move(plan)),
             None => self.next_pair_vote(),
         };
-        let Some((members, why)) = next else {
+        let Some((members, why)) = next.or_else(|| self.forget_former_self()) else {
             return;
         };
+        self.count_pairing(&members);
         self.event(Event::Autopilot(why));
         self.consensus(raft::Input::Reconfigure {
             id: ChangeId(0),

@@ -127,12 +127,13 @@ impl Replica {
     // A learner.
 
     /// Whether this node is to be a member and is none. In a cluster that was told its voters it stays an
-    /// observer.
+    /// observer, unless it comes in the place of a pair's second node.
     pub(super) fn is_to_join(&self) -> bool {
         let me = self.endpoint.key;
         let raft = self.raft.as_ref();
         let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
-        is_outside && self.lobby.is_auto() && self.grows() && self.phase == Phase::Running
+        let is_wanted = || (self.lobby.is_auto() && self.grows()) || self.replaces_peer();
+        is_outside && is_wanted() && self.phase == Phase::Running
     }
 
     /// Asks the leader to be a learner while the cluster has use for one.
@@ -154,7 +155,7 @@ impl Replica {
             0 => 0,
             _ => self.growth.waited.saturating_add(1),
         };
-        if asks || self.is_missed() {
+        if asks || self.is_missed() || self.replaces_peer() {
             self.request_membership(joining);
         }
     }
@@ -261,7 +262,8 @@ impl Replica {
         let votes = Votes {
             spares: self.ranked(configuration, spares.clone(), &leave),
             stay,
-            leave,
+            // A former self never comes back, so it does not make the number odd.
+            leave: leave.into_iter().filter(|key| !is_replaced(*key)).collect(),
         };
         let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
         let next = match here[..] {

@@ -4,6 +4,7 @@
 pub(super) mod autopilot;
 pub(super) mod growth;
 mod limits;
+mod lost_disk;
 mod metric_updates;
 pub(super) mod metric_votes;
 pub(super) mod pair;

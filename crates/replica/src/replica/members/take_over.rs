@@ -4,11 +4,8 @@
 //! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
 //! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
-use raft::Term;
-
 use crate::pair::{PairEvent, Tiebreaker};
 use crate::replica::Replica;
-use crate::state::tokens::TERM_RAISE;
 use crate::trouble::{Trouble, Undecided};
 use crate::wire::TakeOver;
 
@@ -70,7 +67,7 @@ impl Replica {
             pair.skipped_tokens = floor;
             pair.tiebreak.on_take_over();
         });
-        let terms = Term(self.term().0 + TERM_RAISE);
+        let terms = self.split_brain.take_over_term(&self.situation());
         self.go_alone(raft::Input::TakeOver(terms), event);
     }
 }

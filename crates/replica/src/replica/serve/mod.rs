@@ -6,6 +6,7 @@ pub(super) mod gathering;
 pub(super) mod lease_clock;
 pub(super) mod room;
 pub(super) mod tasks;
+pub(super) mod tokens;
 mod unconfirmed_reads;
 pub(super) mod watches;
 
@@ -79,6 +80,7 @@ impl Replica {
             }
             Operation::Write(write) => match self.fits(Some((client, number)), &write) {
                 Fits::Yes(bytes) => {
+                    self.prepare_token(&write);
                     let begun = begun.filter(|_| !self.is_mixed());
                     self.serving.waiting.insert((client, number), asked.origin);
                     let command = command::command(client, number, settled, begun, write);

@@ -351,6 +351,7 @@ impl Replica {
             transaction.then.extend(write_id.records(true, lease));
             transaction.otherwise.extend(write_id.records(false, lease));
         }
+        self.prepare_token(&write);
         self.propose_for_tasks(Command::Write(token, write_id), write, bytes);
     }
 

@@ -1,4 +1,5 @@
-//! The retained message on the topic `leader`, which names the leader to other MQTT clients.
+//! The retained message on the topic `leader`, which names the leader to other MQTT clients. It also tells nodes
+//! whose disks have gone back how far terms and tokens had come; a tag covers those two numbers.
 
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use raft::{LeadershipToken, Raft, Role, Term, Time};
 use crate::channel::endpoint::Publish;
 use crate::name::Metric;
 use crate::replica::{Effect, Phase, Replica};
+use crate::state::tokens::WallClock;
 
 /// A wall clock that moved by more than this against ours was set.
 const CLOCK_STEP: Duration = Duration::from_secs(2);
@@ -31,6 +33,7 @@ pub(crate) struct Hint {
     term: Term,
     metric: Metric,
     token: Option<LeadershipToken>,
+    revision: u64,
     alone: Option<u64>,
 }
 
@@ -50,15 +53,33 @@ impl StoredHint {
     }
 }
 
+/// The fields of the hint that a node reads.
+#[derive(serde::Deserialize)]
+struct Tagged {
+    term: u64,
+    revision: u64,
+    tag: String,
+}
+
+/// A hint has about 200 bytes.
+const MAX_HINT: usize = 4 << 10;
+
+fn tagged(topic: &str, term: u64, revision: u64) -> Vec<u8> {
+    format!("leader\n{topic}\n{term}\n{revision}").into_bytes()
+}
+
 impl Replica {
-    /// Tells the node what the wall clock showed at `at`, since the Unix epoch. It rests nothing on
-    /// it: MQTT clients are told by it since when a leader leads. Where it was set meanwhile, as on a
-    /// machine that begins in 1970, they are told again.
+    /// Tells the node what the wall clock showed at `at`, since the Unix epoch. No exclusion rests on
+    /// it: fencing tokens skip ahead by it, and MQTT clients are told since when a leader leads. Where it was
+    /// set meanwhile, as on a machine that begins in 1970, both happen again.
     pub fn set_wall_clock(&mut self, shown: Duration, at: Time) {
         let shown = i128::try_from(shown.as_micros()).unwrap_or(i128::MAX);
         let zero = shown.saturating_sub(at.0.into());
         let before = self.board.hint.wall_clock.replace(zero);
         let was_set = before.is_none_or(|before| before.abs_diff(zero) > CLOCK_STEP.as_micros());
+        if was_set {
+            self.tokens.on_clock_set();
+        }
         if was_set && self.board.hint.led_since.0 == self.term() {
             self.board.hint.led_since.1 = self.seconds(self.tasks.leads_since);
             self.board.hint.published = None;
@@ -71,6 +92,35 @@ impl Replica {
         u64::try_from(micros / 1_000_000).ok()
     }
 
+    /// The wall clock now, if it is set.
+    pub(crate) fn wall_clock(&self) -> Option<WallClock> {
+        let micros = self.board.hint.wall_clock? + i128::from(self.now.0);
+        WallClock::of(Duration::from_micros(u64::try_from(micros).ok()?))
+    }
+
+    /// Takes the term and the revision of a hint, if its tag verifies.
+    pub(crate) fn read_hint(&mut self, topic: &str, payload: &[u8], retained: bool) {
+        let hint = (payload.len() <= MAX_HINT).then(|| serde_json::from_slice(payload).ok());
+        let Some(Tagged {
+            term,
+            revision,
+            tag,
+        }) = hint.flatten()
+        else {
+            return;
+        };
+        if self
+            .endpoint
+            .ring
+            .verify(&tagged(topic, term, revision), &tag)
+        {
+            // A node that has known a leader may find its successor's term there, and nothing is wrong.
+            let is_from_before = retained && !self.has_known_leader();
+            let term = Term(if is_from_before { term } else { 0 });
+            self.split_brain.on_told(revision, term);
+        }
+    }
+
     pub(crate) fn begin_leadership(&mut self) {
         let term = self.term();
         if self.board.hint.led_since.0 == term {
@@ -80,8 +130,8 @@ impl Replica {
         self.board.hint.led_since = (term, self.seconds(self.now));
     }
 
-    /// Names the leader to MQTT clients: a hint, which a node reads only before it founds a cluster
-    /// (`--auto`) or takes over. A changed metric goes with the status, and so no more often.
+    /// Names the leader to MQTT clients: a hint, which decides no election.
+    /// A changed metric goes with the status, and so no more often.
     pub(crate) fn publish_leader(&mut self) {
         let leads = self.role() == Some(Role::Leader);
         if !leads || self.phase != Phase::Running || self.live.is_empty() || self.yields() {
@@ -97,6 +147,7 @@ impl Replica {
             }
             self.board.hint.doubtful_until = None;
         }
+        self.note_given_tokens();
         let told = self
             .board
             .published
@@ -110,10 +161,16 @@ impl Replica {
             term: self.term(),
             metric: told.unwrap_or(self.metric),
             token: self.lease().map(|lease| lease.epoch.token()),
+            revision: self.split_brain.told_revision(),
         };
         if self.board.hint.published.as_ref() == Some(&hint) {
             return;
         }
+        let topic = self.endpoint.topics.leader();
+        let tag = self
+            .endpoint
+            .ring
+            .tag(&tagged(&topic, hint.term.0, hint.revision));
         let mut json = serde_json::json!({
             "v": 1,
             "leader": self.endpoint.name.as_str(),
@@ -121,13 +178,14 @@ impl Replica {
             "metric": hint.metric.value(),
             "since": self.board.hint.led_since.1,
             "token": hint.token.map(|token| token.0),
+            "revision": hint.revision,
+            "tag": tag,
         });
         if let Some(index) = hint.alone {
             json["alone"] = index.into();
         }
         self.board.hint.published = Some(hint);
         let payload = json.to_string().into_bytes().into();
-        let topic = self.endpoint.topics.leader();
         self.effects
             .push(Effect::Publish(Publish::retained(topic, payload)));
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::state::pair::Pair;
 use crate::state::queue::Queue;
-use crate::state::reserved::{GROUPS, TOKEN_FLOOR};
+use crate::state::reserved::{GROUPS, PAIRED, TOKEN_FLOOR};
 use crate::state::store::Store;
 use crate::state::tokens::parse_floor;
 use crate::state::{Action, KeyEvent, KeyRange, LeaseId, RESERVED};
@@ -26,6 +26,13 @@ fn is_claim(key: &[u8]) -> bool {
 }
 
 impl Write {
+    /// Whether it may give out a token.
+    pub(crate) fn makes_claim(&self) -> bool {
+        let puts_claim =
+            |action: &Action| matches!(action, Action::Put { key, .. } if is_claim(key));
+        matches!(self, Write::Transaction(transaction) if transaction.actions().any(puts_claim))
+    }
+
     /// Whether it may begin a claim: by making one, or by removing one that another waits behind.
     pub(crate) fn may_begin_claim(&self) -> bool {
         let touches_claims = |action: &Action| match action {
@@ -70,6 +77,11 @@ impl Store {
     pub(crate) fn token_floor(&self) -> u64 {
         let pair = self.pairs.get(TOKEN_FLOOR);
         pair.and_then(|pair| parse_floor(&pair.value)).unwrap_or(0)
+    }
+
+    /// How often the second node of a pair has got its vote.
+    pub(crate) fn pairings(&self) -> u64 {
+        self.pairs.get(PAIRED).map_or(0, |pair| pair.version)
     }
 
     /// No token of this cluster, or of one that it has met, is higher. 0 if there was none.

@@ -23,7 +23,7 @@ use crate::state::bounds::Bounds;
 use crate::state::history::History;
 use crate::state::leases::{Leases, MAX_LEASES};
 use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
-use crate::state::reserved::TOKEN_FLOOR;
+use crate::state::reserved::{TOKEN_CLOCK, TOKEN_FLOOR};
 use crate::state::sessions::{Introduction, Session, Sessions};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
@@ -597,6 +597,9 @@ impl Store {
         let mut raised = self.clone();
         raised.applied = Index(self.applied.0 + by);
         raised.revision = self.revision + by;
+        if let Some(tied) = raised.pairs.get_mut(TOKEN_CLOCK) {
+            tied.modified += by;
+        }
         raised.sessions = self.sessions.raised(by);
         raised.history = History::restored(raised.revision, Vec::new());
         raised
