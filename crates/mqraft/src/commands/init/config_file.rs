@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::cluster_key::Key;
+use super::offers;
 use super::paths::cannot;
 use crate::exit::Failure;
 use crate::settings::Layer;
@@ -107,6 +108,11 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
         text(&layer.fence),
         "\"/usr/share/mqraft/fence/shelly.sh 192.0.2.12\"",
     );
+    file.part(&format!("This {}.", offers::DIRECT));
+    file.set_or_show("direct", text(&layer.direct), &quoted(offers::ADDRESS));
+    file.part(&format!("This {}.", offers::TAKE_OVER));
+    let take_over = layer.take_over_after.map(|span| quoted(&span.to_string()));
+    file.set_or_show("take-over-after", take_over, &quoted(offers::TIME));
     file.set(
         "timeout",
         layer.timeout.map(|span| quoted(&span.to_string())),

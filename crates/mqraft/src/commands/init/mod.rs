@@ -1,11 +1,12 @@
 //! `mqraft init`: a node's configuration with comments, and the cluster key beside it.
 //!
-//! The file has the settings that flags gave; only the broker, a service and a tiebreaker are asked for, and only at a
-//! terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
+//! The file has the settings that flags gave; only the broker, a service and the settings of a pair are asked for, and
+//! only at a terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
 //! is there is overwritten.
 
 mod cluster_key;
 mod config_file;
+mod offers;
 mod pair;
 pub(crate) mod paths;
 mod section;
@@ -33,7 +34,7 @@ use section::SectionArgs;
 use service::{Copied, how_to_start};
 
 /// Writes a node's configuration with comments, and a cluster key, and prints the same command for
-/// the next machine. At a terminal it asks for the broker, a service and a tiebreaker if --broker is missing.
+/// the next machine. At a terminal it asks for the broker, a service and the settings of a pair if --broker is missing.
 #[derive(Args)]
 pub(crate) struct Init {
     /// Directory for mqraft.toml and cluster.key [default: /etc/mqraft for root, else
@@ -82,6 +83,7 @@ fn write_all(
     if asks {
         section.complete(ask)?;
         pair::complete(&mut layer)?;
+        offers::complete(&mut layer)?;
     }
     pair::check(&layer)?;
     // The configuration names files, and other users may read it.
@@ -133,6 +135,7 @@ fn write_all(
                 data_dir.display()
             )];
             lines.extend(section.told());
+            lines.extend(offers::told(&layer, asks));
             lines.extend(key.told());
             lines.extend(copies.iter().map(Copied::told));
             lines.extend(doubt.as_ref().map(|doubt| format!("warning: {doubt}")));
@@ -268,6 +271,11 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
     flag("failover", layer.failover.map(|span| span.to_string()));
     flag("tiebreaker", layer.tiebreaker.clone());
     flag("fence", pair::fence_for_next(layer));
+    flag("direct", offers::direct_for_next(layer));
+    flag(
+        "take-over-after",
+        layer.take_over_after.map(|span| span.to_string()),
+    );
     match key {
         Key::Insecure => words.push("--insecure".to_owned()),
         Key::Broker => words.push("--trust-broker".to_owned()),

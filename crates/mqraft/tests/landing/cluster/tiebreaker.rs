@@ -207,13 +207,57 @@ fn init_asks_a_pair_and_tells_the_next_machine() {
     for (answers, setting, flag) in cases {
         let bench = Bench::without_broker();
         let (mut asking, terminal) = in_terminal(&bench, "init --id a --data-dir data --dir etc");
-        let typed = format!("mqtts://broker.example\n\n{}\n", answers.join("\n"));
+        let typed = format!("mqtts://broker.example\n\n{}\n\n\n", answers.join("\n"));
         rustix::io::write(&terminal, typed.as_bytes()).expect("it reads");
         asking.expect_exit(0);
         let written = fs::read_to_string(bench.path("etc/mqraft.toml")).expect("a file");
         written.assert_contains(&format!("\n{setting}\n"));
         asking.stdout().assert_contains(flag);
     }
+}
+
+#[test]
+fn init_asks_a_pair_for_a_direct_path_and_a_take_over_time() {
+    let bench = Bench::without_broker();
+    let (mut asking, terminal) = in_terminal(&bench, "init --id a --data-dir data --dir etc");
+    let typed = b"mqtts://broker.example\n\nbroker\nyes\n90\n90s\n";
+    rustix::io::write(&terminal, typed).expect("it reads");
+    asking.expect_exit(0);
+    asking.assert_logged("90 has no unit");
+    let written = fs::read_to_string(bench.path("etc/mqraft.toml")).expect("a file");
+    written.assert_contains("\ndirect = \"0.0.0.0:7374\"\n");
+    written.assert_contains("\ntake-over-after = \"90s\"\n");
+    asking
+        .stdout()
+        .assert_contains("--direct 0.0.0.0:7374 --take-over-after 90s");
+}
+
+#[test]
+fn init_names_the_settings_that_a_configuration_lacks_and_can_have() {
+    let (direct, take_over) = ("optional: direct = ", "optional: take-over-after = ");
+    let cases = [
+        ("--tiebreaker broker", [true, true]),
+        ("", [true, false]),
+        ("--tiebreaker broker --insecure", [false, true]),
+        ("--fence true --broker mqtt://127.0.0.1:2", [true, false]),
+        (
+            "--tiebreaker broker --direct 0.0.0.0:0 --take-over-after 1m",
+            [false, false],
+        ),
+    ];
+    let init = "init --id a --data-dir data --dir etc --broker mqtt://127.0.0.1:1";
+    for (flags, is_offered) in cases {
+        let said = Bench::without_broker()
+            .run_ok(&format!("{init} {flags}"))
+            .stdout;
+        assert_eq!(
+            [direct, take_over].map(|offer| said.contains(offer)),
+            is_offered,
+            "{said}"
+        );
+    }
+    let own = Bench::without_broker().run_ok(&format!("{init} --direct 192.0.2.11:7000"));
+    own.assert_stdout_has("--direct ADDRESS-OF-THIS-MACHINE:7000");
 }
 
 #[test]

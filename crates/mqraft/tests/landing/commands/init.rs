@@ -153,7 +153,7 @@ fn credentials_in_a_url_stay_on_their_machine() {
     said.assert_contains("are not in that command");
 }
 
-/// At a terminal it asks for the broker, a service and a tiebreaker, and for nothing else.
+/// At a terminal it asks for the broker, a service and a tiebreaker, and without a tiebreaker for nothing else.
 #[test]
 fn a_person_is_asked_what_must_be_known() {
     let bench = Bench::without_broker();

@@ -55,7 +55,7 @@ fn is_as_shown(shown: &[String], output: &[&str]) -> bool {
 
 /// The fields are dropped in this order: processes, network, files.
 struct Site {
-    _broker: Process,
+    broker: Process,
     lan: Lan,
     bench: Bench,
 }
@@ -70,11 +70,7 @@ impl Site {
         command.args(["-c", "mosquitto.conf"]);
         let broker = Process::start(command, &bench);
         broker.expect_log("running");
-        Some(Site {
-            _broker: broker,
-            lan,
-            bench,
-        })
+        Some(Site { broker, lan, bench })
     }
 
     fn run(&self, host: &str, line: &str) -> Answer {
@@ -135,7 +131,7 @@ fn page(name: &str) -> String {
 #[test]
 fn ten_commands_lead_from_the_package_to_a_failover() {
     require_mosquitto!();
-    let Some(site) = Site::start_or_skip() else {
+    let Some(mut site) = Site::start_or_skip() else {
         return;
     };
     let page = page("docs/two-gateways.md");
@@ -174,6 +170,21 @@ fn ten_commands_lead_from_the_package_to_a_failover() {
         status()
     );
     site.await_service_on("gw-2");
+
+    // The page also promises that the service goes on without the broker.
+    site.broker.kill();
+    let greetings = || {
+        site.run("gw-2", "journalctl -u mqraft -n 1000 -o cat")
+            .stdout
+            .matches("hello from")
+            .count()
+    };
+    let before = greetings();
+    eventually!(
+        || greetings() > before + 6,
+        "{:?}",
+        site.run("gw-2", "mqraft status")
+    );
 }
 
 #[test]
