@@ -68,9 +68,9 @@ singleton faults="100":
 services faults="500" seed="1" lanes="4":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_SERVICE_FAULTS={{faults}} MQRAFT_SERVICE_SEED={{seed}} MQRAFT_SERVICE_LANES={{lanes}} cargo test -p mqraft --test landing faults::services:: -- --nocapture
 
-# Two machines with a tiebreaker in network namespaces (root), under random faults.
-pair faults="300" seed="1" lanes="6":
-    MQRAFT_REQUIRE_ALL=1 MQRAFT_PAIR_TIMED=1 MQRAFT_PAIR_FAULTS={{faults}} MQRAFT_PAIR_SEED={{seed}} MQRAFT_PAIR_LANES={{lanes}} cargo test -p mqraft --test landing faults::pair:: -- --nocapture
+# Two machines with a tiebreaker in network namespaces (root), under random faults: without and with a direct path and a take-over time.
+pair faults="300" seed="1" lanes="9" only="":
+    MQRAFT_REQUIRE_ALL=1 MQRAFT_PAIR_TIMED=1 MQRAFT_PAIR_FAULTS={{faults}} MQRAFT_PAIR_SEED={{seed}} MQRAFT_PAIR_LANES={{lanes}} cargo test -p mqraft --test landing faults::pair::{{only}} -- --nocapture --test-threads 1
 
 # Ten JSON clients while the leader is paused and cut off: no request done twice, no answer that is not so.
 requests faults="50" seed="1":
@@ -113,6 +113,11 @@ bench-traffic seconds="60":
 bench-keepalived rounds="10" *args="":
     scripts/install-debian.sh keepalived:keepalived mosquitto:mosquitto ip:iproute2
     @just _bench dev keepalived --rounds {{rounds}} {{args}}
+
+# The tutorial's pair beside keepalived through everyday events (root; `--only broker,card` takes those with either word).
+bench-everyday rounds="1" *args="":
+    scripts/install-debian.sh keepalived:keepalived mosquitto:mosquitto ip:iproute2 curl:curl python3:python3
+    @just _bench dev everyday --rounds {{rounds}} {{args}}
 
 # A service with `--failover 2s` and a check for so many minutes: fails if it is restarted or moved (root).
 bench-steady minutes="60":

@@ -15,6 +15,7 @@
 //! | `volume` | bytes that the leader sends for each byte committed |
 //! | `traffic` | packets a second of thirty idle nodes |
 //! | `keepalived` | a service beside keepalived, fault by fault: exit code 1 if it is slower than promised, or runs twice |
+//! | `everyday` | a pair beside keepalived through everyday events: exit code 1 if it needs an operator, or the broker or the standby interrupts it |
 //! | `steady` | a service with `--failover 2s` for `--rounds` minutes: exit code 1 if it is restarted or moved |
 //! | `metered` | bytes a month of idle machines with `--failover 2m`: exit code 1 above 150 MB |
 //! | `services` | thirty idle services on a pair: exit code 1 above the sessions of one, 40 publishes a second or 80 MiB |
@@ -88,6 +89,10 @@ fn main() -> ExitCode {
                 rounds.unwrap_or(10),
                 after(&words, "--only"),
             );
+        }
+        "everyday" => {
+            let only = after(&words, "--only");
+            return service::everyday::run(dir.path(), rounds.unwrap_or(1), only);
         }
         "upkeep" => return service::upkeep::run(dir.path()),
         "files" => return service::files::run(dir.path(), rounds.unwrap_or(3)),

@@ -5,6 +5,9 @@ use std::process::Command;
 
 use crate::namespace::{Namespace, ip};
 
+/// A hardware address that no machine has.
+const NOBODY: &str = "02:00:00:00:00:01";
+
 /// The machines and their switch. Dropping it ends their processes.
 pub struct Lan {
     machines: Vec<Namespace>,
@@ -91,14 +94,52 @@ impl Lan {
         .expect("the isolation");
     }
 
-    /// Undoes [`Lan::cut`] and [`Lan::isolate`].
+    /// The machine's link loses its carrier.
+    ///
+    /// # Panics
+    ///
+    /// If that cannot be done.
+    pub fn unplug(&self, machine: usize) {
+        let switch = &self.machines[0].name;
+        ip(&format!("-n {switch} link set port{machine} down")).expect("the port");
+    }
+
+    /// What one machine sends to another vanishes, and the other direction works on. Either may be machine 0.
+    ///
+    /// # Panics
+    ///
+    /// If that cannot be done.
+    pub fn block(&self, from: usize, to: usize) {
+        let path = self.neighbour(from, to, "replace");
+        ip(&format!("{path} lladdr {NOBODY} nud permanent")).expect("the neighbour");
+    }
+
+    /// Undoes [`Lan::block`].
+    ///
+    /// # Panics
+    ///
+    /// If this direction is not blocked.
+    pub fn unblock(&self, from: usize, to: usize) {
+        ip(&self.neighbour(from, to, "del")).expect("a blocked path");
+    }
+
+    fn neighbour(&self, from: usize, to: usize, verb: &str) -> String {
+        let (name, address) = (&self.machines[from].name, Lan::address(to));
+        let interface = if from == 0 { "switch" } else { Lan::INTERFACE };
+        format!("-n {name} neighbour {verb} {address} dev {interface}")
+    }
+
+    /// Undoes [`Lan::cut`], [`Lan::isolate`] and [`Lan::unplug`].
     ///
     /// # Panics
     ///
     /// If that cannot be done.
     pub fn mend(&self, machine: usize) {
         let switch = &self.machines[0].name;
-        ip(&format!("-n {switch} link set port{machine} master switch")).expect("the port");
+        ip(&format!(
+            "-n {switch} link set port{machine} master switch up"
+        ))
+        .expect("the port");
         ip(&format!(
             "-n {switch} link set port{machine} type bridge_slave isolated off"
         ))
@@ -132,6 +173,15 @@ impl Lan {
             .lines()
             .map(|count| count.parse::<u64>().expect("a count"))
             .sum()
+    }
+
+    /// Sends all processes of a machine the signal of this name, such as `STOP`.
+    pub fn signal_all(&self, machine: usize, signal: &str) {
+        let (line, name) = (
+            r#"kill -s "$1" $(ip netns pids "$0")"#,
+            self.namespace(machine),
+        );
+        let _ = Command::new("sh").args(["-c", line, name, signal]).output();
     }
 
     /// Stops all processes before it kills any, so that none reacts to the end of another.

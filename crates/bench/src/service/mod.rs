@@ -1,5 +1,6 @@
 //! Services: their failovers, steadiness, traffic and files, and the cost of many.
 
+pub(crate) mod everyday;
 pub(crate) mod files;
 pub(crate) mod keepalived;
 pub(crate) mod many;

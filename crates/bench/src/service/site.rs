@@ -74,9 +74,12 @@ impl Site {
         command
     }
 
+    pub(super) fn start(&self, command: Command) -> Process {
+        Process::start(command, &self.dir)
+    }
+
     pub(super) fn supervise(&mut self, machine: usize, command: Command) {
-        self.supervisors
-            .insert(machine, Process::start(command, &self.dir));
+        self.supervisors.insert(machine, self.start(command));
     }
 
     pub(super) fn start_witness(&mut self, machine: usize, flags: &str) {

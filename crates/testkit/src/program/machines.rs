@@ -35,6 +35,13 @@ pub fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
 }
 
+/// The time of day as in the logs, such as `08:15:00.250`.
+pub fn time_of_day() -> String {
+    let ms = now().as_millis();
+    let (hour, minute, second) = (ms / 3_600_000 % 24, ms / 60_000 % 60, ms / 1_000 % 60);
+    format!("{hour:02}:{minute:02}:{second:02}.{:03}", ms % 1_000)
+}
+
 impl Bench {
     /// The command of a machine. `flags` name the broker and how the cluster is formed.
     pub fn machine_command(&self, id: &str, flags: &str) -> Command {
