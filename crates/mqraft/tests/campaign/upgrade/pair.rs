@@ -1,21 +1,19 @@
-//! Two machines of a release without tiebreakers get today's program one after the other, and then a tiebreaker.
+//! Two machines of a release get today's program one after the other, and the settings for a pair that it lacked.
 
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::machines::now;
 use testkit::recorded::released_program;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, Process, bench_or_skip, eventually, todays_program};
+use testkit::{Bench, Process, bench_or_skip, eventually, logs_of, todays_program};
 
 const MACHINES: [&str; 2] = ["gw-1", "gw-2"];
 
 fn start(bench: &Bench, program: &Path, id: &str, flags: &str) -> Process {
-    let line = bench.machine_command(
-        id,
-        &format!("--ttl 5s --grace 500ms {flags} {}", bench.insecure()),
-    );
+    let line = bench.machine_command(id, &format!("--grace 500ms {flags} {}", bench.insecure()));
     let mut command = bench.command_of(program, "");
     command.args(line.get_args());
     Process::start(command, bench)
@@ -49,11 +47,29 @@ fn await_both(bench: &Bench) {
     eventually!(is_whole, "{}", bench.ask("member list -o json").stdout);
 }
 
+#[track_caller]
+fn await_ready(bench: &Bench) {
+    let is_ready = || status(bench)["survives"]["loss_of"] == json!(MACHINES);
+    eventually!(is_ready, "{}", status(bench));
+}
+
+/// Stops one machine after the other, and starts it with today's program and these flags.
+fn restart_each(bench: &Bench, writer: &Writer, machines: &mut [Process; 2], flags: &str) {
+    for (machine, id) in machines.iter_mut().zip(MACHINES) {
+        await_work(bench, writer, None);
+        machine.signal(Signal::TERM);
+        machine.exit_code();
+        *machine = start(bench, todays_program(), id, flags);
+        machine.expect_log("rejoined cluster");
+        await_both(bench);
+    }
+}
+
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
     for founding in ["--auto", "--voters gw-1,gw-2"] {
-        let bench = bench_or_skip!();
+        let (bench, founding) = (bench_or_skip!(), &format!("{founding} --ttl 5s"));
         let released = released_program("4ff7981");
         let mut machines = MACHINES.map(|id| start(&bench, &released, id, founding));
         bench.await_leader();
@@ -61,18 +77,10 @@ fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
         await_both(&bench);
         let with_tiebreaker = format!("{founding} --tiebreaker broker");
         for flags in [founding, &with_tiebreaker] {
-            for (machine, id) in machines.iter_mut().zip(MACHINES) {
-                await_work(&bench, &writer, None);
-                machine.signal(Signal::TERM);
-                machine.exit_code();
-                *machine = start(&bench, todays_program(), id, flags);
-                machine.expect_log("rejoined cluster");
-                await_both(&bench);
-            }
+            restart_each(&bench, &writer, &mut machines, flags);
         }
         for (machine, id) in machines.iter_mut().zip(MACHINES) {
-            let is_ready = || status(&bench)["survives"]["loss_of"] == json!(MACHINES);
-            eventually!(is_ready, "{}", status(&bench));
+            await_ready(&bench);
             machine.kill();
             await_work(&bench, &writer, Some(id));
             *machine = start(&bench, todays_program(), id, &with_tiebreaker);
@@ -81,4 +89,58 @@ fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
         let tokens: Vec<u64> = bench.lives().iter().map(|life| life.token).collect();
         assert!(tokens.len() >= 3 && tokens.is_sorted(), "{tokens:?}");
     }
+}
+
+/// With `--auto` a machine gets program and settings at once, so it uses them beside a peer that knows neither.
+#[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
+fn a_released_pair_is_given_a_direct_path_and_a_take_over_time_under_load() {
+    for founding in ["--auto", "--voters gw-1,gw-2"] {
+        let mut bench = bench_or_skip!();
+        let before = format!("{founding} --tiebreaker broker --failover 5s");
+        let after = format!("{before} --direct 127.0.0.1:0 --take-over-after 10s");
+        let released = released_program("9a4e16d");
+        let mut machines = MACHINES.map(|id| start(&bench, &released, id, &before));
+        bench.await_leader();
+        let writer = Writer::start(&bench);
+        await_both(&bench);
+        if founding != "--auto" {
+            restart_each(&bench, &writer, &mut machines, &before);
+        }
+        restart_each(&bench, &writer, &mut machines, &after);
+        await_work(&bench, &writer, None);
+        await_ready(&bench);
+        let written = writer.stop();
+
+        works_on_without_the_broker(&mut bench, &machines);
+        await_ready(&bench);
+        machines
+            .iter()
+            .for_each(|machine| machine.signal(Signal::STOP));
+        machines.iter_mut().for_each(Process::kill);
+        let cut_at = now();
+        machines[1] = start(&bench, todays_program(), "gw-2", &after);
+        machines[1].expect_log("taking over without gw-1");
+        machines[1].expect_soon(|| bench.running_since(cut_at).is_some());
+        machines[0] = start(&bench, todays_program(), "gw-1", &after);
+        await_ready(&bench);
+
+        assert_holds(&bench, 0..written);
+        let tokens: Vec<u64> = bench.lives().iter().map(|life| life.token).collect();
+        assert!(tokens.len() >= 3 && tokens.is_sorted(), "{tokens:?}");
+    }
+}
+
+/// Kills the broker for longer than a claim lasts. The program goes on, and so do writes.
+fn works_on_without_the_broker(bench: &mut Bench, machines: &[Process; 2]) {
+    for machine in machines {
+        machine.expect_log("direct path to");
+    }
+    let (starts, until) = (bench.lives().len(), now() + Duration::from_secs(12));
+    bench.broker().kill();
+    let has_outlasted = || bench.lives().pop().is_some_and(|life| life.until > until);
+    eventually!(has_outlasted, "{}", logs_of(machines));
+    bench.ask_ok("put door open");
+    assert_eq!(bench.lives().len(), starts, "{}", logs_of(machines));
+    bench.broker().restart();
 }

@@ -1,16 +1,15 @@
 //! One pair under a seeded series of faults, and what must hold meanwhile.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
 use raft_over_mqtt::Tiebreaker;
 use rustix::process::Signal;
-use testkit::machines::now;
+use testkit::machines::{now, time_of_day};
 use testkit::{PATIENCE, Rng, wait_for};
 
-use super::site::{MACHINES, SERVICE, Site, node};
-use super::writer::ACKNOWLEDGED;
+use super::site::{Layout, MACHINES, SERVICE, Site, TAKE_OVER_AFTER, node};
+use super::writes::Writes;
 use crate::faults::worker::{Work, judge};
 
 /// A service that has worked for so long without a gap has survived: it is longer than the failover time.
@@ -34,11 +33,19 @@ enum Fault {
     BothReboot,
     BrokerWithOldFile,
     BrokerHangs,
+    /// The broker's machine is gone, and stays away.
+    BrokerDies,
+    /// The site loses power, and the machine does not return.
+    OneReturns,
+    /// The machine fails, and the other goes on. Then the site loses power, and only the first returns.
+    TheOtherReturns,
+    /// One direction of one of the machine's two paths fails.
+    OneWay,
+    /// Directions of paths fail one after the other, and are mended in another order.
+    PathByPath,
 }
 
-use Fault::{
-    BothReboot, BrokerHangs, BrokerWithOldFile, Cut, CutBetween, Kill, Pause, PowerLoss, Stop,
-};
+use Fault::*;
 
 const FAULTS: [Fault; 11] = [
     PowerLoss,
@@ -54,14 +61,40 @@ const FAULTS: [Fault; 11] = [
     BrokerHangs,
 ];
 
+/// The further faults of a pair with `--direct` and `--take-over-after`.
+const FURTHER_FAULTS: [Fault; 9] = [
+    BrokerDies,
+    OneReturns,
+    OneReturns,
+    TheOtherReturns,
+    TheOtherReturns,
+    OneWay,
+    OneWay,
+    PathByPath,
+    PathByPath,
+];
+
+/// Each direction between the broker's machine and the two others.
+const DIRECTIONS: [(usize, usize); 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
+
+/// A fault of up to so many milliseconds may outlast the time after which a machine takes over.
+const LONG_MS: u64 = TAKE_OVER_AFTER.as_millis() as u64 + 3_000;
+
+/// The time from a single fault until the service worked again; from its end where nothing can work while it lasts.
+pub(crate) struct Recovery {
+    pub(crate) fault: String,
+    pub(crate) took: Duration,
+    /// The part of that time which the settings ask for, beside the failover time.
+    pub(crate) wait: Duration,
+}
+
 /// What a lane has seen.
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) faults: usize,
-    /// From each single fault until the service worked again; from its end where nothing can work while it lasts.
-    pub(crate) recoveries: Vec<(String, Duration)>,
+    pub(crate) recoveries: Vec<Recovery>,
     pub(crate) starts: usize,
-    pub(crate) writes: usize,
+    pub(crate) writes: Writes,
 }
 
 pub(crate) struct Lane {
@@ -76,12 +109,12 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    pub(crate) fn run(seed: u64, tiebreaker: Tiebreaker, faults: usize) -> Outcome {
+    pub(crate) fn run(seed: u64, layout: Layout, faults: usize) -> Outcome {
         let founding = ["--auto", "--voters gw-1,gw-2"][(seed % 2) as usize];
         let mut lane = Lane {
             seed,
             rng: Rng::with_seed(seed),
-            site: Site::start(tiebreaker, founding),
+            site: Site::start(layout, founding),
             saved: Vec::new(),
             story: Vec::new(),
             outcome: Outcome::default(),
@@ -95,27 +128,40 @@ impl Lane {
             lane.heal();
             lane.site.await_ready();
             lane.outcome.starts = judge(lane.site.dir(), SERVICE);
+            lane.outcome.writes.check(&lane.site);
         }
-        lane.check_writes();
         std::mem::take(&mut lane.outcome)
     }
 
     fn one_fault(&mut self) {
         let (fault, machine) = self.draw();
         let struck_at = self.strike(fault, machine);
-        let is_lost = matches!(fault, PowerLoss | Cut | Pause | Kill | Stop);
+        let is_lost = matches!(fault, PowerLoss | Cut | Pause | Kill | Stop | OneReturns);
         let took = self.await_service(struck_at, is_lost.then(|| node(machine)));
         self.note(&format!("works again after {took:?}"));
-        let name = format!("{}: {fault:?}", self.site.tiebreaker);
-        self.outcome.recoveries.push((name, took));
+        let takes_over = matches!(fault, OneReturns | TheOtherReturns | PathByPath);
+        self.outcome.recoveries.push(Recovery {
+            fault: format!("{}: {fault:?}", self.site.layout.tiebreaker),
+            took,
+            wait: if takes_over {
+                TAKE_OVER_AFTER
+            } else {
+                Duration::ZERO
+            },
+        });
+        if matches!(fault, BrokerDies | OneWay) {
+            self.last_up_to(LONG_MS);
+        }
     }
 
-    /// The second fault comes while the pair deals with the first, or with its end. Then an operator may be needed.
+    /// The second fault comes while the pair deals with the first, or with its end. Then an operator may be needed,
+    /// unless the pair has both settings or all comes back.
     fn two_faults(&mut self) {
         for _ in 0..2 {
             let (fault, machine) = self.draw();
             self.strike(fault, machine);
-            self.last_up_to(1_500);
+            let is_long = self.site.layout.has_both_settings && self.rng.bool();
+            self.last_up_to(if is_long { LONG_MS } else { 1_500 });
             if self.rng.bool() {
                 self.heal();
                 self.last_up_to(3_500);
@@ -124,23 +170,29 @@ impl Lane {
     }
 
     fn draw(&mut self) -> (Fault, usize) {
-        loop {
-            let fault = FAULTS[self.rng.usize(..FAULTS.len())];
+        let Layout {
+            tiebreaker,
+            has_both_settings,
+        } = self.site.layout;
+        let mut faults = FAULTS.to_vec();
+        match has_both_settings {
+            true => faults.extend(FURTHER_FAULTS),
             // Machines that share a broker do not talk to each other.
-            if fault != CutBetween || self.site.tiebreaker == Tiebreaker::Fence {
-                return (fault, MACHINES[self.rng.usize(..2)]);
-            }
+            false => faults.retain(|fault| *fault != CutBetween || tiebreaker == Tiebreaker::Fence),
         }
+        (
+            faults[self.rng.usize(..faults.len())],
+            MACHINES[self.rng.usize(..2)],
+        )
     }
 
     /// Returns the time from which the service could work again.
     fn strike(&mut self, fault: Fault, machine: usize) -> Duration {
         self.note(&format!("{fault:?} {}", node(machine)));
         self.outcome.faults += 1;
-        let broker = if self.site.tiebreaker == Tiebreaker::Broker {
-            0
-        } else {
-            machine
+        let broker = match self.site.broker_machines() {
+            [only] => *only,
+            _ => machine,
         };
         let struck_at = now();
         match fault {
@@ -156,30 +208,88 @@ impl Lane {
                 self.interrupt(fault, broker);
                 return now();
             }
+            BrokerDies => {
+                for (from, to) in DIRECTIONS.into_iter().filter(|(from, to)| from * to == 0) {
+                    self.site.block(from, to);
+                }
+                self.site.brokers.get_mut(&0).expect("a broker").kill();
+            }
+            OneReturns => return self.cut_power_and_boot(3 - machine),
+            TheOtherReturns => {
+                self.site.lan.power_off(machine);
+                self.last_up_to(LONG_MS);
+                return self.cut_power_and_boot(machine);
+            }
+            OneWay => {
+                let other = [0, 3 - machine][self.rng.usize(..2)];
+                let (from, to) = [(machine, other), (other, machine)][self.rng.usize(..2)];
+                self.block(from, to);
+            }
+            PathByPath => return self.fail_path_by_path(),
         }
         struck_at
+    }
+
+    /// The site loses power, and the broker and one machine return. Returns the time of that.
+    fn cut_power_and_boot(&mut self, machine: usize) -> Duration {
+        self.power_off_both();
+        self.set_broker_back(0);
+        self.last_up_to(1_000);
+        self.note(&format!("only {} returns", node(machine)));
+        self.site.lan.mend(machine);
+        self.site.boot_only(&[machine]);
+        now()
+    }
+
+    /// Returns the time at which all paths work again.
+    fn fail_path_by_path(&mut self) -> Duration {
+        let mut directions = DIRECTIONS;
+        self.rng.shuffle(&mut directions);
+        let failing = &mut directions[..self.rng.usize(2..=4)];
+        for &(from, to) in failing.iter() {
+            self.block(from, to);
+            self.last_up_to(LONG_MS / 2);
+        }
+        self.last_up_to(LONG_MS);
+        self.rng.shuffle(failing);
+        for &(from, to) in failing.iter() {
+            self.last_up_to(LONG_MS / 4);
+            self.note(&format!("machine {from} reaches {to} again"));
+            self.site.unblock(from, to);
+        }
+        now()
+    }
+
+    fn block(&mut self, from: usize, to: usize) {
+        self.note(&format!("nothing passes from machine {from} to {to}"));
+        self.site.block(from, to);
+    }
+
+    fn power_off_both(&mut self) {
+        MACHINES
+            .iter()
+            .for_each(|machine| self.site.lan.cut(*machine));
+        MACHINES
+            .iter()
+            .for_each(|machine| self.site.lan.power_off(*machine));
+    }
+
+    /// Kills a broker, which will start with an earlier file or none.
+    fn set_broker_back(&mut self, broker: usize) {
+        self.site.brokers.get_mut(&broker).expect("a broker").kill();
+        let file = self.site.path(&format!("broker-{broker}.db"));
+        let age = self.rng.usize(..3);
+        let _ = match self.saved.iter().rev().nth(age) {
+            Some(old) => fs::write(file, old),
+            None => fs::remove_file(file),
+        };
     }
 
     /// A fault that ends by itself.
     fn interrupt(&mut self, fault: Fault, broker: usize) {
         match fault {
-            BothReboot => {
-                MACHINES
-                    .iter()
-                    .for_each(|machine| self.site.lan.cut(*machine));
-                MACHINES
-                    .iter()
-                    .for_each(|machine| self.site.lan.power_off(*machine));
-            }
-            BrokerWithOldFile => {
-                self.site.brokers.get_mut(&broker).expect("a broker").kill();
-                let file = self.site.path(&format!("broker-{broker}.db"));
-                let age = self.rng.usize(..3);
-                let _ = match self.saved.iter().rev().nth(age) {
-                    Some(old) => fs::write(file, old),
-                    None => fs::remove_file(file),
-                };
-            }
+            BothReboot => self.power_off_both(),
+            BrokerWithOldFile => self.set_broker_back(broker),
             _ => self.signal_broker(broker, Signal::STOP),
         }
         self.last_up_to(if fault == BrokerHangs { 3_000 } else { 1_000 });
@@ -188,6 +298,9 @@ impl Lane {
 
     fn heal(&mut self) {
         self.note("all heals");
+        for (from, to) in DIRECTIONS {
+            self.site.unblock(from, to);
+        }
         for machine in MACHINES {
             self.site.lan.mend(machine);
             self.signal_run(machine, Signal::CONT);
@@ -243,31 +356,8 @@ impl Lane {
         stretch.map_or(Duration::ZERO, |(from, _)| from - since)
     }
 
-    fn check_writes(&mut self) {
-        let noted = fs::read_to_string(self.site.path(ACKNOWLEDGED)).expect("the writer's file");
-        let mut lost = Vec::new();
-        let is_whole = wait_for(PATIENCE, || {
-            let listed = self.site.ask("list key- --keys-only");
-            let held: BTreeSet<&str> = listed.lines().collect();
-            lost = noted.lines().filter(|key| !held.contains(key)).collect();
-            lost.is_empty()
-        });
-        assert!(is_whole, "acknowledged and lost: {lost:?}");
-        self.outcome.writes = noted.lines().count();
-        assert!(
-            self.outcome.writes > self.outcome.faults,
-            "the writer hardly wrote"
-        );
-    }
-
-    /// With the time of day, as in the logs.
     fn note(&mut self, what: &str) {
-        let ms = now().as_millis();
-        let (hour, minute, second) = (ms / 3_600_000 % 24, ms / 60_000 % 60, ms / 1_000 % 60);
-        self.story.push(format!(
-            "{hour:02}:{minute:02}:{second:02}.{:03} {what}",
-            ms % 1_000
-        ));
+        self.story.push(format!("{} {what}", time_of_day()));
     }
 }
 

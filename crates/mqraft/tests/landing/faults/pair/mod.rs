@@ -9,12 +9,17 @@
 //!
 //! The service never runs twice, its tokens grow, and no acknowledged write is lost. After a single fault the service
 //! works again by itself.
+//!
+//! With `--direct` and `--take-over-after` both kinds have one broker, beside the writer. Then the broker also dies, the
+//! site loses power and one machine returns, and paths fail one by one and in one direction. A write may be missing after
+//! a take-over, if it is kept for the operator.
 
 #![cfg(target_os = "linux")]
 
 mod lane;
 mod site;
 mod writer;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,22 +28,32 @@ use raft_over_mqtt::Tiebreaker;
 use testkit::{Lan, mosquitto_clients_or_skip, number_from_env, require, require_mosquitto, skip};
 
 use lane::{Lane, Outcome};
+use site::Layout;
 
 /// The failover time, and 2 s.
 const BOUND: Duration = Duration::from_secs(4);
 
+#[test]
+fn a_pair_never_runs_twice_and_works_again() {
+    run_lanes(false);
+}
+
+#[test]
+fn a_pair_with_a_direct_path_and_a_take_over_time_becomes_whole_by_itself() {
+    run_lanes(true);
+}
+
 /// `MQRAFT_PAIR_FAULTS` says how many faults, `MQRAFT_PAIR_LANES` among how many pairs they are shared, and
 /// `MQRAFT_PAIR_SEED` is the seed of the first; every third pair has a fence. With `MQRAFT_PAIR_TIMED=1`, for a quiet
 /// machine, each single fault has to be over within [`BOUND`]. `MQRAFT_PAIR_LOGS` names a directory for the logs.
-#[test]
-fn a_pair_never_runs_twice_and_works_again() {
+fn run_lanes(has_both_settings: bool) {
     let _turn = testkit::Turn::timed();
     require_mosquitto!();
     require!(mosquitto_clients_or_skip());
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }
-    let faults = number_from_env("MQRAFT_PAIR_FAULTS", 4);
+    let faults = number_from_env("MQRAFT_PAIR_FAULTS", if has_both_settings { 2 } else { 4 });
     let lanes = number_from_env("MQRAFT_PAIR_LANES", 2);
     let seed = number_from_env("MQRAFT_PAIR_SEED", 1);
     let begun = Instant::now();
@@ -50,7 +65,11 @@ fn a_pair_never_runs_twice_and_works_again() {
             Tiebreaker::Broker
         };
         let thread = std::thread::Builder::new().name(format!("seed {}", seed + lane));
-        let run = move || Lane::run(seed + lane, tiebreaker, share);
+        let layout = Layout {
+            tiebreaker,
+            has_both_settings,
+        };
+        let run = move || Lane::run(seed + lane, layout, share);
         thread.spawn(run).expect("a thread")
     };
     let threads: Vec<_> = (0..lanes).map(start).collect();
@@ -58,15 +77,22 @@ fn a_pair_never_runs_twice_and_works_again() {
     let longest = report(&outcomes, begun.elapsed());
     assert_eq!(outcomes.len() as u64, lanes, "a lane has failed");
     if number_from_env("MQRAFT_PAIR_TIMED", 0) == 1 {
-        assert!(longest <= BOUND, "a single fault took {longest:?}");
+        assert!(
+            longest <= BOUND,
+            "a single fault took {longest:?}, beside any wait for a take-over"
+        );
     }
 }
 
-/// Returns the longest time until the service worked again.
+/// Returns the longest time until the service worked again, without the wait for a take-over.
 fn report(outcomes: &[Outcome], took: Duration) -> Duration {
     let mut by_fault: BTreeMap<&str, Vec<Duration>> = BTreeMap::new();
-    for (fault, span) in outcomes.iter().flat_map(|outcome| &outcome.recoveries) {
-        by_fault.entry(fault).or_default().push(*span);
+    let recoveries = outcomes.iter().flat_map(|outcome| &outcome.recoveries);
+    for recovery in recoveries.clone() {
+        by_fault
+            .entry(&recovery.fault)
+            .or_default()
+            .push(recovery.took);
     }
     println!(
         "{:40} {:>5} {:>9} {:>9}",
@@ -88,7 +114,15 @@ fn report(outcomes: &[Outcome], took: Duration) -> Duration {
         took.as_secs(),
         sum(|outcome| outcome.recoveries.len()),
         sum(|outcome| outcome.starts),
-        sum(|outcome| outcome.writes),
+        sum(|outcome| outcome.writes.acknowledged),
     );
-    by_fault.into_values().flatten().max().unwrap_or_default()
+    let take_overs = sum(|outcome| outcome.writes.take_overs);
+    if take_overs > 0 {
+        let set_aside = sum(|outcome| outcome.writes.set_aside.len());
+        println!(
+            "{take_overs} take-overs, after which {set_aside} of those writes were only in a snapshot for the operator"
+        );
+    }
+    let spans = recoveries.map(|recovery| recovery.took.saturating_sub(recovery.wait));
+    spans.max().unwrap_or_default()
 }

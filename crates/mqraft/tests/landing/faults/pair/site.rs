@@ -1,9 +1,10 @@
 //! The machines of one pair, their brokers, and the power switch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use raft_over_mqtt::Tiebreaker;
 use serde_json::{Value, json};
@@ -15,11 +16,22 @@ use crate::faults::worker::PORT;
 pub(crate) const MACHINES: [usize; 2] = [1, 2];
 pub(crate) const SERVICE: &str = "collector";
 
+/// The least that `--failover 2s` allows, and a second.
+pub(crate) const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
+
 /// The power switch is at machine 0, so a machine that is cut off does not reach it.
 const FENCE: &str = r#"timeout 1 mosquitto_pub -h 10.214.0.1 -t plug -m "$MQRAFT_PEER" || exit 1
 while pids=$(ip netns pids "$1"); [ -n "$pids" ]; do kill -STOP $pids; kill -KILL $pids; done
 exit 0
 "#;
+
+/// How a pair is set up.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    pub(crate) tiebreaker: Tiebreaker,
+    /// With `--direct` and `--take-over-after`, and so with one broker, on machine 0.
+    pub(crate) has_both_settings: bool,
+}
 
 /// The fields are dropped in this order: processes, network, files.
 pub(crate) struct Site {
@@ -28,7 +40,9 @@ pub(crate) struct Site {
     _writer: Option<Process>,
     pub(crate) lan: Lan,
     dir: TempDir,
-    pub(crate) tiebreaker: Tiebreaker,
+    pub(crate) layout: Layout,
+    /// The directions in which nothing passes.
+    blocked: BTreeSet<(usize, usize)>,
     founding: &'static str,
     /// The logs of processes that were replaced.
     old_logs: String,
@@ -39,14 +53,15 @@ pub(crate) fn node(machine: usize) -> String {
 }
 
 impl Site {
-    pub(crate) fn start(tiebreaker: Tiebreaker, founding: &'static str) -> Site {
+    pub(crate) fn start(layout: Layout, founding: &'static str) -> Site {
         let mut site = Site {
             runs: BTreeMap::new(),
             brokers: BTreeMap::new(),
             _writer: None,
             lan: Lan::create(2).unwrap_or_else(|why| panic!("{why}")),
             dir: temp_dir(),
-            tiebreaker,
+            layout,
+            blocked: BTreeSet::new(),
             founding,
             old_logs: String::new(),
         };
@@ -75,9 +90,9 @@ impl Site {
 
     /// The machines whose brokers the nodes use.
     pub(crate) fn broker_machines(&self) -> &'static [usize] {
-        match self.tiebreaker {
-            Tiebreaker::Broker => &[0],
-            _ => &MACHINES,
+        match self.layout.tiebreaker == Tiebreaker::Broker || self.layout.has_both_settings {
+            true => &[0],
+            false => &MACHINES,
         }
     }
 
@@ -104,8 +119,29 @@ impl Site {
         String::from_utf8_lossy(&done.stdout).into_owned()
     }
 
+    /// Starts a command on machine 0.
+    pub(crate) fn launch(&self, words: &str) -> Process {
+        Process::start(self.mqraft(0, words), &self.dir)
+    }
+
+    pub(crate) fn block(&mut self, from: usize, to: usize) {
+        self.blocked.insert((from, to));
+        self.lan.block(from, to);
+    }
+
+    pub(crate) fn unblock(&mut self, from: usize, to: usize) {
+        if self.blocked.remove(&(from, to)) {
+            self.lan.unblock(from, to);
+        }
+    }
+
     /// Starts each broker and each `mqraft run` that does not run.
     pub(crate) fn boot(&mut self) {
+        self.boot_only(&MACHINES);
+    }
+
+    /// Starts the brokers, and `mqraft run` on these machines.
+    pub(crate) fn boot_only(&mut self, machines: &[usize]) {
         for &machine in [0].iter().chain(self.broker_machines()) {
             if self
                 .brokers
@@ -115,7 +151,7 @@ impl Site {
                 self.start_broker(machine);
             }
         }
-        for machine in MACHINES {
+        for &machine in machines {
             if self.runs.get_mut(&machine).is_none_or(Process::has_ended) {
                 self.start_run(machine);
             }
@@ -142,7 +178,14 @@ impl Site {
             "run --id {id} --data-dir {id} {founding} --name {SERVICE} --failover 2s --check notify"
         );
         let mut command = self.mqraft(machine, &line);
-        match self.tiebreaker {
+        if self.layout.has_both_settings {
+            command.args(["--direct", "0.0.0.0:7374"]);
+            command.args([
+                "--take-over-after",
+                &format!("{}s", TAKE_OVER_AFTER.as_secs()),
+            ]);
+        }
+        match self.layout.tiebreaker {
             Tiebreaker::Broker => command.args(["--tiebreaker", "broker"]),
             _ => command.args([
                 "--fence",
@@ -177,7 +220,7 @@ impl Site {
                 && service["standbys"][0]["state"] == "ready";
             if !is_ready {
                 // The rate of questions: each is a process.
-                std::thread::sleep(std::time::Duration::from_millis(500));
+                std::thread::sleep(Duration::from_millis(500));
             }
             is_ready
         });
