@@ -24,7 +24,7 @@ const MAX_NODES: usize = 32;
 /// What a node remembers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Book {
-    owner: NodeKey,
+    pub(super) owner: NodeKey,
     /// The port that it listened on.
     pub(super) port: Option<u16>,
     pub(super) nodes: BTreeMap<Name, Entry>,

@@ -164,7 +164,7 @@ async fn look_up(setting: &Setting, found: &mut [Option<IpAddr>]) {
 /// The addresses of a listener on all interfaces: first those from which this machine reaches its brokers and the world,
 /// then any others that are listed.
 fn own_addresses(bound: SocketAddr, setting: &Setting, towards: Vec<IpAddr>) -> Vec<SocketAddr> {
-    let listed = setting.list_addresses.map(|list| list());
+    let listed = setting.list_addresses.and_then(|list| list().ok());
     let routed = towards
         .into_iter()
         .chain(FAR_AWAY)

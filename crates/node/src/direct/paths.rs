@@ -43,6 +43,8 @@ const CLOSE_TIME: Duration = Duration::from_secs(1);
 pub(crate) struct Owner<'a> {
     pub(crate) name: &'a Name,
     pub(crate) key: NodeKey,
+    /// The node id that this process had before, whose addresses it needs to join its new cluster without a broker.
+    pub(crate) former: Option<NodeKey>,
     pub(crate) topics: &'a Topics,
     pub(crate) ring: &'a KeyRing,
     pub(crate) data_dir: &'a Path,
@@ -78,9 +80,11 @@ impl Prepared {
             own_topic: plan.own_topic(),
             forbidden: owner.topics.flags(),
         };
-        let (data_dir, key) = (owner.data_dir.to_owned(), owner.key);
-        let reading = tokio::task::spawn_blocking(move || (Book::read(&data_dir, key), data_dir));
-        let (book, data_dir) = reading.await.map_err(|_| Error::Closed)?;
+        let (data_dir, writer) = (owner.data_dir.to_owned(), owner.former.unwrap_or(owner.key));
+        let reading =
+            tokio::task::spawn_blocking(move || (Book::read(&data_dir, writer), data_dir));
+        let (mut book, data_dir) = reading.await.map_err(|_| Error::Closed)?;
+        book.owner = owner.key;
         let port = setting.listen.map(|address| Port::open(address, book.port));
         Ok(Prepared {
             port: port.transpose()?,
@@ -120,7 +124,9 @@ impl Prepared {
         if let Some(port) = port {
             tasks.spawn(port.serve(hub.clone(), setting.clone(), state.clone(), log.clone()));
         }
-        let (book, changes) = watch::channel(book);
+        let (book, mut changes) = watch::channel(book);
+        // Its owner may be new.
+        changes.mark_changed();
         let mut paths = DirectPaths {
             has_broker: setting.mqtt.nodes().count() < setting.mqtt.brokers.len(),
             writer: tokio::spawn(book::keep(data_dir, changes, log.clone())),

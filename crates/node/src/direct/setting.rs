@@ -8,7 +8,7 @@ use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 
 /// Lists the addresses of this machine at which other nodes may reach it. It may block.
-pub(crate) type ListAddresses = fn() -> Vec<IpAddr>;
+pub(crate) type ListAddresses = fn() -> std::io::Result<Vec<IpAddr>>;
 
 /// Where a node listens, and which nodes it was told to call.
 #[derive(Clone)]

@@ -216,8 +216,8 @@ impl NodeBuilder {
 
     /// Lets `list` name the addresses that are announced for a [`direct`](Self::direct) listener on `0.0.0.0` or `[::]`,
     /// on a machine with several networks or with floating addresses. It is asked every few seconds, and may block. By
-    /// default they are those from which the machine reaches its brokers and its default routers.
-    pub fn direct_addresses(mut self, list: fn() -> Vec<IpAddr>) -> NodeBuilder {
+    /// default, and where it fails, they are those from which the machine reaches its brokers and its default routers.
+    pub fn direct_addresses(mut self, list: fn() -> std::io::Result<Vec<IpAddr>>) -> NodeBuilder {
         self.list_addresses = Some(list);
         self
     }

@@ -115,12 +115,13 @@ impl NodeBuilder {
 
     fn starting(self) -> Boxed<'static, Result<RaftNode>> {
         Box::pin(async move {
-            let begun = self.begin(Changed::default()).await?;
+            let begun = self.begin(Changed::default(), None).await?;
             Ok(self.spawn(begun))
         })
     }
 
-    async fn begin(&self, changed: Changed) -> Result<Begun> {
+    /// `former` is the node id of a node whose place this one takes in the process.
+    async fn begin(&self, changed: Changed, former: Option<NodeKey>) -> Result<Begun> {
         let mut checked = self.check()?;
         checked.metric = changed.metric.unwrap_or(checked.metric);
         checked.ring = changed.ring.unwrap_or(checked.ring);
@@ -130,7 +131,7 @@ impl NodeBuilder {
             );
         }
         let opened = self.open(&checked).await?;
-        let direct = prepare_direct(&checked, &opened).await?;
+        let direct = prepare_direct(&checked, &opened, former).await?;
         let mut others = checked.integrations.subscriptions();
         if checked.plan.is_auto() {
             // Whether a cluster that is stopped may come back.
@@ -365,7 +366,7 @@ impl NodeBuilder {
             let left = &handles.shared.clusters_left;
             left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;
-            begun = self.begin(handles.shared.changed()).await?;
+            begun = self.begin(handles.shared.changed(), Some(key)).await?;
             if has_lost_majority {
                 begun.opened.replica.set_cluster_given_up();
             }
@@ -622,13 +623,18 @@ async fn keep_state(data_dir: PathBuf, root: String) -> Result<PathBuf> {
 }
 
 /// Opens the port for direct paths, if the node is to have any.
-async fn prepare_direct(checked: &Checked, opened: &Opened) -> Result<Option<Prepared>> {
+async fn prepare_direct(
+    checked: &Checked,
+    opened: &Opened,
+    former: Option<NodeKey>,
+) -> Result<Option<Prepared>> {
     let Some(setting) = checked.direct.clone() else {
         return Ok(None);
     };
     let owner = Owner {
         name: &checked.names.id,
         key: opened.key,
+        former,
         topics: &checked.topics,
         ring: &checked.ring,
         data_dir: &checked.data_dir,

@@ -41,10 +41,10 @@ pub(crate) fn source_for(peer: SocketAddr) -> io::Result<Option<IpAddr>> {
 }
 
 /// The addresses at which other nodes may reach this machine: never a floating one, which moves with its service.
-pub(crate) fn own_addresses() -> Vec<IpAddr> {
-    let all = netlink::list().unwrap_or_default().into_iter();
+pub(crate) fn own_addresses() -> io::Result<Vec<IpAddr>> {
+    let all = netlink::list()?.into_iter();
     let own = all.filter(|it| it.is_global && it.is_source_for(it.ip));
-    own.map(|it| it.ip).collect()
+    Ok(own.map(|it| it.ip).collect())
 }
 
 /// Connecting a UDP socket only looks up the route: nothing is sent.
