@@ -187,6 +187,9 @@ pub struct CandidateRecord {
     pub(super) leaving: Option<MoveReason>,
     /// The token of a program that was left running when its claim ended.
     pub(super) kept_token: Option<u64>,
+    /// The claim that ran out here in an outage, if no other machine has had the service since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lapsed_token: Option<u64>,
     /// Why the holder's files are no longer copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) files_fault: Option<String>,
@@ -216,6 +219,7 @@ impl Default for CandidateRecord {
             failures: 0,
             leaving: None,
             kept_token: None,
+            lapsed_token: None,
             files_fault: None,
             files: None,
             streaks: None,

@@ -51,6 +51,10 @@ const STOPPING_SHARE: u32 = 14;
 /// For the kill margin, and as much for a renewal.
 const MARGIN_SHARE: u32 = 5;
 
+/// An outage of the broker can delay a renewal by so many times its length: the pauses between reconnects may triple it,
+/// and those between the repeats of the request double that, and a little more.
+const OUTAGE_FACTOR: u32 = 8;
+
 fn before(time: Time, span: Duration) -> Time {
     Time(time.0.saturating_sub(micros(span)))
 }
@@ -174,7 +178,8 @@ impl Timing {
             ..
         } = *self;
         let stopping = self.least_ttl(self.margin, drift_ppm);
-        let outage = whole_ms(ttl.saturating_sub(stopping) * (renewals - 1) / renewals);
+        let spare = ttl.saturating_sub(stopping) * (renewals - 1) / renewals;
+        let outage = whole_ms(spare / OUTAGE_FACTOR);
         format!(
             "the claim lasts {ttl:?} and is renewed every {:?}; the program has {grace:?} to end in a move, and {urgent_grace:?} after a failure; it survives an outage of the broker of about {outage:?}",
             whole_ms(ttl / renewals)

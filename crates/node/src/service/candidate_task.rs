@@ -43,6 +43,7 @@ impl Session {
             .machine()
             .placement_mut()
             .begin_session(clock::now());
+        candidate.shared.was_out_of_reach(self.ttl());
         let (won, winning) = oneshot::channel();
         let (dismiss, reason) = watch::channel(None);
         let reserver = Reserver::new(self, candidate.state().placement());
@@ -69,6 +70,25 @@ impl Session {
     }
 }
 
+/// Tells the placement of each outage that the session only just outlasts, until the session ends.
+async fn notice_outages(session: &Session, shared: &Shared) {
+    let ttl = session.ttl();
+    while let Some(until) = session.until() {
+        let in_time = until.since(clock::now()).saturating_sub(ttl / 3);
+        if in_time.is_zero() {
+            shared.was_out_of_reach(ttl);
+        }
+        tokio::time::sleep(in_time.max(ttl / 10)).await;
+    }
+}
+
+impl Shared {
+    fn was_out_of_reach(&self, ttl: Duration) {
+        let mut machine = self.machine();
+        machine.placement_mut().was_out_of_reach(ttl, clock::now());
+    }
+}
+
 struct CandidateTask {
     shared: Arc<Shared>,
     session: Session,
@@ -90,10 +110,11 @@ struct CandidateTask {
 
 impl CandidateTask {
     async fn run(mut self) {
-        let session = self.session.clone();
+        let (session, shared) = (self.session.clone(), Arc::clone(&self.shared));
         let error = tokio::select! {
             Err(error) = self.follow() => error,
             () = session.ended() => Error::NoSuchLease,
+            () = notice_outages(&session, &shared) => Error::NoSuchLease,
         };
         if let Some(won) = self.won.take() {
             let _ = won.send(Err(error));

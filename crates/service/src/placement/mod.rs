@@ -20,9 +20,11 @@ use super::record::{
     one_line,
 };
 use super::view::{Queued, ServiceView};
+use outage::Outage;
 pub use readiness::{DEMOTION, Obstacle};
 use run::Run;
 
+mod outage;
 mod readiness;
 mod run;
 #[cfg(test)]
@@ -152,6 +154,7 @@ pub struct Placement {
     run: Option<Run>,
     leaving: Option<MoveReason>,
     kept_token: Option<u64>,
+    outage: Outage,
     /// The program has passed its check. That is reported once, also if it is left running into the next claim.
     has_passed_check: bool,
     /// Until when a better machine is waited for.
@@ -203,6 +206,7 @@ impl Placement {
             run: None,
             leaving: None,
             kept_token: None,
+            outage: Outage::default(),
             has_passed_check: false,
             settles_at: Time(0),
             first_since: None,
@@ -231,6 +235,7 @@ impl Placement {
         if self.run.is_some() {
             self.back_off.left(token, now);
             self.left_at = Some(now);
+            self.outage.lapsed_token = token.filter(|_| self.leaving.is_none());
             // Its last record may not have come back from the cluster.
             let holder = self.holder.as_mut();
             if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
@@ -339,6 +344,7 @@ impl Placement {
             failures: self.back_off.total,
             leaving: self.leaving,
             kept_token: self.kept_token,
+            lapsed_token: self.outage.lapsed_token,
             files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
             files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
@@ -364,6 +370,7 @@ impl Placement {
         };
         self.follow_crashes(view, seat, now);
         let bar = self.bar(view);
+        self.forget_lapse(view, bar.is_some());
         match seat {
             Seat::Outside if bar.is_some() => Decision::Stay,
             Seat::Outside => {
@@ -394,6 +401,7 @@ impl Placement {
         wall_ms: u64,
     ) -> StartRecord {
         let goes_on = self.kept_token.take().is_some();
+        self.outage = Outage::default();
         self.has_passed_check &= goes_on;
         self.is_promoted &= goes_on;
         let run = self.run.insert(self.new_run(now));
@@ -586,6 +594,10 @@ impl Placement {
             self.wake_at(self.settles_at);
             return Decision::Stay;
         }
+        if let Some(until) = self.awaits_holder(view, now) {
+            self.wake_at(until);
+            return Decision::Stay;
+        }
         let gives_up_at = *self.first_since.get_or_insert(now) + SETTLE;
         if now < gives_up_at && rejoining(view).any(|other| rank(view, other) > own) {
             self.wake_at(gives_up_at);
@@ -599,7 +611,7 @@ impl Placement {
         let Candidacy {
             machine, priority, ..
         } = &self.candidacy;
-        if self.kept_token.is_some() {
+        if self.kept_token.is_some() || self.outage.lapsed_token.is_some() {
             return false;
         }
         let keeper = view.start.as_ref().filter(|start| start.keeps_running);
@@ -705,6 +717,7 @@ pub(super) fn rank(view: &ServiceView, record: &CandidateRecord) -> impl Ord + u
         fitness,
         view.has_last_writes(record),
         is_target,
+        view.lapsed_token(record),
         record.priority,
     )
 }

@@ -9,6 +9,7 @@ use crate::{ServiceKey, ServiceKeys, ServiceOrder, ServiceState, ServiceStatus};
 mod crash_loops;
 mod evidence;
 mod files;
+mod outage;
 
 const NAME: &str = "s";
 const SECOND: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@ mod checks;
 mod commands;
 mod fence_examples;
 mod node_services;
+mod outages;
 mod placement;
 mod run_node;
 mod through_node;

@@ -1,0 +1,61 @@
+//! After an outage a service goes on where it ran.
+//!
+//! In an outage all claims run out, and afterwards the candidates join the queue in any order. The former holder names
+//! its claim in its record, which ranks it first. A standby that has had the outage too gives it time to arrive.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use super::{Placement, SETTLE};
+use crate::record::CandidateRecord;
+use crate::view::ServiceView;
+
+/// What a candidate remembers of its last outage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outage {
+    /// The claim that ran out here.
+    pub(super) lapsed_token: Option<u64>,
+    /// Until when the machine that held the claim is waited for.
+    waits_until: Time,
+}
+
+impl Placement {
+    /// The cluster has been out of reach until now, for most or all of a session that lives for `ttl`.
+    ///
+    /// If the holder has died instead, a new leader counts that time anew. So waiting half of it delays no takeover.
+    pub fn was_out_of_reach(&mut self, ttl: Duration, now: Time) {
+        if self.holder.is_some() {
+            self.outage.waits_until = now + SETTLE.min(ttl / 2);
+        }
+    }
+
+    /// Until when this candidate leaves the service to the machine that had it.
+    pub(super) fn awaits_holder(&self, view: &ServiceView, now: Time) -> Option<Time> {
+        let seen = &self.holder.as_ref()?.record;
+        let is_queued = view
+            .queue
+            .iter()
+            .any(|it| it.record.machine == seen.machine);
+        let may_return = seen.leaving.is_none() && !is_queued;
+        Some(self.outage.waits_until).filter(|until| may_return && now < *until)
+    }
+
+    /// A lapsed claim counts no more once another machine has started, or this one may not.
+    pub(super) fn forget_lapse(&mut self, view: &ServiceView, is_barred: bool) {
+        let is_over = |token: &mut u64| is_barred || view.has_started_after(*token);
+        self.outage.lapsed_token.take_if(is_over);
+    }
+}
+
+impl ServiceView {
+    pub(super) fn lapsed_token(&self, record: &CandidateRecord) -> Option<u64> {
+        record
+            .lapsed_token
+            .filter(|token| !self.has_started_after(*token))
+    }
+
+    fn has_started_after(&self, token: u64) -> bool {
+        self.start.as_ref().is_some_and(|start| start.token > token)
+    }
+}
