@@ -20,6 +20,10 @@
 (* session had sent may still arrive. A broker that restarts has any flags *)
 (* that it ever had, or none. No step depends on time.                     *)
 (*                                                                         *)
+(* Frames and entries do not depend on a session: they may come over a     *)
+(* direct path while the broker is away, and in one direction only.        *)
+(* Standby.tla has these paths one by one.                                 *)
+(*                                                                         *)
 (* Raft is reduced to atomic elections and replication; RaftOverMqtt.tla   *)
 (* has its messages.                                                       *)
 (***************************************************************************)
@@ -233,6 +237,12 @@ Answer(n) ==
         /\ down' = [down EXCEPT ![n] = IF Guard("answers_in_order") THEN Append(@, answer) ELSE <<answer>> \o @]
         /\ UNCHANGED <<raft, pair, frames, flag, up, zombie, used>>
 
+\* A direct path retains nothing, so a flag that comes over it may be of any age.
+FlagOverDirectPath(n) ==
+    /\ ~Guard("flags_from_broker") /\ pair[n].step # "idle" /\ Len(down[n]) < 2
+    /\ \E old \in OldFlags : down' = [down EXCEPT ![n] = Append(@, [owner |-> Peer(n), flag |-> old])]
+    /\ UNCHANGED <<raft, pair, frames, flag, up, zombie, used>>
+
 Permits(n, read) ==
     \/ read = [epoch |-> pair[n].epoch, raised |-> FALSE]
     \/ ~Guard("same_epoch") /\ read # NoFlag /\ ~read.raised
@@ -317,6 +327,7 @@ SwitchOff(n) ==
     /\ pair' = [pair EXCEPT ![n].step = "peer was off", ![Peer(n)] = AfterRestart(Peer(n))]
     /\ UNCHANGED <<frames, broker, used>>
 
+\* A command that fails or is cancelled gives no permission, whether it has acted or not.
 EndFence(n) ==
     /\ pair[n].step \in {"fencing", "peer was off"}
     /\ \/ pair' = [pair EXCEPT ![n].step = "idle"] /\ UNCHANGED raft
@@ -331,7 +342,7 @@ Next ==
     \/ \E n \in Node :
          \/ Elect(n) \/ Propose(n) \/ Replicate(n) \/ Commit(n)
          \/ Invite(n) \/ Accept(n) \/ TakeAcceptance(n) \/ TakePending(n)
-         \/ Raise(n) \/ GiveUp(n) \/ Arrive(n) \/ Answer(n) \/ Read(n)
+         \/ Raise(n) \/ GiveUp(n) \/ Arrive(n) \/ Answer(n) \/ FlagOverDirectPath(n) \/ Read(n)
          \/ Restart(n) \/ Reconnect(n) \/ Erase(n) \/ SetBack(n)
          \/ BeginFence(n) \/ SwitchOff(n) \/ EndFence(n)
 
@@ -340,4 +351,11 @@ Spec == Init /\ [][Next]_vars
 NeverBothAlone == \E n \in Node : Needed(n) # {n}
 NothingCommittedIsLost == ~lost
 TokensRise == ~fell
+
+\* A leader that keeps leases alive without asking its peer has no rival that could end them.
+RenewsAlone(n) ==
+    /\ leads[n] /\ log[n][commit[n]].term = term[n] /\ Needed(n) = Node /\ IsIndispensable(n)
+    /\ Guard("renews_with_fence") => Kind = "fence"
+    /\ Guard("renews_in_epoch") => pair[n].epoch # None
+RenewerIsUnrivalled == \A n \in Node : RenewsAlone(n) => ~leads[Peer(n)]
 =============================================================================

@@ -161,7 +161,8 @@ impl World {
             | Effect::TaskDone { .. }
             | Effect::Watched { .. }
             | Effect::Read(_)
-            | Effect::Fence(_)
+            | Effect::Fence(..)
+            | Effect::CancelFence
             | Effect::Event(_) => {}
         }
     }

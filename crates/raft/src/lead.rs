@@ -482,7 +482,7 @@ impl Raft {
 
     /// No longer than two fifths of the lease, so that a lost heartbeat does not end it; but not
     /// without pause, whatever lease the configuration names.
-    pub(crate) fn heartbeat_interval(&self) -> Duration {
+    pub fn heartbeat_interval(&self) -> Duration {
         self.options
             .heartbeat_interval
             .min(self.lease_claim() * 2 / 5)

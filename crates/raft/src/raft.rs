@@ -199,6 +199,8 @@ pub struct Raft {
     pub(crate) rank: Option<u32>,
     /// How many bytes of entries or snapshot reach the others in one message.
     message_room: usize,
+    /// How long a leader goes on without a quorum, at least.
+    pub(crate) quorum_patience: Duration,
     /// The write that this step has gathered; goes out at its end.
     pending: Persist,
     /// The last write handed out.
@@ -292,6 +294,7 @@ impl Raft {
             pace: Pace::default(),
             rank: None,
             message_room: usize::MAX,
+            quorum_patience: Duration::ZERO,
             pending: Persist::default(),
             written: PersistSeq(0),
             wrote_at: now,
@@ -323,6 +326,11 @@ impl Raft {
     /// cut.
     pub fn set_message_room(&mut self, bytes: usize) {
         self.message_room = bytes.max(1);
+    }
+
+    /// From now on a leader goes on for at least this long without a quorum. Its lease ends as early as before.
+    pub fn set_quorum_patience(&mut self, patience: Duration) {
+        self.quorum_patience = patience;
     }
 
     /// About how many bytes of entries or snapshot go into one message now.

@@ -509,6 +509,9 @@ impl World {
 
     /// Cut links of a host work again, or one of them: what was held in it flows.
     pub(crate) fn heal(&mut self, host: usize, link: Option<usize>) {
+        if link.is_none_or(|link| link == self.hosts[host].links.len()) {
+            self.heal_direct_path(host);
+        }
         for n in 0..self.hosts[host].links.len() {
             if link.is_none_or(|link| link == n) {
                 self.heal_link(host, n);
@@ -872,7 +875,7 @@ fn input(link: usize, delivery: Delivery) -> (Input, Option<&'static str>) {
 }
 
 /// Whether a topic filter takes a topic; `+` is the only wildcard in use here.
-fn matches(filter: &str, topic: &str) -> bool {
+pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     let (mut filter, mut topic) = (filter.split('/'), topic.split('/'));
     loop {
         match (filter.next(), topic.next()) {

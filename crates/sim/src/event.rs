@@ -7,6 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use replica::Publish;
 
+use crate::direct::DirectEvent;
 use crate::outsiders::Outside;
 use crate::pair::PairEvent;
 use crate::sites::SiteEvent;
@@ -87,6 +88,8 @@ pub(crate) enum Event {
     Site(SiteEvent),
     /// Something happens to the tiebreaker of a pair.
     Pair(PairEvent),
+    /// Something happens on the direct path of a pair.
+    Direct(DirectEvent),
 }
 
 /// What a broker sends to a host.

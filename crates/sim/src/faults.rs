@@ -451,7 +451,8 @@ impl World {
             Fault::CutUp => return self.cut(host, true, false, name),
             Fault::CutDown => return self.cut(host, false, true, name),
             Fault::CutPath => {
-                let links = self.hosts[host].links.len() as u64;
+                let links =
+                    self.hosts[host].links.len() as u64 + u64::from(self.has_direct_path(host));
                 let link = self.rng.below(links) as usize;
                 let (up, down) = *self
                     .rng
@@ -592,10 +593,7 @@ impl World {
     }
 
     fn cut(&mut self, host: usize, up: bool, down: bool, name: &'static str) -> Option<bool> {
-        for link in &mut self.hosts[host].links {
-            link.cut(up, down, name);
-        }
-        self.expect_overdue(host);
+        self.cut_off(host, up, down, name);
         let wait = self.rng.exponential(4 * SECOND);
         let healed = Event::Heal { host, link: None };
         self.queue.push(self.now + wait, healed);
@@ -603,7 +601,20 @@ impl World {
         Some(false)
     }
 
-    /// One path is dead, in one direction or both.
+    /// Cuts all paths of a host, until it is healed.
+    pub(crate) fn cut_off(&mut self, host: usize, up: bool, down: bool, name: &'static str) {
+        self.cut_brokers(host, up, down, name);
+        self.cut_direct_path(host, up, down);
+    }
+
+    pub(crate) fn cut_brokers(&mut self, host: usize, up: bool, down: bool, name: &'static str) {
+        for link in &mut self.hosts[host].links {
+            link.cut(up, down, name);
+        }
+        self.expect_overdue(host);
+    }
+
+    /// One path is dead, in one direction or both. The direct path has the number after the last link.
     fn cut_link(
         &mut self,
         host: usize,
@@ -612,7 +623,10 @@ impl World {
         down: bool,
         name: &'static str,
     ) -> Option<bool> {
-        self.hosts[host].links[link].cut(up, down, name);
+        match self.hosts[host].links.get_mut(link) {
+            Some(link) => link.cut(up, down, name),
+            None => self.cut_direct_path(host, up, down),
+        }
         self.expect_overdue(host);
         let wait = self.rng.exponential(4 * SECOND);
         let healed = Event::Heal {

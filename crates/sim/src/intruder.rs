@@ -80,7 +80,8 @@ impl World {
                 | Effect::Persist(_)
                 | Effect::SaveFormation(_)
                 | Effect::Read(_)
-                | Effect::Fence(_)
+                | Effect::Fence(..)
+                | Effect::CancelFence
                 | Effect::Done { .. }
                 | Effect::Watched { .. }
                 | Effect::TaskDone { .. } => false,

@@ -14,7 +14,8 @@
 //! - `faults.rs`, `plot.rs`, `intruder.rs`: what goes wrong;
 //! - `operator.rs`: members, settings and leaders come and go meanwhile;
 //! - `sites/`: clusters that are founded apart and meet, and what must hold of their retirement;
-//! - `pair.rs`: two voters with a tiebreaker;
+//! - `pair.rs`: two voters with a tiebreaker; `direct.rs`: their direct path; `standby.rs`: a service that faults beside it
+//!   must not interrupt;
 //! - `services/`: a world of its own, for where a service runs;
 //! - `state/`: transactions, leases, locks and watches, and what must hold of them;
 //! - `outsiders.rs`, `json_api.rs`: MQTT clients with JSON requests, and the leader's endpoints for them;
@@ -30,6 +31,7 @@ mod campaign;
 mod check;
 mod client;
 mod clock;
+mod direct;
 mod disk;
 mod event;
 mod faults;
@@ -50,6 +52,7 @@ mod seal;
 mod services;
 mod shrink;
 mod sites;
+mod standby;
 mod state;
 mod trace;
 mod world;

@@ -226,6 +226,7 @@ impl World {
                 tiebreaker: self.plan.profile.tiebreaker(),
                 take_over_after: Some(Duration::from_micros(self.plan.profile.take_over_after))
                     .filter(|after| !after.is_zero()),
+                count_services: crate::standby::count_services,
                 plan: match self.plan.profile.auto {
                     true if self.plan.profile.has_joiners && host > 0 => Plan::Join,
                     true => Plan::Auto,
@@ -279,6 +280,7 @@ impl World {
         self.trace(host, || format!("dies ({death:?})"));
         self.stop_disk(host, death);
         self.claim_ends(host);
+        self.leave_direct_path(host, death);
         let links = self.hosts[host].links.iter_mut();
         let sessions: Vec<u64> = links.filter_map(Link::forget).collect();
         for session in sessions {
@@ -531,6 +533,7 @@ impl World {
             Effect::Publish(publish) => {
                 self.trace(host, || format!("-> {}", trace::describe(&publish)));
                 self.check_promise(host, &publish);
+                self.send_directly(host, &publish);
                 self.send_everywhere(host, publish);
             }
             Effect::PublishOver(link, publish) => {
@@ -538,7 +541,10 @@ impl World {
                     format!("-> over {link}: {}", trace::describe(&publish))
                 });
                 self.check_promise(host, &publish);
-                self.send_up(host, link.place(), publish);
+                match link.is_direct() {
+                    true => self.send_directly(host, &publish),
+                    false => self.send_up(host, link.place(), publish),
+                }
             }
             Effect::Persist(persist) => {
                 self.trace(host, || {
@@ -555,7 +561,8 @@ impl World {
                 self.write(host, Write::Log(Box::new(persist)));
             }
             Effect::Read(topic) => self.subscribe(host, topic),
-            Effect::Fence(peer) => self.fence(host, &peer),
+            Effect::Fence(peer, delay) => self.fence(host, &peer, delay),
+            Effect::CancelFence => self.cancel_fence(host),
             Effect::SaveFormation(record) => self.write(host, Write::Formation(record)),
             Effect::Done { token, result } => {
                 self.trace(host, || format!("request {} done: {result:?}", token.0));
@@ -608,6 +615,7 @@ impl World {
                     Trouble::NoFlags { .. } => {}
                     Trouble::Filling { .. } if self.plan.profile.is_crowded() => {}
                     Trouble::HungDisk if self.tally.contains_key(Fault::Jump.name()) => {}
+                    Trouble::HungDisk if self.pair.holder.is_on_trial() => {}
                     // The founder is down.
                     Trouble::Stopped { .. } | Trouble::Leaderless { .. } => {}
                     _ => panic!("{}: {trouble}", self.hosts[host].name),

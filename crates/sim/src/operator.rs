@@ -81,6 +81,7 @@ impl World {
         if self.plan.profile.has_sites() {
             return self.user_is_answered(token, result);
         }
+        self.pair.holder.on_answer(token, &result);
         if token.0 < state::FIRST_TOKEN {
             // A request that is too large need not succeed.
             if result == Err(RequestError::TooLarge) {

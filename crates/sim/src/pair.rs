@@ -4,37 +4,58 @@
 //! The faults and the judges are those of any other cluster, so two nodes that both went on would be noticed as two
 //! leaders, two histories, or a lock that is held twice.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use replica::{Input, Name, Operation, Replica, Tiebreaker};
 
 use crate::broker::Retained;
 use crate::check::Checker;
+use crate::direct::DirectPath;
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
 use crate::node::Death;
 use crate::plan::{FOUNDING, Profile, Strike};
 use crate::quiet::AGREEMENT_BOUND;
 use crate::rng::Rng;
+use crate::standby::Holder;
 use crate::world::World;
 
-/// Within this after one node of a pair has failed, the other goes on: an election timeout, and the wait of a fence. A slow
-/// link and the lease add to it.
+/// Within this after one node of a pair has failed, the other goes on: two election timeouts, and the wait of a fence. A
+/// slow link and the lease add to it.
 const FAILOVER_BOUND: Micros = 4 * SECOND;
 
 /// Within this after both nodes run again, each would go on without the other. Invitations may be 30 s apart.
 const READY_BOUND: Micros = 45 * SECOND;
+
+/// What a world knows of its pair.
+#[derive(Debug, Default)]
+pub(crate) struct Pair {
+    pub(crate) holder: Holder,
+    pub(crate) path: DirectPath,
+    /// The number of the fence command that runs on each host.
+    commands: BTreeMap<usize, u64>,
+    last_command: u64,
+    /// How much longer than usual the power switch takes.
+    pub(crate) switch_lag: Micros,
+}
+
+/// One run of a fence command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Command {
+    host: usize,
+    life: u64,
+    number: u64,
+}
 
 #[derive(Debug)]
 pub(crate) enum PairEvent {
     /// A subscription reaches the broker.
     Subscribe { session: u64, topic: String },
     /// A fence command reaches the power switch.
-    SwitchOff { host: usize, life: u64, peer: usize },
+    SwitchOff { command: Command, peer: usize },
     /// A fence command ends.
-    Fenced {
-        host: usize,
-        life: u64,
-        is_off: bool,
-    },
+    Fenced { command: Command, is_off: bool },
 }
 
 /// Whether a tiebreaker's flag stands on this topic.
@@ -56,6 +77,30 @@ impl Profile {
             echoes: true,
             ..self
         }
+    }
+
+    /// Half of the pairs have a direct path. A third have usual settings, and run a service at the end. With dice of its own.
+    pub(crate) fn with_path_and_service(self, seed: u64) -> Profile {
+        let mut rng = Rng::new(seed ^ 0xcbbb_9d5d_c105_9ed8);
+        let direct = rng.chance(0.5);
+        let profile = match rng.below(3) {
+            0 => Profile {
+                has_programs: true,
+                troubled: self.troubled,
+                voters: 2,
+                auto: self.auto,
+                tiebreaker: self.tiebreaker,
+                sealed: self.sealed,
+                operation_every: self.operation_every.max(200 * MS),
+                ..Profile::plain()
+            },
+            _ => self,
+        };
+        Profile { direct, ..profile }
+    }
+
+    pub(crate) fn fences(&self) -> bool {
+        self.tiebreaker() == Some(Tiebreaker::Fence)
     }
 
     pub(crate) fn tiebreaker(&self) -> Option<Tiebreaker> {
@@ -82,29 +127,60 @@ impl World {
     pub(crate) fn in_pair(&mut self, event: PairEvent) {
         match event {
             PairEvent::Subscribe { session, topic } => self.take_subscription(session, topic),
-            PairEvent::SwitchOff { host, life, peer } => self.switch_off(host, life, peer),
-            PairEvent::Fenced { host, life, is_off } if self.hosts[host].life == life => {
-                self.arrive(host, Input::Fenced(is_off));
+            PairEvent::SwitchOff { command, peer } => self.switch_off(command, peer),
+            PairEvent::Fenced { command, is_off } if self.runs(command) => {
+                self.pair.commands.remove(&command.host);
+                self.arrive(command.host, Input::Fenced(is_off));
             }
             PairEvent::Fenced { .. } => {}
         }
     }
 
-    pub(crate) fn fence(&mut self, host: usize, peer: &Name) {
+    fn runs(&self, command: Command) -> bool {
+        let Command { host, life, number } = command;
+        self.hosts[host].life == life && self.pair.commands.get(&host) == Some(&number)
+    }
+
+    /// A number for the host's command, in place of any earlier one.
+    fn next_command(&mut self, host: usize) -> Command {
+        self.pair.last_command += 1;
+        let (life, number) = (self.hosts[host].life, self.pair.last_command);
+        self.pair.commands.insert(host, number);
+        Command { host, life, number }
+    }
+
+    pub(crate) fn cancel_fence(&mut self, host: usize) {
+        if self.pair.commands.contains_key(&host) {
+            self.happened("a fence command is cancelled");
+            let (command, is_off) = (self.next_command(host), false);
+            let ended = PairEvent::Fenced { command, is_off };
+            self.queue.push(self.now + MS, Event::Pair(ended));
+        }
+    }
+
+    pub(crate) fn fence(&mut self, host: usize, peer: &Name, delay: Duration) {
+        self.happened("a fence command begins");
         self.trace(host, || format!("fences {peer}"));
         let peer = self.hosts.iter().position(|h| h.name == *peer);
-        let (peer, life) = (peer.expect("a host of that name"), self.hosts[host].life);
+        let (peer, command) = (peer.expect("a host of that name"), self.next_command(host));
+        // An operator's own command may ignore the delay.
+        let waits = self.faults_end || self.rng.chance(0.5);
+        let delay = u64::from(waits) * delay.as_micros() as Micros + self.pair.switch_lag;
         let longest = if self.faults_end { 50 * MS } else { 500 * MS };
-        let at = self.now + self.rng.spread(MS, longest);
-        let switch = PairEvent::SwitchOff { host, life, peer };
+        let at = self.now + delay + self.rng.spread(MS, longest);
+        let switch = PairEvent::SwitchOff { command, peer };
         self.queue.push(at, Event::Pair(switch));
     }
 
-    /// The switch may be out of reach, its answer may be lost, and the machine may boot before the answer comes.
-    fn switch_off(&mut self, host: usize, life: u64, peer: usize) {
-        let is_cut_off = self.hosts[host].links.iter().all(|link| link.is_cut());
+    /// The switch may be out of reach, its answer may be lost, and the machine may boot before the answer comes. The
+    /// request of a command that has ended may still arrive.
+    fn switch_off(&mut self, command: Command, peer: usize) {
+        let is_cut_off = self.hosts[command.host]
+            .links
+            .iter()
+            .all(|link| link.is_cut());
         let is_reached = match self.faults_end {
-            true => !is_cut_off && self.hosts[host].life == life,
+            true => !is_cut_off && self.runs(command),
             false => self.rng.chance(if is_cut_off { 0.3 } else { 0.9 }),
         };
         if is_reached && self.hosts[peer].process.is_some() {
@@ -114,7 +190,7 @@ impl World {
         let is_off = is_reached && (self.faults_end || self.rng.chance(0.9));
         let longest = if self.faults_end { 50 * MS } else { 5 * SECOND };
         let at = self.now + self.rng.spread(MS, longest);
-        let ended = PairEvent::Fenced { host, life, is_off };
+        let ended = PairEvent::Fenced { command, is_off };
         self.queue.push(at, Event::Pair(ended));
     }
 
@@ -128,8 +204,8 @@ impl World {
             && raft.is_some_and(|raft| raft.configuration().all_voters().eq([key]))
     }
 
-    /// The pair survives each single failure of either node, and is ready again after each fault.
-    pub(crate) fn try_pair(&mut self) {
+    /// Whether the two voters are the only members. An operator may have changed that.
+    pub(crate) fn is_still_pair(&self) -> bool {
         let leader = self
             .live_leader()
             .and_then(|host| self.hosts[host].replica());
@@ -137,13 +213,18 @@ impl World {
             .and_then(Replica::raft)
             .map(|raft| raft.configuration());
         let voters = self.voters();
-        let is_pair = members.is_some_and(|members| {
+        members.is_some_and(|members| {
             let is_member = |host: &usize| members.is_member(self.hosts[*host].disk.key);
             members.member_count() == 2 && voters.iter().all(is_member)
-        });
-        if !is_pair {
-            return; // An operator has changed the members.
+        })
+    }
+
+    /// The pair survives each single failure of either node, and is ready again after each fault.
+    pub(crate) fn try_pair(&mut self) {
+        if !self.is_still_pair() {
+            return;
         }
+        let voters = self.voters();
         for _ in 0..3 {
             self.await_ready();
             let failing = *self.rng.pick(&voters).expect("two");
@@ -178,12 +259,7 @@ impl World {
                 self.hosts[failing].leaves = true;
                 self.arrive(failing, Input::Leave);
             }
-            _ => {
-                for link in &mut self.hosts[failing].links {
-                    link.cut(true, true, Fault::Cut.name());
-                }
-                self.expect_overdue(failing);
-            }
+            _ => self.cut_off(failing, true, true, Fault::Cut.name()),
         }
         let mut bound = FAILOVER_BOUND;
         while !self.has_gone_alone(other) || self.claimants() != [other] {
@@ -214,19 +290,21 @@ impl World {
         self.start(failing);
     }
 
+    /// Whether one node leads, and each would go on without the other.
+    pub(crate) fn is_pair_ready(&self) -> bool {
+        let is_ready = |host: &usize| {
+            let status = self.hosts[*host].replica().and_then(Replica::pair_status);
+            status.is_some_and(|status| status.is_ready)
+        };
+        let works = self.all_follow_one().is_ok() && self.claimants().len() == 1;
+        works && self.voters().iter().all(is_ready)
+    }
+
     fn await_ready(&mut self) {
         let until = self.now + READY_BOUND;
-        let is_ready = |world: &World| {
-            let is_ready = |host: &usize| {
-                let status = world.hosts[*host].replica().and_then(Replica::pair_status);
-                status.is_some_and(|status| status.is_ready)
-            };
-            let works = world.all_follow_one().is_ok() && world.claimants().len() == 1;
-            works && world.voters().iter().all(is_ready)
-        };
         // What was under way when it first seemed so has ended a second later.
         let mut was_ready = false;
-        while !(std::mem::replace(&mut was_ready, is_ready(self)) && was_ready) {
+        while !(std::mem::replace(&mut was_ready, self.is_pair_ready()) && was_ready) {
             assert!(
                 self.now < until,
                 "{}: {READY_BOUND} us after both nodes run again the tiebreaker is not ready",

@@ -53,7 +53,7 @@ pub(crate) struct Profile {
     pub(crate) auto: bool,
     /// Each node reaches one broker, and the brokers are bridged from then on; 0: all nodes reach all brokers.
     pub(crate) bridged_at: Micros,
-    /// Each node runs a program under one claim.
+    /// Each node runs a program under one claim. In a pair, one node does so at the end.
     pub(crate) has_programs: bool,
     /// The last node is a witness.
     pub(crate) has_witness: bool,
@@ -63,6 +63,8 @@ pub(crate) struct Profile {
     pub(crate) tiebreaker: u64,
     /// The time of `--take-over-after`; 0: none.
     pub(crate) take_over_after: Micros,
+    /// The two voters also have a direct path.
+    pub(crate) direct: bool,
     pub(crate) observers: u64,
     pub(crate) clients: u64,
     pub(crate) brokers: u64,
@@ -158,7 +160,10 @@ impl Plan {
             Scenario::Auto => (profile.without_list(seed), weather),
             Scenario::Sites => (profile.at_sites(&mut rng), weather),
             Scenario::Plant => (profile.of_plant(&mut rng), Weather::calm()),
-            Scenario::Pair => (profile.of_pair(&mut rng), weather),
+            Scenario::Pair => (
+                profile.of_pair(&mut rng).with_path_and_service(seed),
+                weather,
+            ),
             Scenario::TakeOver => {
                 let plant = profile.of_plant(&mut rng);
                 (plant.with_take_over(&mut rng), Weather::calm())
@@ -200,7 +205,7 @@ fn with_pace(
 ) -> (Profile, Weather) {
     let mut rng = Rng::new(seed ^ 0x428a_2f98_d728_ae22);
     profile.follows_link = scenario != Scenario::Bench && rng.below(3) > 0;
-    profile.follows_link |= profile.is_plant();
+    profile.follows_link |= profile.is_plant() || profile.has_programs && !profile.has_sites();
     let may_be_slow = matches!(
         scenario,
         Scenario::Listed | Scenario::Plant | Scenario::TakeOver
@@ -567,6 +572,7 @@ impl Profile {
             has_joiners: false,
             tiebreaker: 0,
             take_over_after: 0,
+            direct: false,
             observers: 0,
             clients: 1,
             brokers: 1,
@@ -680,7 +686,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 54] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 55] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -699,6 +705,7 @@ impl Plan {
             ("has_joiners", Flag(&mut p.has_joiners)),
             ("tiebreaker", Number(&mut p.tiebreaker)),
             ("take_over_after", Time(&mut p.take_over_after)),
+            ("direct", Flag(&mut p.direct)),
             ("observers", Number(&mut p.observers)),
             ("clients", Number(&mut p.clients)),
             ("brokers", Number(&mut p.brokers)),

@@ -18,6 +18,7 @@ use crate::history::History;
 use crate::node::{Death, Host, Kind};
 use crate::operator::Operator;
 use crate::outsiders::Outsiders;
+use crate::pair::Pair;
 use crate::plan::{FOUNDING, Plan, Profile};
 use crate::plot::Plot;
 use crate::rng::Rng;
@@ -39,6 +40,7 @@ pub(crate) struct World {
     /// One for each cluster. Only a world of sites has more than one.
     pub(crate) judges: Vec<Judge>,
     pub(crate) sites: Sites,
+    pub(crate) pair: Pair,
     pub(crate) operator: Operator,
     pub(crate) unsealer: Unsealer,
     pub(crate) history: History,
@@ -103,6 +105,10 @@ impl World {
         self.trouble();
         self.quiet();
         self.check_end();
+        // The history does not know the service's requests.
+        if self.plan.profile.has_programs && self.is_still_pair() {
+            self.try_standby();
+        }
     }
 
     /// The world of a kept plan at its end.
@@ -131,6 +137,7 @@ impl World {
             hosts: Vec::new(),
             judges: vec![Judge::default()],
             sites: Sites::default(),
+            pair: Pair::default(),
             operator: Operator::default(),
             history: History::default(),
             trace: Trace::new(tracing),
@@ -184,6 +191,7 @@ impl World {
         self.queue.push(SECOND, Event::Save);
         self.begin_state();
         self.begin_outsiders();
+        self.begin_direct_path();
         self.expect_strike(0);
     }
 
@@ -271,6 +279,7 @@ impl World {
             Event::Outside(what) => self.outside(what),
             Event::Site(what) => self.at_sites(what),
             Event::Pair(what) => self.in_pair(what),
+            Event::Direct(what) => self.on_direct_path(what),
         }
     }
 

@@ -254,7 +254,7 @@ impl NodeBuilder {
     }
 
     /// A shell command that switches the other machine of a pair off, so that this node may go on alone. To be given to
-    /// both: docs/pair.md. `MQRAFT_PEER` names the other node, and the command has 60 s.
+    /// both: docs/pair.md. `MQRAFT_PEER` names the other node, and the command has 60 s. It is killed if that node answers.
     ///
     /// **It must end with 0 only if that machine was off at some moment after the command began.**
     pub fn fence(mut self, command: impl Into<String>) -> NodeBuilder {

@@ -5,6 +5,7 @@ use replica::{Loss, PairEvent, Tiebreaker};
 use tracing::Level;
 
 use super::{ClusterLog, Fields};
+use crate::runtime::fence::{Outcome, Unconfirmed};
 
 impl ClusterLog {
     pub(crate) fn fencing(&mut self, peer: &str, now: Time) {
@@ -16,8 +17,18 @@ impl ClusterLog {
         self.say("fence", now, Level::WARN, &message, fields);
     }
 
-    pub(crate) fn fenced(&mut self, outcome: Result<(), String>, now: Time) {
-        if let Err(why) = outcome {
+    pub(crate) fn fenced(&mut self, outcome: Outcome, now: Time) {
+        if outcome == Err(Unconfirmed::Cancelled) {
+            let message = "the fence command is cancelled: the other node is no longer missing";
+            self.say(
+                "fence cancelled",
+                now,
+                Level::INFO,
+                message,
+                Fields::default(),
+            );
+        }
+        if let Err(Unconfirmed::Failed(why)) = outcome {
             let message = format!(
                 "the fence command has failed, and is repeated while the other node is missing: {why}"
             );

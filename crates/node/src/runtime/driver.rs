@@ -642,12 +642,13 @@ impl Driver {
                     self.writer.save_formation(record);
                 }
                 Effect::Read(topic) => self.links.subscribe(&topic),
-                Effect::Fence(peer) => {
+                Effect::Fence(peer, delay) => {
                     self.cluster_log.fencing(peer.as_str(), clock::now());
                     self.fence
-                        .iter()
-                        .for_each(|fence| fence.begin(peer.to_string()));
+                        .iter_mut()
+                        .for_each(|fence| fence.begin(peer.to_string(), delay));
                 }
+                Effect::CancelFence => self.fence.iter().for_each(Fence::cancel),
                 Effect::Done { token, result } => {
                     if let Some(answer) = self.state.answers.remove(&token) {
                         // A caller that went away does not want to know.

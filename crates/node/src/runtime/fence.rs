@@ -3,10 +3,10 @@
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use service::short_line;
@@ -14,6 +14,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// How long a fence command may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How soon a command is killed after it was cancelled.
+const CANCEL_POLL: Duration = Duration::from_millis(5);
 
 /// How long the last output of a command that failed is waited for: a process that it left may keep the pipe open.
 const LAST_OUTPUT: Duration = Duration::from_millis(100);
@@ -33,12 +36,21 @@ pub fn fence_process_group() -> Option<u32> {
     Some(PROCESS_GROUP.load(Ordering::SeqCst)).filter(|group| *group != 0)
 }
 
-/// `Ok` once the peer is off, otherwise the reason.
-pub(crate) type Outcome = Result<(), String>;
+/// `Ok` once the peer is off.
+pub(crate) type Outcome = Result<(), Unconfirmed>;
+
+/// Why a command has not confirmed that the peer is off.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Unconfirmed {
+    Failed(String),
+    Cancelled,
+}
 
 /// A node's fence command.
 pub(crate) struct Fence {
     command: String,
+    /// The command that was begun last is to end.
+    is_cancelled: Arc<AtomicBool>,
     ended: UnboundedSender<Outcome>,
     outcomes: UnboundedReceiver<Outcome>,
 }
@@ -48,18 +60,29 @@ impl Fence {
         let (ended, outcomes) = unbounded_channel();
         Fence {
             command,
+            is_cancelled: Arc::default(),
             ended,
             outcomes,
         }
     }
 
-    pub(crate) fn begin(&self, peer: String) {
+    pub(crate) fn begin(&mut self, peer: String, delay: Duration) {
+        self.is_cancelled = Arc::default();
+        let is_cancelled = Arc::clone(&self.is_cancelled);
         let (command, ended) = (self.command.clone(), self.ended.clone());
         let thread = thread::Builder::new().name("fence".to_owned());
-        let begun = thread.spawn(move || drop(ended.send(run(&command, &peer, TIMEOUT))));
+        let begun = thread.spawn(move || {
+            let _ = ended.send(run(&command, &peer, delay, TIMEOUT, &is_cancelled));
+        });
         if let Err(error) = begun {
-            let _ = self.ended.send(Err(format!("no thread: {error}")));
+            let why = Unconfirmed::Failed(format!("no thread: {error}"));
+            let _ = self.ended.send(Err(why));
         }
+    }
+
+    /// Kills the command with all its processes, if it still runs.
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::SeqCst);
     }
 
     /// Waits for the end of a command; for ever without a fence. Safe to cancel.
@@ -71,10 +94,24 @@ impl Fence {
     }
 }
 
-fn run(command: &str, peer: &str, timeout: Duration) -> Outcome {
+/// A node that has stopped switches nothing off.
+impl Drop for Fence {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}
+
+fn run(
+    command: &str,
+    peer: &str,
+    delay: Duration,
+    timeout: Duration,
+    is_cancelled: &AtomicBool,
+) -> Outcome {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", SCRIPT, "fence", command]);
     shell.env("MQRAFT_PEER", peer).process_group(0);
+    shell.env("MQRAFT_FENCE_DELAY", delay.as_secs().to_string());
     shell
         .env_remove("MQRAFT_CLUSTER_KEY")
         .env_remove("MQRAFT_PASSWORD");
@@ -84,35 +121,45 @@ fn run(command: &str, peer: &str, timeout: Duration) -> Outcome {
         .stderr(Stdio::piped());
     let mut shell = shell
         .spawn()
-        .map_err(|error| format!("/bin/sh cannot be started: {error}"))?;
+        .map_err(|error| Unconfirmed::Failed(format!("/bin/sh cannot be started: {error}")))?;
     PROCESS_GROUP.store(shell.id(), Ordering::SeqCst);
-    let outcome = wait(&mut shell, timeout);
+    let outcome = wait(&mut shell, timeout, is_cancelled);
     // It fails if the program around this library has reaped the shell.
     let _ = shell.wait();
     outcome
 }
 
-fn wait(shell: &mut Child, timeout: Duration) -> Outcome {
+fn wait(shell: &mut Child, timeout: Duration, is_cancelled: &AtomicBool) -> Outcome {
     let (code, output) = (
         last_line(shell.stdout.take()),
         last_line(shell.stderr.take()),
     );
-    let end = match code.recv_timeout(timeout).as_deref() {
+    let until = Instant::now() + timeout;
+    let goes_on = || Instant::now() < until && !is_cancelled.load(Ordering::SeqCst);
+    let mut printed = code.recv_timeout(CANCEL_POLL);
+    while printed == Err(mpsc::RecvTimeoutError::Timeout) && goes_on() {
+        printed = code.recv_timeout(CANCEL_POLL);
+    }
+    let end = match printed.as_deref() {
         Ok("0") => return Ok(()),
         Ok("") | Err(mpsc::RecvTimeoutError::Disconnected) => "it was killed".to_owned(),
         Ok(code) => format!("exit code {code}"),
         Err(mpsc::RecvTimeoutError::Timeout) => {
             let _ = kill_process_group(Pid::from_child(shell), Signal::KILL);
+            if is_cancelled.load(Ordering::SeqCst) {
+                return Err(Unconfirmed::Cancelled);
+            }
             format!("it had not ended after {timeout:?}, and was killed")
         }
     };
-    match output.recv_timeout(LAST_OUTPUT) {
-        Ok(line) if !line.is_empty() => Err(format!(
-            "{end}: {}",
-            short_line(&mqtt::input::redact(&line), LOGGED)
-        )),
-        _ => Err(end),
-    }
+    Err(Unconfirmed::Failed(
+        match output.recv_timeout(LAST_OUTPUT) {
+            Ok(line) if !line.is_empty() => {
+                format!("{end}: {}", short_line(&mqtt::input::redact(&line), LOGGED))
+            }
+            _ => end,
+        },
+    ))
 }
 
 /// Reads a pipe to its end, and sends the last line that is not blank.
@@ -143,6 +190,27 @@ fn last_line(pipe: Option<impl Read + Send + 'static>) -> mpsc::Receiver<String>
 mod tests {
     use super::*;
 
+    fn run(command: &str, peer: &str, timeout: Duration) -> Result<(), String> {
+        let delay = Duration::from_secs(7);
+        super::run(command, peer, delay, timeout, &AtomicBool::new(false)).map_err(
+            |why| match why {
+                Unconfirmed::Failed(why) => why,
+                Unconfirmed::Cancelled => panic!("it was not cancelled"),
+            },
+        )
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_command_ends_and_the_next_one_runs() {
+        let mut fence = Fence::new(r#"test "$MQRAFT_PEER" = b || sleep 600"#.to_owned());
+        fence.begin("a".to_owned(), Duration::ZERO);
+        fence.cancel();
+        let outcome = Fence::ended(Some(&mut fence)).await;
+        assert_eq!(outcome, Some(Err(Unconfirmed::Cancelled)));
+        fence.begin("b".to_owned(), Duration::ZERO);
+        assert_eq!(Fence::ended(Some(&mut fence)).await, Some(Ok(())));
+    }
+
     #[test]
     fn a_password_in_the_output_is_hidden() {
         let outcome = run(
@@ -160,6 +228,7 @@ mod tests {
     fn only_exit_code_0_confirms() {
         let cases = [
             (r#"test "$MQRAFT_PEER" = gw-2"#, Ok(())),
+            (r#"test "$MQRAFT_FENCE_DELAY" = 7"#, Ok(())),
             ("echo 0; exit 3", Err("exit code 3: 0")),
             (
                 "echo no route >&2; echo; false",

@@ -16,7 +16,7 @@ use crate::name::Name;
 use crate::replica::Gatherings;
 use crate::state::leases::MAX_LEASES;
 use crate::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
-use crate::state::{MAX_ACTIONS, RESERVED};
+use crate::state::{LeaseId, MAX_ACTIONS, RESERVED};
 use crate::wire::{Answer, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Operation, Reply, Request, Write};
 
 /// How long the first answer may take before the request is sent again.
@@ -179,6 +179,7 @@ struct Pending {
     operation: Operation,
     deadline: Time,
     send_at: Time,
+    submitted_at: Time,
     /// When it was first sent, once it was.
     asked_at: Time,
     sent: u32,
@@ -272,6 +273,7 @@ impl Requests {
             operation,
             deadline: now + timeout,
             send_at: now,
+            submitted_at: now,
             asked_at: now,
             sent: 0,
             is_answered: false,
@@ -371,6 +373,15 @@ impl Requests {
             _ => self.line.tried(now),
         }
         due
+    }
+
+    /// The leases whose keep-alives wait for an answer, and since when. One that the leader has put off is not among them.
+    pub(crate) fn renewals(&self) -> impl Iterator<Item = (LeaseId, Time)> {
+        let waiting = self.pending.values().filter(|it| it.refused.is_none());
+        waiting.filter_map(|pending| match pending.operation {
+            Operation::KeepAlive(lease) => Some((lease, pending.submitted_at)),
+            _ => None,
+        })
     }
 
     /// Whether a request has been sent more than once.

@@ -35,6 +35,8 @@ impl Node {
                 now: Time(1),
                 settled: Some(SETTLED),
                 missing_at: None,
+                patience: Duration::ZERO,
+                notice: Duration::ZERO,
                 retry: Duration::from_millis(250),
                 invites_first: false,
             },
@@ -65,13 +67,46 @@ impl Node {
     fn fencing() -> Node {
         let (mut node, _) = Node::armed(Tiebreaker::Fence);
         assert_eq!(node.miss_peer(), [Action::Probe]);
-        node.tiebreak.on_probe(node.at.now);
-        assert_eq!(node.wait(0), [Action::Fence]);
+        assert_eq!(node.probed(), []);
+        assert_eq!(node.wait(0), [Action::Probe]);
+        let is_repeated = false;
+        assert_eq!(node.probed(), [Action::Fence { is_repeated }]);
         node
+    }
+
+    /// A node that looks at the broker 200 ms before its peer's second of silence is over.
+    fn looking() -> (Node, Epoch) {
+        let (mut node, epoch) = Node::armed(Tiebreaker::Broker);
+        node.at.patience = Duration::from_secs(1);
+        node.at.notice = Duration::from_millis(200);
+        node.at.missing_at = Some(node.at.now + node.at.patience);
+        assert_eq!(node.wait(0), []);
+        assert_eq!(node.wait(799), []);
+        assert_eq!(node.wait(1), [Action::Read(Owner::Peer)]);
+        (node, epoch)
+    }
+
+    fn probed(&mut self) -> Vec<Action> {
+        self.tiebreak.on_probe(self.at.now, self.at);
+        self.tiebreak.take_actions()
+    }
+
+    /// For how many milliseconds it leaves its flag clear, beside a broker that answers at once.
+    fn millis_until_raised(&mut self, epoch: Epoch) -> u64 {
+        let raises = |_: &u64| {
+            let mut actions = self.wait(1);
+            if actions == [Action::Read(Owner::Peer)] {
+                actions = self.read(Owner::Peer, Some(Flag::clear(epoch)));
+            }
+            actions.contains(&Action::Write(Flag::raised(epoch)))
+        };
+        (1..10_000).find(raises).expect("it raises its flag")
     }
 
     fn raise(&mut self, epoch: Epoch) {
         assert_eq!(self.miss_peer(), [Action::Read(Owner::Peer)]);
+        assert_eq!(self.read(Owner::Peer, Some(Flag::clear(epoch))), []);
+        assert_eq!(self.wait(0), [Action::Read(Owner::Peer)]);
         let actions = self.read(Owner::Peer, Some(Flag::clear(epoch)));
         let raises = [Action::Write(Flag::raised(epoch)), Action::Read(Owner::Own)];
         assert_eq!(actions, raises);
@@ -213,6 +248,78 @@ fn a_node_that_hears_no_broker_leaves_its_flag_clear() {
 }
 
 #[test]
+fn the_test_of_the_own_link_costs_a_sound_node_no_time() {
+    let (mut node, epoch) = Node::looking();
+    node.read(Owner::Peer, Some(Flag::clear(epoch)));
+    assert_eq!(node.millis_until_raised(epoch), 200);
+}
+
+#[test]
+fn a_peer_that_answers_just_after_the_broker_keeps_its_vote() {
+    let (mut node, epoch) = Node::looking();
+    node.wait(240);
+    assert_eq!(node.read(Owner::Peer, Some(Flag::clear(epoch))), []);
+    assert_eq!(node.wait(200), [Action::Read(Owner::Peer)]);
+    // It confirms a heartbeat that had waited in this node's link, so by the clock it is still missing.
+    node.at.missing_at = Some(node.at.now);
+    assert_eq!(node.read(Owner::Peer, Some(Flag::clear(epoch))), []);
+}
+
+#[test]
+fn a_look_is_not_begun_anew_while_its_answer_is_on_its_way() {
+    let (mut node, _) = Node::looking();
+    node.wait(240);
+    node.at.missing_at = Some(node.at.now);
+    assert_eq!(node.wait(1), []);
+}
+
+#[test]
+fn the_peer_has_its_whole_time_again_after_this_node_has_stalled() {
+    let (mut node, epoch) = Node::looking();
+    (0..3).for_each(|_| drop(node.wait(250)));
+    node.read(Owner::Peer, Some(Flag::clear(epoch)));
+    assert_eq!(node.millis_until_raised(epoch), 1_000, "its link");
+
+    let (mut node, epoch) = Node::looking();
+    node.read(Owner::Peer, Some(Flag::clear(epoch)));
+    node.wait(5_000);
+    assert_eq!(node.millis_until_raised(epoch), 1_000, "its process");
+}
+
+#[test]
+fn the_peer_has_its_whole_time_after_an_outage() {
+    let mut node = Node::new(Tiebreaker::Broker);
+    node.at.now = Time(60_000_000);
+    (node.at.missing_at, node.at.patience) = (Some(Time(0)), Duration::from_secs(1));
+    let invited = node.invitation();
+    node.hear(invited, Some(2), SETTLED);
+    assert_eq!(node.millis_until_raised(Epoch { invited, ..OTHER }), 1_001);
+}
+
+#[test]
+fn a_new_session_invites_the_peer_at_once() {
+    let (mut node, _) = Node::armed(Tiebreaker::Broker);
+    node.tiebreak.on_session();
+    node.invitation();
+}
+
+#[test]
+fn a_fence_command_is_cancelled_once_and_has_not_failed_then() {
+    let mut node = Node::fencing();
+    let cancel = |node: &mut Node| {
+        node.tiebreak.cancel_needless_fence(node.at);
+        node.tiebreak.take_actions()
+    };
+    assert_eq!(cancel(&mut node), []);
+    node.at.missing_at = Some(node.at.now + Duration::from_secs(2));
+    assert_eq!(cancel(&mut node), [Action::CancelFence]);
+    assert_eq!(cancel(&mut node), []);
+    assert_eq!(node.hear(77, None, SETTLED), [], "it may have acted");
+    assert_eq!(node.fenced(false), []);
+    assert!(node.tiebreak.is_armed() && !node.tiebreak.fails());
+}
+
+#[test]
 fn a_raised_flag_is_not_cleared_in_the_same_epoch() {
     let (mut node, epoch) = Node::raised();
     node.at.missing_at = None;
@@ -311,6 +418,9 @@ fn only_a_fence_command_that_confirms_gives_permission() {
     assert_eq!(node.fenced(true), [], "no command runs");
     assert_eq!(node.wait(499), []);
     assert_eq!(node.wait(1), [Action::Probe], "it tries again");
+    node.probed();
+    node.wait(0);
+    assert_eq!(node.probed(), [Action::Fence { is_repeated: true }]);
 }
 
 #[test]

@@ -7,6 +7,8 @@
 //!   │ ── flag: clear in e ────────► │ ◄──────── flag: clear in e ─│
 //!   ⋮                               ⋮                            ✕
 //!   │ ── read b's flag ───────────► │  clear: the link works, and b has not tried
+//!   ⋮  b has a moment to be heard   ⋮
+//!   │ ── read b's flag ───────────► │  whatever b has sent comes before this answer
 //!   │ ── flag: raised in e ───────► │
 //!   │ ── read a's flag ───────────► │  raised: the broker has stored it
 //!   │ ── read b's flag ───────────► │  still clear in e: permission
@@ -14,6 +16,9 @@
 //!
 //! Of two that raise their flags, at least one reads the other's raised. A flag that is lost gives no permission, and a
 //! broker that has set flags back has ended the session, and with it the epoch.
+//!
+//! A node that has stalled misses its peer just as one whose peer has failed. The first two reads tell the cases apart:
+//! only a silence that lasts while this node's own link works counts against the peer.
 //!
 //! With a fence there are no flags. An epoch then only shows that this process has not been switched off since both
 //! had the same configuration.
@@ -60,7 +65,11 @@ pub(crate) enum Action {
     Read(Owner),
     /// Send something to a broker and back.
     Probe,
-    Fence,
+    /// Run the fence command; `is_repeated` if the last one has failed.
+    Fence {
+        is_repeated: bool,
+    },
+    CancelFence,
     GoAlone,
 }
 
@@ -72,6 +81,10 @@ pub(crate) struct Situation {
     pub(crate) settled: Option<Settled>,
     /// From when on the peer counts as missing; `None` if this node could not go on alone anyway.
     pub(crate) missing_at: Option<Time>,
+    /// How long the peer may be silent after this node has stalled, or has had no epoch.
+    pub(crate) patience: Duration,
+    /// How long before `missing_at` this node tests its own link, and how long the peer has after that test.
+    pub(crate) notice: Duration,
     /// The time after which a question is asked again.
     pub(crate) retry: Duration,
     /// Of two invitations that cross, this node's counts.
@@ -82,10 +95,12 @@ pub(crate) struct Situation {
 enum Step {
     #[default]
     Idle,
-    /// The peer is missing. A broker has to answer first, or it may be this node that is cut off.
+    /// The peer is silent. A broker has to answer first, or it may be this node that is cut off.
     Looking,
-    /// The broker has answered, and the fence command runs at this time.
+    /// The broker has answered, and the peer has until this time to be heard.
     Waiting(Time),
+    /// The broker is asked again, so that no answer of the peer is still on its way.
+    Checking,
     Raised,
     ReadBack,
     Fencing,
@@ -104,6 +119,16 @@ pub(crate) struct Tiebreak {
     /// When a read last showed the peer's flag clear.
     confirmed_at: Option<Time>,
     ask_at: Time,
+    /// When the present look at the broker began.
+    looked_at: Time,
+    /// How long the broker took to answer the last look.
+    round_trip: Duration,
+    /// Since when this node has an epoch, and has not stalled.
+    sound_since: Time,
+    /// The last deadline. A process that comes much later was paused.
+    due_at: Option<Time>,
+    /// The fence command that runs was told to end.
+    is_cancelled: bool,
     /// Epochs without a flag of the peer, or fence commands that failed, in a row.
     failures: u32,
     actions: Vec<Action>,
@@ -119,6 +144,11 @@ impl Tiebreak {
             step: Step::Idle,
             confirmed_at: None,
             ask_at: Time(0),
+            looked_at: Time(0),
+            round_trip: Duration::ZERO,
+            sound_since: Time(0),
+            due_at: None,
+            is_cancelled: false,
             failures: 0,
             actions: Vec::new(),
         }
@@ -137,6 +167,10 @@ impl Tiebreak {
         self.epoch.is_some() && (self.kind == Tiebreaker::Fence || self.confirmed_at.is_some())
     }
 
+    pub(crate) fn has_epoch(&self) -> bool {
+        self.epoch.is_some()
+    }
+
     /// Whether the broker keeps no flags, or the last fence command has failed.
     pub(crate) fn fails(&self) -> bool {
         match self.kind {
@@ -147,7 +181,8 @@ impl Tiebreak {
 
     /// Whether a fence command is about to run, or runs, and none has failed before it.
     pub(crate) fn is_fencing(&self) -> bool {
-        matches!(self.step, Step::Waiting(_) | Step::Fencing) && !self.fails()
+        let is_near = matches!(self.step, Step::Waiting(_) | Step::Checking | Step::Fencing);
+        self.kind == Tiebreaker::Fence && is_near && !self.fails()
     }
 
     /// Leaves the epoch for good. A fence command that runs is still waited for, and gives no permission.
@@ -163,8 +198,12 @@ impl Tiebreak {
     pub(crate) fn on_session(&mut self) {
         match (self.kind, self.step) {
             (Tiebreaker::Broker, _) => self.leave_epoch(),
-            (_, Step::Waiting(_)) => self.step = Step::Idle,
+            (_, Step::Waiting(_) | Step::Checking) => self.step = Step::Idle,
             _ => {}
+        }
+        // Until the next epoch the pair survives no loss.
+        if !self.fails() {
+            self.ask_at = Time(0);
         }
     }
 
@@ -233,6 +272,9 @@ impl Tiebreak {
 
     /// A node enters an epoch once, so its flag is never clear again after it was raised.
     fn enter(&mut self, epoch: Epoch, at: Situation) {
+        if self.epoch.is_none() {
+            self.sound_since = at.now;
+        }
         self.leave_epoch();
         self.epoch = Some(epoch);
         if self.kind == Tiebreaker::Broker {
@@ -281,7 +323,9 @@ impl Tiebreak {
         }
         (self.confirmed_at, self.failures) = (Some(at.now), 0);
         match self.step {
-            Step::Looking if at.is_missing() => self.raise(epoch, at),
+            Step::Looking => self.wait_for_peer(at.now + at.notice, at),
+            Step::Checking if self.is_silent_since_look(at) => self.raise(epoch, at),
+            Step::Checking => self.step = Step::Idle,
             // Answers come in the order of the reads, so this one was made after the flag was stored.
             Step::ReadBack => self.go_alone(),
             _ => {}
@@ -316,12 +360,28 @@ impl Tiebreak {
 
     /// Whether this node waits for a probe of the broker before it fences.
     pub(crate) fn awaits_probe(&self) -> bool {
-        self.kind == Tiebreaker::Fence && self.step == Step::Looking
+        self.kind == Tiebreaker::Fence && matches!(self.step, Step::Looking | Step::Checking)
     }
 
     /// A broker has answered. The peer has until `fence_at` to be heard, or to fence first.
-    pub(crate) fn on_probe(&mut self, fence_at: Time) {
-        self.step = Step::Waiting(fence_at);
+    pub(crate) fn on_probe(&mut self, fence_at: Time, at: Situation) {
+        if self.step == Step::Looking {
+            return self.wait_for_peer(fence_at, at);
+        }
+        self.step = Step::Idle;
+        if self.is_silent_since_look(at) {
+            (self.step, self.invited, self.is_cancelled) = (Step::Fencing, None, false);
+            let is_repeated = self.fails();
+            self.actions.push(Action::Fence { is_repeated });
+        }
+    }
+
+    /// Ends a fence command whose peer is back. The command's end is still waited for, since it may have acted.
+    pub(crate) fn cancel_needless_fence(&mut self, at: Situation) {
+        if self.step == Step::Fencing && !self.is_cancelled && !self.is_missing(at) {
+            self.is_cancelled = true;
+            self.actions.push(Action::CancelFence);
+        }
     }
 
     pub(crate) fn on_fenced(&mut self, is_off: bool, at: Situation) {
@@ -333,32 +393,83 @@ impl Tiebreak {
             self.failures = 0;
             return self.go_alone();
         }
-        self.ask_at = at.now + self.pause(2 * at.retry);
-        self.failures = self.failures.saturating_add(1);
+        if !self.is_cancelled {
+            self.ask_at = at.now + self.pause(2 * at.retry);
+            self.failures = self.failures.saturating_add(1);
+        }
+    }
+
+    // A silent peer.
+
+    fn missing_at(&self, at: Situation) -> Option<Time> {
+        let missing_at = at.missing_at.filter(|_| self.epoch.is_some())?;
+        Some(missing_at.max(self.sound_since + at.patience))
+    }
+
+    fn is_missing(&self, at: Situation) -> bool {
+        self.missing_at(at).is_some_and(|from| at.now >= from)
+    }
+
+    /// When to test the own link.
+    fn look_at(&self, at: Situation) -> Option<Time> {
+        let notice = u64::try_from(at.notice.as_micros()).unwrap_or(u64::MAX);
+        Some(Time(self.missing_at(at)?.0.saturating_sub(notice)))
+    }
+
+    /// Whether the reason for the present look still holds. The time that this node's own link has taken since does
+    /// not count against the peer.
+    fn is_silent_since_look(&self, at: Situation) -> bool {
+        self.look_at(at).is_some_and(|due| self.looked_at >= due)
+    }
+
+    /// The broker has answered a look. An answer that is much later than the last one shows a stall of this node's link.
+    fn wait_for_peer(&mut self, until: Time, at: Situation) {
+        let took = at.now.since(self.looked_at);
+        let before = std::mem::replace(&mut self.round_trip, took);
+        if took > at.retry.max(2 * before) {
+            self.sound_since = at.now;
+        }
+        self.step = Step::Waiting(until);
     }
 
     // Time.
 
     pub(crate) fn on_time(&mut self, at: Situation, nonces: &mut Nonces) {
-        let is_missing = at.is_missing() && self.epoch.is_some();
+        if self.due_at.is_some_and(|due| at.now > due + at.retry) {
+            self.sound_since = at.now;
+        }
+        let may_end = match self.step {
+            Step::Waiting(_) => true,
+            // An answer that is not waited for would be taken for that of the next look.
+            Step::Looking | Step::Checking => !self.is_armed() || at.missing_at.is_none(),
+            Step::Idle | Step::Raised | Step::ReadBack | Step::Fencing => false,
+        };
+        if may_end && !self.is_silent_since_look(at) {
+            self.step = Step::Idle;
+        }
+        self.advance(at, nonces);
+        self.due_at = self.deadline(at);
+    }
+
+    fn advance(&mut self, at: Situation, nonces: &mut Nonces) {
+        let is_missing = self.is_missing(at);
+        let is_silent = self.look_at(at).is_some_and(|due| at.now >= due);
         let is_due = at.now >= self.ask_at;
         match (self.step, self.epoch) {
             (Step::Fencing, _) => {}
             (Step::Raised | Step::ReadBack, _) if !is_due => {}
             (Step::Raised | Step::ReadBack, Some(epoch)) if is_missing => self.raise(epoch, at),
             (Step::Raised | Step::ReadBack, _) => self.leave_epoch(),
-            (Step::Waiting(until), _) if is_missing && at.now < until => {}
-            (Step::Waiting(_), _) if is_missing => {
-                (self.step, self.invited) = (Step::Fencing, None);
-                self.actions.push(Action::Fence);
+            (Step::Waiting(until), _) if at.now < until => {}
+            (Step::Waiting(_), _) => self.look(Step::Checking, at),
+            (Step::Looking | Step::Checking, _) if is_due => self.look(self.step, at),
+            (Step::Looking | Step::Checking, _) => {}
+            (Step::Idle, _) if is_silent && self.pauses(at) => {}
+            (Step::Idle, _) if is_silent => {
+                self.looked_at = at.now;
+                self.look(Step::Looking, at);
             }
-            (Step::Idle, _) if is_missing && !self.pauses(at) => self.look(at),
-            (Step::Looking, _) if is_missing && is_due => self.look(at),
-            _ if is_missing => {}
-            _ => {
-                self.step = Step::Idle;
-                self.keep_armed(at, nonces);
-            }
+            (Step::Idle, _) => self.keep_armed(at, nonces),
         }
     }
 
@@ -367,11 +478,11 @@ impl Tiebreak {
         self.kind == Tiebreaker::Fence && self.fails() && at.now < self.ask_at
     }
 
-    fn look(&mut self, at: Situation) {
+    fn look(&mut self, step: Step, at: Situation) {
         // A flag that was not clear hardly becomes so while its node is away.
-        let is_hopeless = self.step == Step::Looking && !self.is_armed();
+        let is_hopeless = self.step == step && !self.is_armed();
         let retry = if is_hopeless { LONGEST_PAUSE } else { at.retry };
-        (self.step, self.ask_at) = (Step::Looking, at.now + retry);
+        (self.step, self.ask_at) = (step, at.now + retry);
         self.doubt_flag(at);
         self.actions.push(match self.kind {
             Tiebreaker::Broker => Action::Read(Owner::Peer),
@@ -411,21 +522,15 @@ impl Tiebreak {
     }
 
     pub(crate) fn deadline(&self, at: Situation) -> Option<Time> {
-        let missing_at = at.missing_at.filter(|_| self.epoch.is_some());
+        let look_at = self.look_at(at);
         match self.step {
             Step::Fencing => None,
             Step::Waiting(until) => Some(until),
-            Step::Looking | Step::Raised | Step::ReadBack => Some(self.ask_at),
-            Step::Idle if missing_at.is_some() && at.is_missing() && self.pauses(at) => {
+            Step::Looking | Step::Checking | Step::Raised | Step::ReadBack => Some(self.ask_at),
+            Step::Idle if look_at.is_some_and(|due| at.now >= due) && self.pauses(at) => {
                 Some(self.ask_at)
             }
-            Step::Idle => missing_at.into_iter().chain(self.next_check(at)).min(),
+            Step::Idle => look_at.into_iter().chain(self.next_check(at)).min(),
         }
-    }
-}
-
-impl Situation {
-    fn is_missing(&self) -> bool {
-        self.missing_at.is_some_and(|at| self.now >= at)
     }
 }

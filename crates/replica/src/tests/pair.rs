@@ -8,7 +8,7 @@ use raft::Raft;
 use super::plant::{Plant, SECOND};
 use super::world::name;
 use crate::replica::Config;
-use crate::wire::{Operation, TakeOver, Write};
+use crate::wire::{Answer, Operation, TakeOver, Write};
 use crate::{Event, Input, PairEvent, PairStatus, Plan, Publish, Tiebreaker};
 
 /// Longer than the time to live of the program's claim.
@@ -402,6 +402,63 @@ fn a_node_whose_disk_hangs_lets_its_peer_go_on() {
         plant.run(10 * SECOND);
         assert_ready(&plant);
     }
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_leaves_a_silent_leader_its_vote() {
+    let mut plant = pair(Tiebreaker::Broker, true);
+    plant.stop_programs();
+    let (leader, follower) = (leader(&plant), other(leader(&plant)));
+    plant.world.hang_disk(follower);
+    let put = Operation::Write(Write::put("gate", "open"));
+    assert!(plant.world.ask(leader, put, SECOND / 10).is_err());
+    plant.world.vanish(leader);
+    plant.run(5 * SECOND);
+    assert_eq!(voters(&plant, follower), ["a", "b"]);
+    plant.world.mend_disk(follower);
+    plant.world.assert_alive(follower);
+}
+
+#[test]
+fn only_a_leader_with_a_fence_and_an_epoch_renews_without_its_peer() {
+    let renews = |kind, restarts: bool| {
+        let mut plant = pair(kind, true);
+        plant.stop_programs();
+        if restarts {
+            // b's command switches a off, and has not ended when a leads again.
+            lose_power(&mut plant, "a");
+            plant
+                .world
+                .nodes
+                .get_mut(&name("b"))
+                .unwrap()
+                .ignores_cancel = true;
+            plant.run(5 * SECOND);
+            assert_eq!(fences(&plant, "b"), 1);
+            plant.boot("a");
+            plant.run(5 * SECOND);
+        }
+        let (to, from) = (Some("a".to_owned()), None);
+        let transfer = Operation::Transfer(crate::Transfer { to, from });
+        plant
+            .world
+            .ask("a", transfer, 5 * SECOND)
+            .expect("a transfer");
+        let grant = Operation::Write(Write::Grant { ttl_ms: 9_000 });
+        let Ok(Answer::Granted(granted)) = plant.world.ask("a", grant, SECOND) else {
+            panic!("no lease");
+        };
+        lose_power(&mut plant, "b");
+        let renewal = Operation::KeepAlive(granted.lease);
+        let is_renewed = plant.world.ask("a", renewal.clone(), SECOND / 5).is_ok();
+        plant.run(15 * SECOND);
+        let later = plant.world.ask("a", renewal, SECOND / 5);
+        assert!(later.is_err(), "not for ever");
+        is_renewed
+    };
+    assert!(renews(Tiebreaker::Fence, false));
+    assert!(!renews(Tiebreaker::Fence, true));
+    assert!(!renews(Tiebreaker::Broker, false));
 }
 
 #[test]

@@ -81,6 +81,8 @@ pub(super) struct Node {
     pub(super) epoch: u64,
     /// The nodes that it has begun a fence command against.
     pub(super) fences: Vec<Name>,
+    /// Its fence command has ended by itself, and the news is slow.
+    pub(super) ignores_cancel: bool,
     /// Code that relies on the node's lease goes on running.
     pub(super) holds_on: bool,
     /// Its process has ended.
@@ -202,6 +204,7 @@ impl World {
             ended: BTreeMap::new(),
             epoch: 0,
             fences: Vec::new(),
+            ignores_cancel: false,
             holds_on: false,
             down: false,
         };
@@ -457,7 +460,9 @@ impl World {
                         inputs.push(Input::FormationSaved);
                     }
                     Effect::Read(topic) => reads.push(topic),
-                    Effect::Fence(peer) => node.fences.push(peer),
+                    Effect::Fence(peer, _) => node.fences.push(peer),
+                    Effect::CancelFence if node.ignores_cancel => {}
+                    Effect::CancelFence => inputs.push(Input::Fenced(false)),
                     Effect::Done { token, result } => {
                         node.done.insert(token, result);
                     }

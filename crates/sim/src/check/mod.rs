@@ -74,6 +74,7 @@ pub(crate) enum Checker {
     HandOverPace,
     /// A leader that no quorum confirms steps down.
     CheckQuorum,
+    Undisturbed,
     /// A node asks for pre-votes before it campaigns, unless the leader's session ended or the leader asked
     /// the node to take over.
     PreVote,
@@ -127,6 +128,7 @@ impl fmt::Display for Checker {
             Checker::LeaseWait => "lease-wait",
             Checker::HandOverPace => "hand-over-pace",
             Checker::CheckQuorum => "check-quorum",
+            Checker::Undisturbed => "undisturbed",
             Checker::PreVote => "pre-vote",
             Checker::TakeOver => "take-over",
             Checker::Configuration => "configuration",

@@ -41,6 +41,7 @@ impl Profile {
             has_witness: false,
             tiebreaker: 1 + u64::from(rng.chance(0.3)),
             take_over_after: AFTER,
+            direct: rng.chance(0.5),
             ..self
         }
     }
@@ -75,7 +76,10 @@ impl World {
                 let (up, down) = *self.rng.pick(&ways).expect("three");
                 self.hosts[node].links[link].cut(up, down, fault.name());
                 self.expect_overdue(node);
-                let (host, link) = (node, Some(link));
+                if self.rng.chance(0.5) {
+                    self.cut_direct_path(node, up, down);
+                }
+                let (host, link) = (node, None);
                 self.queue.push(self.now + time, Event::Heal { host, link });
             }
             Fault::LongBrokerOutage if !self.brokers.all[0].is_down => {

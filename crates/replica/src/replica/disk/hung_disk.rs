@@ -45,6 +45,11 @@ impl DiskProgress {
         self.noticed_at = None;
     }
 
+    /// For how long the disk has had work and finished none.
+    pub(crate) fn wait(&self, now: Time) -> Duration {
+        now.since(self.waiting_since.unwrap_or(now))
+    }
+
     /// When the disk counts as hung if it finishes nothing until then.
     fn hung_at(&self) -> Option<Time> {
         self.noticed_at.map(|at| at + LAST_WAIT)

@@ -161,6 +161,8 @@ pub enum TransferReason {
     Removal,
     /// The leader's disk finishes no write.
     HungDisk,
+    /// The other machine of a pair runs more services.
+    Services,
 }
 
 impl std::fmt::Display for TransferReason {
@@ -171,6 +173,7 @@ impl std::fmt::Display for TransferReason {
             TransferReason::ShutDown => "this node is shutting down",
             TransferReason::Removal => "this node is to lose its vote",
             TransferReason::HungDisk => "this node's disk hangs",
+            TransferReason::Services => "it runs the services",
         })
     }
 }

@@ -123,8 +123,11 @@ pub enum Effect {
     SaveFormation(Bytes),
     /// Subscribe to this topic, also if it is subscribed already, so that the broker sends what it retains.
     Read(String),
-    /// Run the fence command against this node, then say [`Input::Fenced`].
-    Fence(Name),
+    /// Run the fence command against this node, then say [`Input::Fenced`]. The command is asked to wait so long
+    /// between reaching the power switch and using it.
+    Fence(Name, Duration),
+    /// End the fence command at once. [`Input::Fenced`] still follows.
+    CancelFence,
     /// A caller's request has come to an end.
     Done {
         /// The caller's token.

@@ -65,6 +65,11 @@ impl HandOverState {
         }
     }
 
+    /// Whether a leader may hand over by itself at all.
+    pub(crate) fn is_allowed(&self) -> bool {
+        self.plan.is_some()
+    }
+
     /// The voter that gave this node the lead, while this one has it.
     pub(crate) fn giver(&self) -> Option<NodeKey> {
         self.giver

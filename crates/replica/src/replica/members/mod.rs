@@ -10,6 +10,7 @@ pub(super) mod metric_votes;
 pub(super) mod pair;
 pub(super) mod quorum;
 pub(super) mod roll_call;
+mod standby;
 mod take_over;
 pub(super) mod timed_take_over;
 mod versions;

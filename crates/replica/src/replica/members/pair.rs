@@ -6,7 +6,7 @@
 //!     └──────────── the peer is back, up to date, and in a new epoch ─────┘
 //! ```
 //!
-//! With three voters or more the tiebreaker rests.
+//! With three voters or more the tiebreaker rests. `standby.rs` keeps a standby's troubles from the active machine.
 
 use std::time::Duration;
 
@@ -19,7 +19,9 @@ use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{Action, Owner, Situation, Tiebreak};
 use crate::pair::{PairEvent, PairStatus, Tiebreaker};
 use crate::presence::PresenceEvent;
+use crate::replica::members::standby::Standby;
 use crate::replica::{Effect, Event, Phase, Replica};
+use crate::state::LeaseId;
 use crate::trouble::Trouble;
 use crate::wire::{Body, Pairing, Settled};
 
@@ -32,14 +34,25 @@ const CAMPAIGNS: u32 = 3;
 /// How much later the machine with fewer services runs its fence command, so that a cut does not switch both off.
 const FENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// How long the peer has to reconnect before it is fenced, when this node had no broker either. Reconnects are up to
-/// 5 s apart.
+/// A peer is fenced after an election timeout and as long again, but at most this: TCP's pauses between
+/// retransmissions can double a drop of the network.
+const FENCE_RECOVERY: Duration = Duration::from_secs(5);
+
+/// How long a leader stays beyond that, so that its services outlast the fence command.
+const FENCE_COMMAND: Duration = Duration::from_secs(10);
+
+/// For how many election timeouts the leader of a pair stays without its peer, so that a short outage needs no election.
+const LEADER_TIMEOUTS: u32 = 2;
+
+/// How long the peer has to reconnect before it is fenced, when this node had no broker either, or its last fence
+/// command has failed. Reconnects are up to 5 s apart.
 const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
 /// A node's tiebreaker, and what it has heard of its peer.
 pub(crate) struct Pair {
     pub(crate) tiebreak: Tiebreak,
-    peer: Option<(NodeKey, Name)>,
+    pub(super) standby: Standby,
+    pub(super) peer: Option<(NodeKey, Name)>,
     /// When consensus last worked with the peer.
     contact_at: Time,
     /// When this node last led, or knew a leader.
@@ -60,6 +73,7 @@ impl Pair {
     pub(crate) fn new(kind: Tiebreaker) -> Pair {
         Pair {
             tiebreak: Tiebreak::new(kind),
+            standby: Standby::default(),
             peer: None,
             contact_at: Time(0),
             led_at: Time(0),
@@ -158,7 +172,8 @@ impl Replica {
     /// Whether this leader and another member are to be the two voters. A learner gets its vote only in an epoch, so
     /// that it may fail at any moment of the change.
     pub(super) fn may_pair_with(&self, configuration: &Configuration, key: NodeKey) -> bool {
-        let is_prepared = configuration.is_voter(key) || self.is_armed_against(key);
+        let is_prepared =
+            configuration.is_voter(key) || self.is_armed_against(key) && self.peer_keeps_up();
         is_prepared && self.shares_tiebreaker(key) && !configuration.is_witness(key)
     }
 
@@ -218,10 +233,10 @@ impl Replica {
     }
 
     pub(crate) fn on_pairing(&mut self, from: NodeKey, pairing: Pairing) {
-        // After a power cut the peer may be heard before any election. It is not missing.
+        // After an outage the peer may be heard before any election. It is not missing.
         let pair = self.pair.as_mut().filter(|pair| pair.is_peer(from));
-        if let Some(pair) = pair.filter(|pair| pair.contact_at == Time(0)) {
-            (pair.contact_at, pair.heard_at, pair.is_gone) = (self.now, self.now, false);
+        if let Some(pair) = pair.filter(|pair| !pair.tiebreak.has_epoch()) {
+            (pair.heard_at, pair.is_gone) = (self.now, false);
         }
         if !self.reaches_broker() {
             return; // It came over a direct path, and an epoch needs the broker.
@@ -257,7 +272,7 @@ impl Replica {
             if !self.fences_first() {
                 fence_at = fence_at + self.time_limit(FENCE_DELAY, 2);
             }
-            self.with_tiebreak(|pair, _, _| pair.tiebreak.on_probe(fence_at));
+            self.with_tiebreak(|pair, at, _| pair.tiebreak.on_probe(fence_at, at));
         }
     }
 
@@ -271,6 +286,35 @@ impl Replica {
         (running_on(me), peer) > (running_on(peer), me)
     }
 
+    /// Whether this leader keeps a lease alive without asking its peer. With a fence, the peer leads only by this node's
+    /// vote or after switching it off, and then counts all leases anew. The epoch shows that no command which has
+    /// switched off an earlier process can still give permission.
+    pub(crate) fn renews_alone(&self, lease: LeaseId) -> bool {
+        let ttl_ms = self.store.grant_of(lease).map_or(0, |grant| grant.ttl_ms);
+        let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) else {
+            return false;
+        };
+        let is_in_time = |at: Time| self.now < at + raft.quorum_timeout();
+        self.tiebreaker() == Some(Tiebreaker::Fence)
+            && raft.partner().is_some_and(|key| self.is_armed_against(key))
+            && raft.contact_at().is_some_and(is_in_time)
+            && self.is_permitted_for(Duration::from_millis(ttl_ms))
+            && !self.live.is_empty()
+            && !self.is_silent()
+    }
+
+    /// How long a leader stays without its peer. No other node can be elected meanwhile.
+    fn leader_patience(&self, raft: &Raft) -> Duration {
+        let is_paired = raft
+            .partner()
+            .is_some_and(|key| self.shares_tiebreaker(key));
+        match self.tiebreaker().filter(|_| is_paired) {
+            None => Duration::ZERO,
+            Some(Tiebreaker::Broker) => LEADER_TIMEOUTS * raft.election_timeout(),
+            Some(Tiebreaker::Fence) => fence_patience(raft) + FENCE_COMMAND,
+        }
+    }
+
     // Each step.
 
     pub(crate) fn keep_pair(&mut self) {
@@ -280,7 +324,10 @@ impl Replica {
         let known = pair.peer.as_ref().map(|(key, _)| *key);
         let peer = self.find_peer(raft.configuration(), known);
         let peer = peer.and_then(|key| Some((key, self.name_of(key)?)));
-        let contact_at = raft.contact_at();
+        let (contact_at, patience) = (raft.contact_at(), self.leader_patience(raft));
+        if let Some(raft) = &mut self.raft {
+            raft.set_quorum_patience(patience);
+        }
         let Some(pair) = &mut self.pair else { return };
         if pair.peer != peer {
             pair.peer = peer;
@@ -293,6 +340,8 @@ impl Replica {
             (pair.contact_at, pair.is_gone) = (at, false);
             pair.grace_until = Time(0);
         }
+        self.watch_standby();
+        self.with_tiebreak(|pair, at, _| pair.tiebreak.cancel_needless_fence(at));
         if self.reaches_broker() {
             self.with_tiebreak(|pair, at, endpoint| {
                 pair.tiebreak.on_time(at, &mut endpoint.nonces);
@@ -329,33 +378,52 @@ impl Replica {
             && self.leaving.is_none()
             && self.disk.trouble().is_none()
             && !self.is_silent();
+        let patience = self.patience_with_peer(pair, raft);
+        let notice = match pair.tiebreak.kind() {
+            Tiebreaker::Broker => RETRY.min(patience.saturating_sub(raft.heartbeat_interval()) / 2),
+            Tiebreaker::Fence => Duration::ZERO,
+        };
         Some(Situation {
             now: self.now,
             settled: may_agree.then_some(settled),
-            missing_at: may_go_alone.then(|| self.peer_missing_at(pair, raft)),
+            missing_at: may_go_alone.then(|| self.peer_missing_at(pair, raft, patience)),
+            patience: match pair.tiebreak.kind() {
+                Tiebreaker::Broker => pair.standby.shorten(patience),
+                Tiebreaker::Fence => patience,
+            },
+            notice,
             retry: RETRY.max(2 * self.link_time()),
             invites_first: Some(self.endpoint.key) < peer,
         })
     }
 
-    fn peer_missing_at(&self, pair: &Pair, raft: &Raft) -> Time {
+    /// How long consensus may be without the peer.
+    fn patience_with_peer(&self, pair: &Pair, raft: &Raft) -> Duration {
         let is_electing = match raft.leads() {
             true => !self.transfers.is_idle(),
             false => pair.heard_at > pair.led_at,
         };
-        let patience = match pair.tiebreak.kind() {
+        match pair.tiebreak.kind() {
             Tiebreaker::Broker if pair.is_gone => Duration::ZERO,
             _ if is_electing => CAMPAIGNS * raft.campaign_timeout(),
             // Before its lease ends, so that a leader's claim has no gap.
             Tiebreaker::Broker if raft.leads() => raft.overdue_after(),
-            _ => raft.election_timeout(),
-        };
-        let missing_at = pair.contact_at + patience;
+            Tiebreaker::Broker => raft.election_timeout(),
+            Tiebreaker::Fence => fence_patience(raft),
+        }
+    }
+
+    fn peer_missing_at(&self, pair: &Pair, raft: &Raft, patience: Duration) -> Time {
+        let mut missing_at = pair.contact_at + patience;
+        if !raft.leads() {
+            // The peer may be waiting for this disk. The moment recedes for as long as the disk hangs.
+            missing_at = missing_at + 2 * self.disk.wait(self.now);
+        }
         match pair.tiebreak.kind() {
-            Tiebreaker::Broker => missing_at,
+            Tiebreaker::Broker => missing_at.min(pair.standby.holds_up_at().unwrap_or(missing_at)),
             // A machine that still speaks is not switched off.
             Tiebreaker::Fence => missing_at
-                .max(pair.heard_at + raft.election_timeout())
+                .max(pair.heard_at + fence_patience(raft))
                 .max(pair.grace_until),
         }
     }
@@ -388,6 +456,7 @@ impl Replica {
             }
             (Action::Read(Owner::Own), _) => self.effects.push(Effect::Read(topics.flag(name))),
             (Action::Probe, _) => self.probe(),
+            (Action::CancelFence, _) => self.effects.push(Effect::CancelFence),
             (_, None) => {}
             (Action::Read(Owner::Peer), Some((_, peer))) => {
                 self.effects.push(Effect::Read(topics.flag(peer)));
@@ -395,7 +464,10 @@ impl Replica {
             (Action::Send(pairing), Some((_, peer))) => {
                 self.endpoint.send(peer, &Body::Pairing(pairing));
             }
-            (Action::Fence, Some((_, peer))) => self.effects.push(Effect::Fence(peer.clone())),
+            (Action::Fence { is_repeated }, Some((_, peer))) => {
+                let delay = u32::from(is_repeated) * RECONNECT_GRACE;
+                self.effects.push(Effect::Fence(peer.clone(), delay));
+            }
             (Action::GoAlone, Some((key, peer))) => {
                 let (peer, by) = (peer.to_string(), self.tiebreaker());
                 self.go_alone(
@@ -466,4 +538,10 @@ impl Replica {
             .filter(|_| theirs != self.endpoint.tiebreaker)?;
         Some(Trouble::OtherTiebreaker { other, ours })
     }
+}
+
+/// How long a peer is silent before it is fenced.
+fn fence_patience(raft: &Raft) -> Duration {
+    let timeout = raft.election_timeout();
+    timeout + timeout.min(FENCE_RECOVERY)
 }

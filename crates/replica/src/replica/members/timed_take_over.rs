@@ -90,10 +90,13 @@ impl Replica {
 
     /// Whether a claim with this time to live has to run out, since the peer may take over before its end.
     pub(crate) fn lacks_permit_for(&self, ttl: Duration) -> bool {
+        !self.is_permitted_for(ttl) && self.votes_alone() && self.rivals().next().is_some()
+    }
+
+    /// Whether the peer cannot take over by time before this much has passed.
+    pub(super) fn is_permitted_for(&self, ttl: Duration) -> bool {
         let timed = self.timed_take_over.as_ref();
-        timed.is_some_and(|timed| !timed.silence.permits(ttl, self.now))
-            && self.votes_alone()
-            && self.rivals().next().is_some()
+        timed.is_none_or(|timed| timed.silence.permits(ttl, self.now))
     }
 
     /// Whether no claim may begin, and this node is not the only leader for certain.

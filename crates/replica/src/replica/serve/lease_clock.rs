@@ -4,7 +4,8 @@
 //! the holder's reckoning ends first. Three things keep that true:
 //!
 //! - a keep-alive is answered only after a quorum confirmed this leader, like a read, so that no
-//!   leader that has been replaced promises anything;
+//!   leader that has been replaced promises anything. (The leader of a pair with a fence knows that without asking:
+//!   `members/pair.rs`.)
 //! - a new leader gives every lease its whole time again, from when it has applied an entry of its
 //!   own term. Whatever the one before it promised was asked for earlier. (With lease reads the one
 //!   before may answer until then, and no longer.)

@@ -91,6 +91,10 @@ impl Replica {
             },
             Operation::Change(change, lease) => self.on_change(asked, &change, lease),
             Operation::Transfer(to) => self.on_transfer(asked, &to),
+            Operation::KeepAlive(lease) if self.renews_alone(lease) => {
+                let answer = self.keep_alive(lease);
+                self.reply(&asked, answer);
+            }
             Operation::KeepAlive(lease) => self.gather(asked, lease),
             read => self.read(asked, Read::Operation(read)),
         }
