@@ -406,8 +406,8 @@ impl Replica {
         match pair.tiebreak.kind() {
             Tiebreaker::Broker if pair.is_gone => Duration::ZERO,
             _ if is_electing => CAMPAIGNS * raft.campaign_timeout(),
-            // Before its lease ends, so that a leader's claim has no gap.
-            Tiebreaker::Broker if raft.leads() => raft.overdue_after(),
+            // Before its lease ends, so that a leader's claim has no gap. The active machine's vote matters more.
+            Tiebreaker::Broker if raft.leads() && !pair.standby.is_here() => raft.overdue_after(),
             Tiebreaker::Broker => raft.election_timeout(),
             Tiebreaker::Fence => fence_patience(raft),
         }

@@ -50,6 +50,11 @@ pub(super) struct Standby {
 }
 
 impl Standby {
+    /// Whether this machine is the standby.
+    pub(super) fn is_here(&self) -> bool {
+        self.services == Some(Ordering::Less)
+    }
+
     /// When a renewal of this machine will have waited too long.
     pub(super) fn holds_up_at(&self) -> Option<Time> {
         self.holds_up_at
