@@ -204,7 +204,7 @@ pub enum OptionsError {
     )]
     NoBroker {
         /// The node's URL.
-        node: BrokerUrl,
+        node: String,
     },
     /// A value outside its range.
     #[error("{option} must be {range}")]
@@ -328,7 +328,7 @@ impl Options {
 
     pub(crate) fn validate(&self) -> Result<(), OptionsError> {
         if self.is_direct() && self.pass.is_none() {
-            let node = self.broker.clone();
+            let node = self.broker.to_string();
             return Err(OptionsError::NoBroker { node });
         }
         if !self.broker.scheme().is_tls() && self.tls != TlsFiles::default() {

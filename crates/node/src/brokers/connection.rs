@@ -323,7 +323,7 @@ impl Mqtt {
 
     /// As [`Mqtt::only_brokers`], with an error that names the reason.
     pub(crate) fn needing_broker(self) -> Result<Mqtt> {
-        let node = self.first().broker;
+        let node = self.first().broker.to_string();
         let missing = mqtt::OptionsError::NoBroker { node };
         self.only_brokers().ok_or(Error::Mqtt(missing))
     }
