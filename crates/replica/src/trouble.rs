@@ -150,7 +150,7 @@ pub enum Trouble {
     },
     /// Two histories of one cluster.
     #[error(
-        "{other} and this node have committed different entries: a data directory was put back from an old copy. Neither follows the other, so nothing is overwritten. Stop the node with the old copy, and start it with an empty data directory: docs/recovery.md, \"An old copy of a data directory\""
+        "{other} and this node have committed different entries: a data directory was put back from an old copy. Neither follows the other, so nothing is overwritten. Unless the node with the old copy joins anew by itself within a minute, stop it, and start it with an empty data directory: docs/recovery.md, \"An old copy of a data directory\""
     )]
     Fork {
         /// A node of the other history.
@@ -308,7 +308,7 @@ pub enum Trouble {
     Split,
     /// Both nodes of a pair have gone on alone, and one of them takes precedence.
     #[error(
-        "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services. Stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
+        "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services. Unless it joins anew by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
         loser = if other == goes_on { "this node" } else { other.as_str() }
     )]
     Diverged {

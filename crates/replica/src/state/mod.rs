@@ -11,6 +11,7 @@ pub(crate) mod restore;
 pub(crate) mod sessions;
 pub(crate) mod snapshot_file;
 pub(crate) mod store;
+mod token_clock;
 pub(crate) mod tokens;
 
 use std::ops::Bound;

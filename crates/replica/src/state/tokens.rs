@@ -23,7 +23,6 @@ use raft::{Index, Term};
 
 use crate::state::Action;
 use crate::state::reserved::{TOKEN_CLOCK, TOKEN_FLOOR};
-use crate::state::store::Store;
 use crate::wire::Write;
 
 /// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
@@ -49,51 +48,20 @@ pub(super) const MAX_TERM: u64 = 1 << 31;
 pub(super) const MAX_INDEX: u64 = 1 << 61;
 
 /// No clock and no broker raises a token further, so that a wrong one leaves room for take-overs and restores.
-const MAX_TOLD_TOKEN: u64 = MAX_TOKEN_FLOOR / 2;
+pub(super) const MAX_TOLD_TOKEN: u64 = MAX_TOKEN_FLOOR / 2;
 
 /// The Unix times that a clock which is set may show, in milliseconds: from 2025 to 2248.
-const SET_CLOCKS: Range<u64> = 1_735_689_600_000..1 << 43;
-
-/// A clock that was a year ahead of the present one was wrong.
-const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+pub(super) const SET_CLOCKS: Range<u64> = 1_735_689_600_000..1 << 43;
 
 /// The time on a wall clock that is set, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WallClock(u64);
+pub struct WallClock(pub(super) u64);
 
 impl WallClock {
     /// `None` for a time since the Unix epoch that only a clock which is not set can show.
     pub fn of(shown: Duration) -> Option<WallClock> {
         let ms = u64::try_from(shown.as_millis()).ok();
         ms.filter(|ms| SET_CLOCKS.contains(ms)).map(WallClock)
-    }
-}
-
-impl Store {
-    /// The time and the revision at which revisions were last tied to a clock.
-    fn tied(&self) -> Option<(u64, u64)> {
-        let pair = self.pair(TOKEN_CLOCK)?;
-        Some((parse_floor(&pair.value)?, pair.modified))
-    }
-
-    /// The clock's token. `None` if the clock is a little behind an earlier one, and so tells nothing.
-    pub(crate) fn token_at(&self, WallClock(now): WallClock) -> Option<u64> {
-        let (then, revision) = self.tied().unwrap_or_default();
-        let token = revision.saturating_add(now.saturating_sub(then));
-        let tells = now >= then || then - now > YEAR_MS;
-        tells.then_some(token.min(MAX_TOLD_TOKEN))
-    }
-
-    /// The term that a cluster with an election in each second would have reached from `term`.
-    pub(crate) fn term_at(&self, term: Term, clock: Option<WallClock>) -> Term {
-        let reached = match (clock, self.tied()) {
-            (None, _) => 0,
-            (Some(WallClock(now)), None) => (now - SET_CLOCKS.start) / 1_000,
-            (Some(WallClock(now)), Some((then, _))) => {
-                term.0.saturating_add(now.saturating_sub(then) / 1_000)
-            }
-        };
-        term.max(Term(reached.min(MAX_TERM / 2)))
     }
 }
 
