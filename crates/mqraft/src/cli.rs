@@ -9,8 +9,8 @@ use clap_complete::Shell;
 #[cfg(feature = "demo")]
 use crate::bench;
 use crate::commands::{
-    cluster_settings, doctor, homeassistant, init, key, keygen, leader, member, node, nodes, run,
-    service, snapshot, state, status, take_over, transfer,
+    cluster_settings, config, doctor, homeassistant, init, key, keygen, leader, member, node,
+    nodes, run, service, snapshot, state, status, take_over, transfer,
 };
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
@@ -130,6 +130,8 @@ pub(crate) enum Command {
     #[command(name = bench::OBSERVERS, hide = true)]
     Observers(bench::Observers),
     Init(init::Init),
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     Keygen(keygen::Keygen),
     #[command(subcommand)]
     Key(key::KeyCommand),
@@ -219,6 +221,7 @@ impl Command {
             #[cfg(feature = "demo")]
             Command::Observers(args) => args.run(&context).await,
             Command::Init(args) => args.run(&context),
+            Command::Config(args) => args.run(&context).await,
             Command::Keygen(args) => args.run(&context),
             Command::Key(args) => args.run(&context).await,
             Command::Snapshot(args) => args.run(&context).await,

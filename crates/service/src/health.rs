@@ -157,6 +157,15 @@ impl Tally {
         }
     }
 
+    /// For a check that begins `now`, of a program that has run since `started`. The rest of the start period counts, and
+    /// at least the time that a slow check needs to show how long it takes.
+    pub fn resumed(rules: CheckRules, started: Time, now: Time) -> Tally {
+        Tally {
+            starts_until: Some((started + rules.start).max(now + rules.start.min(SLOWEST))),
+            ..Tally::new(rules, now)
+        }
+    }
+
     /// For a requirement, which is not met until it has passed: its first failure says why.
     pub fn of_requirement(rules: CheckRules) -> Tally {
         Tally {

@@ -283,6 +283,9 @@ pub struct StartRecord {
     pub(super) why: Option<String>,
     /// The holder leaves its program running in an outage.
     pub(super) keeps_running: bool,
+    /// The holder's configuration has changed, and its machine joins again within so many milliseconds of its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) returns_ms: Option<u64>,
 }
 
 /// Shortens an explanation to one line that fits a record.

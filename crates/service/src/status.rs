@@ -272,7 +272,8 @@ impl ServiceView {
         let text = match (start.reason, &start.why) {
             (Some(reason), Some(why)) => format!("{}: {why}", reason.in_words(&from)),
             (Some(reason), None) => reason.in_words(&from),
-            (None, _) => format!("it had ended on {from}"),
+            (None, Some(why)) => why.clone(),
+            (None, None) => format!("it had ended on {from}"),
         };
         Some(Move {
             from,

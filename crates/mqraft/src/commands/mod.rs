@@ -1,6 +1,7 @@
 //! The commands. Each has a type for its arguments, with its help as doc comments and a method `run`.
 
 pub(crate) mod cluster_settings;
+pub(crate) mod config;
 #[cfg(feature = "demo")]
 pub(crate) mod demo;
 pub(crate) mod doctor;

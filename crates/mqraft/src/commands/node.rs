@@ -30,9 +30,10 @@ impl NodeArgs {
     /// Runs a node until it is interrupted or must stop. With JSON output, each change of its status is a line on
     /// stdout.
     pub(crate) async fn run(self, context: &Context, witness: bool) -> Result<(), Failure> {
-        let layer = context.settings(self.flags.layer(), Reader::Node)?;
+        let flags = self.flags.layer();
+        let layer = context.settings(flags.clone(), Reader::Node)?;
         let settings = NodeSettings::resolve(layer.clone())?;
-        let mut services = Services::read(&layer, context.log.clone())?;
+        let mut services = Services::read(flags, &layer, context.log.clone());
         let reloads = reads_files(&settings) || services.is_some();
         let mut ending = Ending::new(self.until_stdin_closes, reloads)?;
         let cluster = settings.connection.cluster.clone();
@@ -43,7 +44,7 @@ impl NodeArgs {
             tokio::spawn(report(running.node.clone()));
         }
         if let Some(services) = &mut services {
-            services.start((!witness).then(|| running.node.clone()));
+            services.start(running.node.clone(), witness).await;
         }
         let reload = async || {
             if let Some(services) = &mut services {

@@ -11,6 +11,7 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::service::Repeat;
@@ -83,6 +84,9 @@ pub(crate) struct RunArgs {
     /// Why that node does not let the section run. It is only listed.
     #[arg(long, hide = true, requires = "child_of")]
     barred: Option<String>,
+    /// Starts nothing, and prints what this machine lacks for the section.
+    #[arg(long, hide = true, requires = "child_of")]
+    examine: bool,
 }
 
 /// Runs a program once while holding a lock; the lock is released when all its processes have
@@ -132,6 +136,12 @@ impl RunArgs {
             Reader::Client
         };
         let layer = context.settings(flags.layer(), reader)?;
+        if self.examine {
+            let found = self.find_program().await;
+            let ready = found.and_then(|()| service::must_be_ready(&self.settings(&layer)?));
+            crate::output::line(&ready.err().map(|it| it.message).unwrap_or_default())?;
+            return Ok(ExitCode::SUCCESS);
+        }
         if is_node && orphaned.is_none() && !layer.services.is_empty() {
             tracing::warn!(
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
@@ -157,7 +167,13 @@ impl RunArgs {
             }
             self.resources.find_interfaces()?;
         }
-        let settings = self.settings(&layer)?;
+        let mut settings = self.clone().settings(&layer)?;
+        if self.child_of.is_some() {
+            let layer = layer.clone();
+            settings.revise = Some(Arc::new(move |arguments| {
+                self.revised(arguments)?.settings(&layer)
+            }));
+        }
         if let Some(claim) = orphaned {
             claim.release(&settings, &connection(&layer)?).await?;
             return Ok(ExitCode::SUCCESS);
@@ -169,8 +185,18 @@ impl RunArgs {
         }
     }
 
+    /// These arguments, with the place and the checks of a section that has changed.
+    fn revised(&self, arguments: &[OsString]) -> Result<RunArgs, Failure> {
+        let new = service::config::parse(arguments).map_err(Failure::usage)?;
+        Ok(RunArgs {
+            service: new.service,
+            checks: new.checks,
+            ..self.clone()
+        })
+    }
+
     /// Fails if the program, unit, container or an address cannot be used on this machine.
-    pub(crate) async fn find_program(&self) -> Result<(), Failure> {
+    async fn find_program(&self) -> Result<(), Failure> {
         if let Some(why) = &self.barred {
             return Err(Failure::usage(why));
         }
@@ -230,6 +256,7 @@ impl RunArgs {
             key_file: layer.cluster_key_file.clone(),
             until_stdin_closes: self.until_stdin_closes,
             is_child_of_node: self.child_of.is_some(),
+            revise: None,
         };
         Ok(settings.described(&self.service.may_differ))
     }
@@ -237,10 +264,6 @@ impl RunArgs {
 
 #[cfg(not(target_os = "linux"))]
 impl RunArgs {
-    pub(crate) async fn find_program(&self) -> Result<(), Failure> {
-        Ok(())
-    }
-
     pub(crate) fn demands(self, _: &Layer) -> Result<(Duration, Vec<String>), Failure> {
         Err(Failure::usage("services run on Linux only"))
     }
@@ -275,6 +298,7 @@ impl LockArgs {
             key_file: layer.cluster_key_file,
             until_stdin_closes: false,
             is_child_of_node: false,
+            revise: None,
         };
         service::as_client(settings, connection).await
     }

@@ -7,7 +7,7 @@
 //!                                  crates/service decides
 //! ```
 //!
-//! - `args`, `config`, `settings`: a service's definition, from flags or from a section;
+//! - `args`, `config`, `settings`, `revision`: a service's definition, from flags or from a section, and its changes;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
 //! - `readiness`, `comparison`: whether a start would work here, and whether the other machines would start the same;
@@ -39,6 +39,8 @@ mod release;
 #[cfg(target_os = "linux")]
 mod resources;
 #[cfg(target_os = "linux")]
+mod revision;
+#[cfg(target_os = "linux")]
 mod runner;
 #[cfg(target_os = "linux")]
 mod settings;
@@ -49,7 +51,7 @@ mod steps;
 pub(crate) use {
     address::{own_addresses, source_for},
     args::resources::ResourceArgs,
-    readiness::await_usable,
+    readiness::{await_usable, must_be_ready},
     release::Orphaned,
     runner::{as_client, as_node},
     settings::{Settings, Wanted},

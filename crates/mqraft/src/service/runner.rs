@@ -15,6 +15,7 @@ use super::kind;
 use super::promotion::Promotion;
 use super::readiness::{Examiner, must_be_startable};
 use super::resources::{Activity, Resources};
+use super::revision::Revisions;
 use super::settings::{Settings, USUAL_DRIFT_PPM, Wanted};
 use super::steps::Steps;
 use crate::exit::{Exit, Failure};
@@ -116,7 +117,8 @@ async fn run_in_cluster(
     };
     let timing = settings.timing(contact.drift_ppm)?;
     let is_single_run = settings.repeat != Repeat::Always;
-    let attachment = Attachment::choose(terminal, is_single_run, settings.until_stdin_closes);
+    let keeps_stdin = settings.until_stdin_closes || settings.is_child_of_node;
+    let attachment = Attachment::choose(terminal, is_single_run, keeps_stdin);
     if attachment.lacks_job_control() {
         signals.catch_ctrl_z().map_err(signal_setup_failed)?;
     }
@@ -172,6 +174,7 @@ async fn run_in_cluster(
         machine,
         stepped_at: raft_over_mqtt::now(),
         key_file: settings.key_file.clone().map(FollowedKeyFile::new),
+        revisions: Revisions::listen(&settings),
         attachment,
         delivered: None,
         settings,
@@ -200,6 +203,7 @@ struct Runner {
     stepped_at: Time,
     settings: Settings,
     key_file: Option<FollowedKeyFile>,
+    revisions: Option<Revisions>,
     contact: Arc<Contact>,
     /// How the node in this process has stopped by itself.
     node_ended: Option<Result<(), Failure>>,
@@ -270,10 +274,12 @@ impl Runner {
 
     async fn next(&mut self) -> Result<Input, Failure> {
         let cluster = self.contact.cluster();
+        let kv = cluster.kv();
         Ok(tokio::select! {
             // First: the claim hears of it too, and would take it for lost.
             biased;
             ended = cluster.stopped(), if self.node_ended.is_none() => self.node_stopped(ended.map_err(Failure::from)),
+            Some(new) = async { self.revisions.as_mut()?.next(&self.machine, &kv).await } => self.revise(new),
             arrival = self.signals.next() => self.on_signal(arrival.map_err(signal_setup_failed)?).await,
             input = next_of_claim(&mut self.claim) => self.log_claim(input?),
             event = next_of(&mut self.promotion) => self.on_event(event),
@@ -286,6 +292,17 @@ impl Runner {
             Some(input) = async { Some(self.steps.as_ref()?.next().await) } => input,
             Some(input) = async { self.examiner.as_mut()?.next().await } => input,
         })
+    }
+
+    /// Takes the new checks of a section that has changed.
+    fn revise(&mut self, new: Settings) -> Input {
+        (self.settings.checks, self.settings.candidacy) = (new.checks, new.candidacy);
+        let (checks, of_machine) = (self.settings.checks.clone(), self.settings.environment());
+        self.monitor
+            .change(checks, &of_machine, &self.check_environment);
+        let (examiner, first) = Examiner::start(&self.settings);
+        self.examiner = Some(examiner);
+        first
     }
 
     async fn on_signal(&mut self, arrival: Arrival) -> Input {

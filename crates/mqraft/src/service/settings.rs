@@ -61,6 +61,8 @@ pub(crate) struct Settings {
     pub(crate) until_stdin_closes: bool,
     /// A node has started this process, for a section of its configuration.
     pub(crate) is_child_of_node: bool,
+    /// Set if that node can change the settings.
+    pub(crate) revise: Option<super::revision::Reviser>,
 }
 
 impl Settings {

@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use super::layer::{DISCOVERY_PREFIX, Layer};
 use super::section::{self, SERVICE, line_at};
 use super::spec::{InFile, SETTINGS};
-use super::spelling;
+use super::{spelling, unreadable};
 use crate::exit::{Failure, plain_words};
 use crate::pasted;
 
@@ -109,10 +109,21 @@ impl File {
 
     /// An error has the line's number but not its text, which may hold a secret.
     fn parse(text: &str) -> Result<File, String> {
-        let with_line = |Mistake { offset, message }| {
-            let line = line_at(text, offset);
-            let hint = pasted::hint_for_code(text.lines().nth(line - 1).unwrap_or_default());
-            format!("line {line}: {message}{hint}")
+        if DeTable::parse(text).is_ok() {
+            return File::parse_whole(text);
+        }
+        let describe = |text: &str, error: &_| Mistake::of(error, 0).locate(text);
+        let (rest, unreadable) = unreadable::set_aside(text, &keys(None), describe);
+        let mut file = File::parse_whole(if unreadable.is_empty() { text } else { &rest })?;
+        file.layer.services.extend(unreadable);
+        file.layer.services.sort_by_key(|section| section.line);
+        Ok(file)
+    }
+
+    fn parse_whole(text: &str) -> Result<File, String> {
+        let with_line = |mistake: Mistake| {
+            let (line, why) = mistake.locate(text);
+            format!("line {line}: {why}")
         };
         let mut top = DeTable::parse(text).map_err(|error| with_line(Mistake::of(&error, 0)))?;
         let services = top.get_mut().remove(SERVICE);
@@ -140,6 +151,13 @@ impl Mistake {
     fn at<T>(place: &Spanned<T>, message: String) -> Mistake {
         let offset = place.span().start;
         Mistake { offset, message }
+    }
+
+    /// The line in `text`, and the message with a hint at pasted characters.
+    fn locate(self, text: &str) -> (usize, String) {
+        let line = line_at(text, self.offset);
+        let hint = pasted::hint_for_code(text.lines().nth(line - 1).unwrap_or_default());
+        (line, self.message + &hint)
     }
 
     /// An error of the parser; `offset` counts if the error has no place of its own.

@@ -16,6 +16,7 @@ mod resolved;
 mod section;
 mod spec;
 mod spelling;
+mod unreadable;
 mod value;
 
 use std::path::{Path, PathBuf};
@@ -57,6 +58,17 @@ pub(crate) enum Reader {
 /// The settings of a configuration file alone.
 pub(crate) fn read_file(path: &Path) -> Result<Layer, Failure> {
     Ok(File::read(path)?.layer)
+}
+
+/// The file that a command about the configuration means: that of `--config`, or the one that `mqraft init` wrote.
+pub(crate) fn config_path(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
+    let named = given.or_else(|| environment::variable(environment::CONFIG).map(Into::into));
+    // A file in a directory that only root may enter counts, so that the error names it.
+    let is_there = |path: &PathBuf| path.try_exists().unwrap_or(true);
+    let found = named.or_else(|| places::config_files().into_iter().find(is_there));
+    found.ok_or_else(|| {
+        Failure::usage("there is no configuration file: write one with `mqraft init`, or name it with --config FILE")
+    })
 }
 
 /// Merges the flags with the environment and the file.

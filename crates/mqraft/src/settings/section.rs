@@ -14,6 +14,8 @@ pub(crate) struct Section {
     pub(crate) name: String,
     pub(crate) line: usize,
     pub(crate) entries: Vec<Entry>,
+    /// Why it is not valid TOML. It then has no entries, and its line is that of the mistake.
+    pub(crate) unreadable: Option<String>,
 }
 
 impl Section {
@@ -103,6 +105,7 @@ pub(super) fn read(text: &str, services: &Spanned<DeValue<'_>>) -> Result<Vec<Se
             name: name.get_ref().to_string(),
             line: line_at(text, start),
             entries: entries.collect(),
+            unreadable: None,
         });
     }
     sections.sort_by_key(|section| section.line);

@@ -189,6 +189,13 @@ impl RaftNode {
         self.send(Command::SetKeys(keys)).await
     }
 
+    /// Reports a mistake in the configuration file in the node's status, or with `None` its end. For `mqraft`; not part
+    /// of the stable interface.
+    #[doc(hidden)]
+    pub async fn set_config_trouble(&self, why: Option<String>) -> Result<()> {
+        self.send(Command::SetConfigTrouble(why)).await
+    }
+
     /// The leader's metric, as it last said.
     pub fn leader_metric(&self) -> Option<f64> {
         self.shared.status.borrow().leader_metric

@@ -16,6 +16,20 @@ const FULL_BELOW: u64 = 1 << 20;
 
 const FULL: &str = "the disk with the data directory is full: free some space. The node stops at the first write that does not fit; nothing acknowledged is lost";
 
+/// The troubles with the node's files, which its status reports and which change nothing else.
+#[derive(Default)]
+pub(crate) struct FileTroubles {
+    pub(crate) disk: Option<String>,
+    pub(crate) config: Option<String>,
+}
+
+impl FileTroubles {
+    pub(crate) fn to_input(&self) -> replica::Input {
+        let all = self.disk.iter().chain(&self.config).cloned();
+        replica::Input::Disk(all.reduce(|first, second| format!("{first}; also, {second}")))
+    }
+}
+
 /// The state of the disk, as the thread that owns it sees it.
 pub(crate) struct DiskWatch {
     dir: PathBuf,

@@ -142,6 +142,7 @@ pub(crate) struct DriverState {
     was_due: bool,
     /// The keys have changed to these, so the sessions to come need a new plan.
     new_keys: Option<KeyRing>,
+    file_troubles: super::disk_watch::FileTroubles,
     is_leader: bool,
     shown_at: Time,
     /// When the list of online nodes may be updated again.
@@ -542,8 +543,11 @@ impl Driver {
         match written {
             Some(Written::Persisted(seq)) => self.state.inputs.push(Input::Persisted(seq)),
             Some(Written::Formation) => self.state.inputs.push(Input::FormationSaved),
-            Some(Written::Trouble(trouble)) => self.state.inputs.push(Input::Disk(trouble)),
             Some(Written::SetAside(file)) => self.replica.note_set_aside(file),
+            Some(Written::Trouble(trouble)) => {
+                self.state.file_troubles.disk = trouble;
+                self.state.inputs.push(self.state.file_troubles.to_input());
+            }
             Some(Written::Failed(error)) => return Err(Error::Disk(Arc::new(error))),
             None => return Err(Error::Closed),
         }
@@ -600,6 +604,10 @@ impl Driver {
                 self.state.changed = true;
                 self.shared.on_metric(metric);
                 Input::SetMetric(metric)
+            }
+            Command::SetConfigTrouble(trouble) => {
+                self.state.file_troubles.config = trouble;
+                self.state.file_troubles.to_input()
             }
             Command::SetRelinquishTimeout(timeout) => {
                 return self.replica.set_relinquish_timeout(timeout);

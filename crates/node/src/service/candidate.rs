@@ -162,6 +162,16 @@ impl Candidate {
         self.update(|placement, _| placement.set_trouble(subject, why));
     }
 
+    /// Takes the settings that can change while the program runs.
+    pub fn reconfigure(&self, new: &Candidacy) {
+        self.update(|placement, now| placement.reconfigure(new, now));
+    }
+
+    /// Asks the standbys to wait so long for this machine's next candidate.
+    pub fn announce_return(&self, within: std::time::Duration) {
+        self.update(|placement, _| placement.announce_return(within));
+    }
+
     /// Locks the state machine.
     pub fn state(&self) -> MutexGuard<'_, Machine> {
         self.shared.machine()

@@ -229,6 +229,9 @@ impl CandidateTask {
     /// record a candidate counts as fit, with the default priority.
     async fn publish(&mut self, view: &ServiceView) -> bool {
         let record = self.shared.machine().placement().record();
+        if self.start.is_none() {
+            self.start = self.shared.machine().placement_mut().take_return(view);
+        }
         if self.published.as_ref() == Some(&record) && self.start.is_none() {
             return true;
         }
@@ -261,7 +264,7 @@ impl CandidateTask {
             .is_ok()
     }
 
-    /// The record of the start, and with the session's first write the list of machines.
+    /// The record of the start, and with the session's first write or a new priority the list of machines.
     fn other_writes(&self, view: &ServiceView) -> Vec<Action> {
         let candidacy = self.shared.machine().placement().candidacy().clone();
         // A service that is not permanent leaves no key behind.
@@ -270,8 +273,9 @@ impl CandidateTask {
         let mut actions: Vec<Action> = start
             .map(|start| Action::put_with(ServiceKey::Start.of(&self.name), to_json(start), lease))
             .collect();
-        let is_known = view.known_priority(&candidacy.machine) == Some(candidacy.priority);
-        if candidacy.is_permanent && self.published.is_none() && !is_known {
+        let known = view.known_priority(&candidacy.machine);
+        let is_due = known.map_or(self.published.is_none(), |it| it != candidacy.priority);
+        if candidacy.is_permanent && is_due {
             let key = |machine| ServiceKey::Machine(machine).of(&self.name);
             let mut offline = view.offline();
             offline.retain(|machine| *machine != candidacy.machine);

@@ -45,6 +45,7 @@ pub(crate) enum Command {
     SetMetric(Metric),
     SetRelinquishTimeout(Duration),
     SetKeys(KeyRing),
+    SetConfigTrouble(Option<String>),
     Shutdown,
 }
 

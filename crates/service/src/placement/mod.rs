@@ -24,6 +24,7 @@ use outage::Outage;
 pub use readiness::{DEMOTION, Obstacle};
 use run::Run;
 
+mod changes;
 mod outage;
 mod readiness;
 mod run;
@@ -155,6 +156,8 @@ pub struct Placement {
     leaving: Option<MoveReason>,
     kept_token: Option<u64>,
     outage: Outage,
+    /// The time in which this machine joins again, until that is published.
+    returns_within: Option<Duration>,
     /// The program has passed its check. That is reported once, also if it is left running into the next claim.
     has_passed_check: bool,
     /// Until when a better machine is waited for.
@@ -207,6 +210,7 @@ impl Placement {
             leaving: None,
             kept_token: None,
             outage: Outage::default(),
+            returns_within: None,
             has_passed_check: false,
             settles_at: Time(0),
             first_since: None,
@@ -412,7 +416,11 @@ impl Placement {
         let is_ordered = std::mem::take(&mut self.has_new_order);
         let before = view.start.clone();
         if let Some(before) = before.clone().filter(|_| goes_on) {
-            return StartRecord { token, ..before };
+            return StartRecord {
+                token,
+                returns_ms: None,
+                ..before
+            };
         }
         // The holder that this candidate saw is the last one, unless it was away when another started.
         let is_last = |seen: &&Holder| {
@@ -434,14 +442,21 @@ impl Placement {
             || reason == Some(MoveReason::ShutDown)
                 && seen.is_some_and(|seen| seen.health == Some(Health::Failing));
         let from = seen.map(|seen| seen.machine.clone());
+        let change = view
+            .is_returning(&self.candidacy.machine)
+            .then(|| "its configuration has changed".to_owned());
         StartRecord {
             machine: self.candidacy.machine.clone(),
             token,
             since_ms: wall_ms,
             from: from.or(before.map(|before| before.machine)),
             reason,
-            why: seen.filter(|_| has_cause).and_then(|seen| seen.why.clone()),
+            why: seen
+                .filter(|_| has_cause)
+                .and_then(|seen| seen.why.clone())
+                .or(change),
             keeps_running: self.candidacy.keeps_running,
+            returns_ms: None,
         }
     }
 
@@ -581,7 +596,7 @@ impl Placement {
         if behind.any(|other| rank(view, &other.record) > own) {
             return Decision::Leave;
         }
-        if at > 0 || self.is_superseded(view) {
+        if at > 0 || self.is_superseded(view) || self.awaits_return(view, now) {
             return Decision::Stay;
         }
         // The others rank this machine by its record, which has yet to say that it stays behind.
@@ -611,7 +626,10 @@ impl Placement {
         let Candidacy {
             machine, priority, ..
         } = &self.candidacy;
-        if self.kept_token.is_some() || self.outage.lapsed_token.is_some() {
+        if self.kept_token.is_some()
+            || self.outage.lapsed_token.is_some()
+            || view.is_returning(machine)
+        {
             return false;
         }
         let keeper = view.start.as_ref().filter(|start| start.keeps_running);
@@ -716,6 +734,7 @@ pub(super) fn rank(view: &ServiceView, record: &CandidateRecord) -> impl Ord + u
         record.kept_token,
         fitness,
         view.has_last_writes(record),
+        view.is_returning(&record.machine),
         is_target,
         view.lapsed_token(record),
         record.priority,

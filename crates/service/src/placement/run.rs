@@ -188,7 +188,7 @@ impl Placement {
         }
     }
 
-    fn improve(&mut self, now: Time) {
+    pub(super) fn improve(&mut self, now: Time) {
         let health = self.health_by_evidence();
         let Some(run) = self
             .run

@@ -6,6 +6,7 @@ use replica::{KeyEvent, KeyValue};
 use super::*;
 use crate::{ServiceKey, ServiceKeys, ServiceOrder, ServiceState, ServiceStatus};
 
+mod changes;
 mod crash_loops;
 mod evidence;
 mod files;

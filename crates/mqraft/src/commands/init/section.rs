@@ -10,7 +10,7 @@ use crate::exit::Failure;
 
 const ABOUT: &str = "
 # A service runs on one of the machines that have its section. Its keys are the flags of `mqraft run`.
-# SIGHUP (`systemctl reload mqraft`) makes the node read the sections again. All other settings stand above them.
+# `mqraft config reload` makes the node read the sections again. All other settings stand above them.
 ";
 
 const EXAMPLE: &str =

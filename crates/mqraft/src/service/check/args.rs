@@ -69,6 +69,13 @@ pub(super) struct Check {
     pub(super) brokers: Option<Mqtt>,
 }
 
+/// The brokers are the same for all checks of a process.
+impl PartialEq for Check {
+    fn eq(&self, other: &Check) -> bool {
+        (&self.spec, self.rules) == (&other.spec, other.rules)
+    }
+}
+
 /// The checks of a service.
 #[derive(Clone, Default)]
 pub(crate) struct Checks {

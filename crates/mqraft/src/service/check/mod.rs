@@ -21,7 +21,7 @@ mod spec;
 
 use std::time::Duration;
 
-use raft_over_mqtt::{now, sleep_until};
+use raft_over_mqtt::{Time, now, sleep_until};
 use service::{CheckRules, Finding, Pulse, Verdict};
 
 pub(crate) use args::{CheckArgs, Checks};
@@ -53,6 +53,7 @@ pub(super) struct Monitor {
 
 /// The checks of one run of the program.
 struct Program {
+    started: Time,
     repeated: Repeated,
     pulse: Pulse,
     health: Finding,
@@ -67,7 +68,7 @@ impl Monitor {
             None
         });
         Monitor {
-            machine: Repeated::start(&checks.of_machine, Subject::Machine, environment),
+            machine: Repeated::start(&checks.of_machine, Subject::Machine, environment, now()),
             fitness: Finding::Pending,
             checks,
             socket,
@@ -92,13 +93,42 @@ impl Monitor {
     pub(super) fn program_started(&mut self, environment: &Environment) {
         self.is_ending = false;
         self.program = Some(Program {
-            repeated: Repeated::start(&self.checks.of_program, Subject::Program, environment),
+            started: now(),
+            repeated: Repeated::start(
+                &self.checks.of_program,
+                Subject::Program,
+                environment,
+                now(),
+            ),
             pulse: match self.notify_rules() {
                 Some(rules) => Pulse::required(rules, now()),
                 None => Pulse::optional(inherited_limit()),
             },
             health: Finding::Pending,
         });
+    }
+
+    /// Replaces the checks that differ. The last verdicts hold until the new checks have results.
+    pub(super) fn change(
+        &mut self,
+        new: Checks,
+        of_machine: &Environment,
+        of_program: &Environment,
+    ) {
+        if new.of_machine != self.checks.of_machine {
+            self.machine = Repeated::start(&new.of_machine, Subject::Machine, of_machine, now());
+        }
+        if let Some(program) = &mut self.program
+            && new.of_program != self.checks.of_program
+        {
+            program.repeated = Repeated::start(
+                &new.of_program,
+                Subject::Program,
+                of_program,
+                program.started,
+            );
+        }
+        self.checks = new;
     }
 
     /// Ends the checks of a program that has been told to end.

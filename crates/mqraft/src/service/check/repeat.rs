@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use raft_over_mqtt::{
-    CheckRules, Finding, Heard, Mqtt, Outage, Tally, TopicWatch, now, short_line,
+    CheckRules, Finding, Heard, Mqtt, Outage, Tally, Time, TopicWatch, now, short_line,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -27,13 +27,19 @@ pub(super) struct Repeated {
 }
 
 impl Repeated {
-    pub(super) fn start(checks: &[Check], subject: Subject, environment: &Environment) -> Repeated {
+    /// The start period of a program counts from `started`.
+    pub(super) fn start(
+        checks: &[Check],
+        subject: Subject,
+        environment: &Environment,
+        started: Time,
+    ) -> Repeated {
         let (sender, changes) = mpsc::channel(1);
         let mut tasks = JoinSet::new();
         let repeated = checks.iter().filter(|check| check.spec != Spec::Notify);
         for (place, check) in repeated.enumerate() {
             let (flag, tally) = match subject {
-                Subject::Program => ("check", Tally::new(check.rules, now())),
+                Subject::Program => ("check", Tally::resumed(check.rules, started, now())),
                 Subject::Machine => ("requirement", Tally::of_requirement(check.rules)),
             };
             let counter = Counter {

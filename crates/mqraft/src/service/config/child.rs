@@ -1,4 +1,4 @@
-//! The `mqraft run` of one service: started, started again when it dies, and stopped in order.
+//! The `mqraft run` of one service: examined, started, told of changes, started again when it dies, and stopped in order.
 
 use std::ffi::OsString;
 use std::io;
@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
+use super::notice::{self, Notice};
 use crate::arguments;
 use crate::log::SERVICE_VARIABLE;
 use crate::node_socket::{NodeSocket, SOCKET_VARIABLE};
@@ -30,6 +31,17 @@ const BETWEEN_STARTS: Duration = Duration::from_millis(2);
 /// How long a child may take to release its claim, after its program and its demotion have ended.
 const RELEASE: Duration = Duration::from_secs(15);
 
+/// How long an examination may take. systemd, a container engine or a disk may hang.
+const EXAMINATION: Duration = Duration::from_secs(15);
+
+/// A change of a section.
+pub(super) enum Change {
+    /// The child takes this definition while its program runs.
+    Revised(Definition),
+    /// The child ends, and another takes its place.
+    Replaced,
+}
+
 /// What all children of a node have in common.
 pub(super) struct Setup {
     /// The directory of the configuration file, to which its paths are relative.
@@ -42,63 +54,135 @@ pub(super) struct Setup {
     pub(super) starting: Mutex<()>,
 }
 
-/// Keeps a child running until `stop` is sent or dropped, and returns when it has ended.
+/// Keeps a child running until it is replaced or the sender of `changes` is dropped, and returns when it has ended.
 pub(super) async fn keep(
-    service: Definition,
+    mut service: Definition,
     setup: Arc<Setup>,
     socket: Option<NodeSocket>,
-    mut stop: oneshot::Receiver<()>,
+    mut changes: mpsc::UnboundedReceiver<Change>,
 ) {
-    let name = service.name.as_str();
-    let mut back_off = FIRST_BACK_OFF;
+    let (mut pause, mut back_off) = (Duration::ZERO, FIRST_BACK_OFF);
     loop {
         tokio::select! {
             biased;
-            _ = &mut stop => return,
-            () = await_turn(&setup) => {}
+            change = changes.recv() => {
+                let Some(Change::Revised(new)) = change else { return };
+                service = new;
+                continue;
+            }
+            () = await_turn(&setup, pause) => {}
         }
         let since = Instant::now();
-        let ended = match start(&service, &setup, socket.as_ref()) {
-            Ok(mut child) => tokio::select! {
-                biased;
-                _ = &mut stop => return end(child, &service).await,
-                ended = child.wait() => ended,
+        let what = match start(&service, &setup, socket.as_ref()) {
+            Ok(child) => match follow(child, &mut service, &mut changes).await {
+                Some(how) => format!("has ended ({how})"),
+                None => return tracing::info!(service = service.name, "stopped on this machine"),
             },
-            Err(error) => Err(error),
+            Err(error) => format!("cannot be started ({error})"),
         };
         if since.elapsed() > LONGEST_BACK_OFF {
             back_off = FIRST_BACK_OFF;
         }
-        let what = match ended {
-            Ok(status) => format!("has ended ({status})"),
-            Err(error) => format!("cannot be started ({error})"),
-        };
         tracing::warn!(
-            service = name,
+            service = service.name,
             "its `mqraft run` {what}: starting it again in {back_off:?}"
         );
-        tokio::select! {
-            _ = &mut stop => return,
-            () = sleep(back_off) => back_off = LONGEST_BACK_OFF.min(2 * back_off),
+        (pause, back_off) = (back_off, LONGEST_BACK_OFF.min(2 * back_off));
+    }
+}
+
+/// Passes changes on until the child has ended. Returns how, if it is to be started again.
+async fn follow(
+    mut child: Child,
+    service: &mut Definition,
+    changes: &mut mpsc::UnboundedReceiver<Change>,
+) -> Option<String> {
+    // Waiting would close it.
+    let mut stdin = child.stdin.take().expect("a pipe");
+    let how = loop {
+        let change = tokio::select! {
+            biased;
+            change = changes.recv() => change,
+            ended = child.wait() => {
+                return Some(ended.map_or_else(|error| error.to_string(), |status| status.to_string()));
+            }
+        };
+        match change {
+            Some(Change::Revised(new)) => {
+                *service = new;
+                let revised = Notice::Revised(service.arguments.clone());
+                if let Err(error) = notice::send(&mut stdin, &revised).await {
+                    break Some(format!("it did not take its new settings: {error}"));
+                }
+            }
+            Some(Change::Replaced) => {
+                // If this fails, the service moves.
+                let _ = notice::send(&mut stdin, &Notice::Replaced).await;
+                break None;
+            }
+            None => break None,
         }
+    };
+    end(child, service).await;
+    how
+}
+
+/// Fails if this machine lacks what the service needs. A process of its own sees that as the child would.
+pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), String> {
+    let mut run = command(service, setup, None, Some("--examine".to_owned()));
+    let output = timeout(
+        EXAMINATION,
+        run.stdin(Stdio::null()).kill_on_drop(true).output(),
+    )
+    .await;
+    let output = output
+        .map_err(|_| {
+            format!(
+                "systemd, the container engine or a disk has not answered within {EXAMINATION:?}"
+            )
+        })?
+        .map_err(|error| format!("cannot examine it: {error}"))?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    match (output.status.success(), text(&output.stdout)) {
+        (true, why) if why.is_empty() => Ok(()),
+        (true, why) => Err(why),
+        (false, _) => Err(format!(
+            "cannot examine it ({}): {}",
+            output.status,
+            text(&output.stderr)
+        )),
     }
 }
 
 /// Starting a process holds up the node's thread, so the node gets time for its own work between two starts.
-async fn await_turn(setup: &Setup) {
+async fn await_turn(setup: &Setup, pause: Duration) {
+    sleep(pause).await;
     let _turn = setup.starting.lock().await;
     sleep(BETWEEN_STARTS).await;
 }
 
 fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io::Result<Child> {
+    let barred = service.barred.as_ref().map(|why| format!("--barred={why}"));
+    command(service, setup, socket, barred)
+        .stdin(Stdio::piped())
+        // The node's stdout is for its status as JSON.
+        .stdout(io::stderr())
+        .spawn()
+}
+
+fn command(
+    service: &Definition,
+    setup: &Setup,
+    socket: Option<&NodeSocket>,
+    flag: Option<String>,
+) -> Command {
     let own = [
         "run".to_owned(),
         format!("--name={}", service.name),
         format!("--child-of={}", std::process::id()),
     ];
     let log = setup.log.iter().map(|filter| format!("--log={filter}"));
-    let barred = service.barred.iter().map(|why| format!("--barred={why}"));
-    let own = own.into_iter().chain(log).chain(barred).map(OsString::from);
+    let own = own.into_iter().chain(log).chain(flag).map(OsString::from);
     let words: Vec<_> = own.chain(service.arguments.iter().cloned()).collect();
     let mut run = Command::from(arguments::hidden(&words));
     let of_systemd = systemd::VARIABLES.map(OsString::from);
@@ -111,11 +195,8 @@ fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io
         .envs(socket.map(|socket| (SOCKET_VARIABLE, socket.to_variable())))
         .current_dir(&setup.dir)
         // Ctrl-C is for the node, which stops its services first.
-        .process_group(0)
-        .stdin(Stdio::null())
-        // The node's stdout is for its status as JSON.
-        .stdout(io::stderr())
-        .spawn()
+        .process_group(0);
+    run
 }
 
 async fn end(mut child: Child, service: &Definition) {
@@ -131,5 +212,4 @@ async fn end(mut child: Child, service: &Definition) {
         );
         let _ = child.start_kill();
     }
-    tracing::info!(service = name, "stopped on this machine");
 }

@@ -17,13 +17,27 @@ use tracing::subscriber::{NoSubscriber, with_default};
 
 use crate::commands::run::RunArgs;
 use crate::exit::plain_words;
+use crate::service::args::placement::COMPARED;
 use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
 
 /// The key of the program and its arguments.
 const COMMAND: &str = "command";
 
-/// How long a reload waits to learn whether a unit or a container exists.
-const FIND_LIMIT: Duration = Duration::from_secs(10);
+/// The keys that a running `mqraft run` takes without a restart of its program.
+const LIVE_KEYS: [&str; 9] = [
+    "priority",
+    "failback",
+    "may-differ",
+    "check",
+    "requires",
+    "check-interval",
+    "check-timeout",
+    "check-failures",
+    "check-start",
+];
+
+/// The program has the time limit of this check in its environment.
+const NOTIFY_CHECK: &str = "--check=notify";
 
 /// Flags of `run` that make no sense in a section.
 const NOT_KEYS: [&str; 3] = ["name", "node", "once"];
@@ -42,7 +56,7 @@ pub(crate) struct Definition {
     pub(super) has_own_login: bool,
     /// Its addresses, unit, container and directory.
     pub(super) resources: Vec<String>,
-    /// Why it is only listed: another section has one of its resources.
+    /// Why it is only listed: its section has a mistake, or another has one of its resources.
     pub(super) barred: Option<String>,
 }
 
@@ -51,10 +65,9 @@ impl Definition {
     pub(crate) fn of(section: &Section, dir: &Path, node: &Layer) -> Result<Definition, String> {
         let name = &section.name;
         let at = |line, why| in_section(section, line, why);
-        Queue::check_name(name).map_err(|why| at(section.line, why))?;
-        if name.contains(char::is_control) {
-            let why = "the name has a control character: remove it".to_owned();
-            return Err(at(section.line, why));
+        check_name(name).map_err(|why| at(section.line, why))?;
+        if let Some(why) = &section.unreadable {
+            return Err(at(section.line, why.clone()));
         }
         let run = run_command();
         let (mut arguments, mut command) = (Vec::new(), Vec::new());
@@ -87,19 +100,77 @@ impl Definition {
         })
     }
 
-    /// Fails if the program, unit or container of this service's section cannot be used on this machine now.
-    pub(super) async fn find_program(&self, section: &Section) -> Result<(), String> {
-        let mut entries = section.entries.iter();
-        let entry = entries.find(|entry| [COMMAND, "unit", "container"].contains(&&*entry.key));
-        let at = |why| in_section(section, entry.map_or(section.line, |entry| entry.line), why);
-        let parsed = parse(&self.arguments).map_err(at)?;
-        match tokio::time::timeout(FIND_LIMIT, parsed.find_program()).await {
-            Ok(found) => found.map_err(|failure| at(failure.message)),
-            Err(_) => Err(at(format!(
-                "systemd or the container engine has not answered within {FIND_LIMIT:?}"
-            ))),
-        }
+    /// Stands for a section with this mistake, so that the status lists it as unfit. `None` if the name is the mistake.
+    pub(super) fn of_mistake(section: &Section, why: &str) -> Option<Definition> {
+        check_name(&section.name).ok()?;
+        let uncompared = COMPARED.map(|key| format!("--may-differ={key}"));
+        let words = uncompared.into_iter().chain(["--".into(), "true".into()]);
+        Some(Definition {
+            name: section.name.clone(),
+            arguments: words.map(OsString::from).collect(),
+            stopping_time: Duration::ZERO,
+            has_own_login: false,
+            resources: Vec::new(),
+            barred: Some(why.to_owned()),
+        })
     }
+
+    /// Whether the `mqraft run` of this definition can take the `new` one while its program runs.
+    pub(super) fn takes_live(&self, new: &Definition) -> bool {
+        self.barred == new.barred && self.without(&LIVE_KEYS) == new.without(&LIVE_KEYS)
+    }
+
+    /// Whether the two need the same programs and files.
+    pub(super) fn needs_the_same(&self, other: &Definition) -> bool {
+        let of_place = ["priority", "failback", "may-differ"];
+        self.without(&of_place) == other.without(&of_place)
+    }
+
+    /// The arguments without the flags of these keys, but with all that the limit of `notify` follows from.
+    fn without(&self, keys: &[&str]) -> Vec<&OsString> {
+        let command = self.arguments.iter().position(|word| word == "--");
+        let (flags, command) = self
+            .arguments
+            .split_at(command.unwrap_or(self.arguments.len()));
+        let notifies = flags.iter().any(|flag| flag == NOTIFY_CHECK);
+        let stays = |flag: &&OsString| {
+            let text = flag.to_string_lossy();
+            let key = text
+                .trim_start_matches('-')
+                .split('=')
+                .next()
+                .unwrap_or_default();
+            let sets_limit =
+                text == NOTIFY_CHECK || ["check-interval", "check-failures"].contains(&key);
+            !keys.contains(&key) || notifies && sets_limit
+        };
+        flags.iter().filter(stays).chain(command).collect()
+    }
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    Queue::check_name(name)?;
+    match name.contains(char::is_control) {
+        true => Err("the name has a control character: remove it".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Adds the line to a message about what this machine lacks: of the key that it begins with, or else of the program.
+pub(super) fn at_its_key(section: &Section, why: String) -> String {
+    let mut words = why.trim_start_matches(['`', '-']).split(['`', ' ', ':']);
+    let keys = [
+        words.next().unwrap_or_default(),
+        COMMAND,
+        "unit",
+        "container",
+    ];
+    let entry = |key| section.entries.iter().find(|entry| entry.key == key);
+    let line = keys
+        .into_iter()
+        .find_map(entry)
+        .map_or(section.line, |entry| entry.line);
+    in_section(section, line, why)
 }
 
 /// Bars each service that names a resource of another. A resource stays with the service that has it among `running`,
@@ -114,7 +185,7 @@ pub(super) fn bar_rivals(wanted: &mut [Definition], running: &[Definition]) {
         let kept = named.filter(|resource| old.resources.contains(resource));
         owners.extend(kept.map(|resource| (resource.clone(), old.name.clone())));
     }
-    for service in wanted {
+    for service in wanted.iter_mut().filter(|it| it.barred.is_none()) {
         service.barred = service.resources.iter().find_map(|resource| {
             let owner = owners
                 .get(resource)
@@ -143,7 +214,8 @@ fn run_command() -> Command {
     RunArgs::augment_args(Command::new("run").no_binary_name(true))
 }
 
-fn parse(arguments: &[OsString]) -> Result<RunArgs, String> {
+/// Reads the arguments of a [`Definition`].
+pub(crate) fn parse(arguments: &[OsString]) -> Result<RunArgs, String> {
     let matches = run_command().try_get_matches_from(arguments);
     let parsed = matches.and_then(|matches| RunArgs::from_arg_matches(&matches));
     parsed.map_err(|error| of_section(&error))
@@ -343,6 +415,37 @@ mod tests {
             let why = read(keys).unwrap_err();
             let place = format!("line {line}: [service.door]: ");
             assert!(why.starts_with(&place) && why.contains(words), "{why}");
+        }
+    }
+
+    #[test]
+    fn only_the_place_and_the_checks_change_while_the_program_runs() {
+        let define = |keys: &str| {
+            let layer = Layer::from_toml(&format!("[service.door]\n{keys}")).unwrap();
+            Definition::of(&layer.services[0], Path::new("/"), &layer).unwrap()
+        };
+        let (plain, notifies) = ("command = ['x']", "command = ['x']\ncheck = 'notify'");
+        for (old, new, is_live) in [
+            (
+                plain,
+                "command = ['x']\npriority = 1\nfailback = '1s'\nrequires = 'true'",
+                true,
+            ),
+            (plain, "command = ['x', '--priority=1']", false),
+            (plain, "command = ['x']\ngrace = '1s'", false),
+            (plain, notifies, false),
+            (
+                notifies,
+                "command = ['x']\ncheck = ['notify', 'true']",
+                true,
+            ),
+            (
+                notifies,
+                "command = ['x']\ncheck = 'notify'\ncheck-interval = '1s'",
+                false,
+            ),
+        ] {
+            assert_eq!(define(old).takes_live(&define(new)), is_live, "{new}");
         }
     }
 

@@ -2,131 +2,115 @@
 //!
 //! A supervisor adopts and kills all processes below it, so each service needs a process of its own: the node starts
 //! one `mqraft run` for each section, as a client that goes through the node (`crate::node_socket`).
-//! `definition.rs` makes its arguments and `child.rs` keeps it running. This file keeps the children in step with the file.
+//! `reading.rs` checks the file, `definition.rs` makes a section's arguments, `child.rs` keeps its process running and
+//! sends it the changes of `notice.rs`, and `reload.rs` answers callers. This file keeps the children in step with the file.
 
 mod child;
 mod definition;
+mod notice;
+mod reading;
+pub(crate) mod reload;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::{RaftNode, short_line};
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::exit::{Exit, Failure};
 use crate::node_socket::NodeSocket;
-use crate::settings::{Layer, read_file};
-use child::Setup;
+use crate::settings::{self, Layer, Reader, read_file};
+use child::{Change, Setup};
 pub(crate) use definition::Definition;
+pub(crate) use reading::check;
+use reload::Callers;
+#[cfg(target_os = "linux")]
+pub(crate) use {definition::parse, notice::Notice};
+
+/// How much of a mistake the node's status has, in characters.
+const SHOWN: usize = 400;
 
 /// The services that this node runs.
 pub(crate) struct Services {
     setup: Arc<Setup>,
+    path: PathBuf,
+    /// The node's flags, which override the file.
+    flags: Layer,
     /// The file's other settings when the node started.
     started_with: Layer,
-    /// As the file had them when it was last valid.
+    /// As the file had them when it was last taken.
     wanted: Vec<Definition>,
+    /// The mistakes of the sections at the start, until they are reported.
+    mistakes: Vec<String>,
     children: BTreeMap<String, Kept>,
-    /// The node that the services go through.
     node: Option<RaftNode>,
+    /// A witness has no state for services to watch, so they do not go through it.
+    is_witness: bool,
     /// Opened for the first service that needs it.
     socket: OnceCell<Option<NodeSocket>>,
+    callers: Option<Callers>,
 }
 
 /// The task that keeps a child.
 struct Kept {
     /// `None` once the child was told to stop.
-    running: Option<(Definition, oneshot::Sender<()>)>,
+    running: Option<(Definition, mpsc::UnboundedSender<Change>)>,
     task: JoinHandle<()>,
 }
 
 impl Services {
-    /// Checks the sections of the node's file; `None` without a file. Nothing is started yet.
-    pub(crate) fn read(node: &Layer, log: Option<String>) -> Result<Option<Services>, Failure> {
-        let Some(path) = &node.file else {
-            return Ok(None);
-        };
-        let file = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-        let setup = Setup {
-            dir: file.parent().unwrap_or(Path::new("/")).to_owned(),
-            node: node.clone(),
-            log,
-            starting: Mutex::new(()),
-        };
-        let mut services = Services {
+    /// Reads the sections of the node's file; `None` without a file. Nothing is started yet.
+    pub(crate) fn read(flags: Layer, node: &Layer, log: Option<String>) -> Option<Services> {
+        let path = node.file.clone()?;
+        let setup = Setup::of(node, &path, log);
+        let (wanted, mistakes) = setup.define_leniently();
+        // A pipe cannot be read twice.
+        let file = path.is_file().then(|| read_file(&path).ok()).flatten();
+        let mut started_with = file.unwrap_or_default();
+        started_with.services.clear();
+        Some(Services {
             setup: Arc::new(setup),
-            // A pipe cannot be read twice.
-            started_with: path
-                .is_file()
-                .then(|| read_file(path).ok())
-                .flatten()
-                .unwrap_or_default(),
-            wanted: Vec::new(),
+            path,
+            flags,
+            started_with,
+            wanted,
+            mistakes,
             children: BTreeMap::new(),
             node: None,
+            is_witness: false,
             socket: OnceCell::new(),
-        };
-        services.started_with.services.clear();
-        // A program may be missing: it can be on a disk that comes later, and the cluster needs its node.
-        services.wanted = services.setup.define(node, &[])?;
-        Ok(Some(services))
+            callers: None,
+        })
     }
 
-    /// Starts the services. `node` is `None` on a witness, which has no state for them to watch.
-    pub(crate) fn start(&mut self, node: Option<RaftNode>) {
-        self.node = node;
+    /// Starts the services. SIGHUP must be caught by now.
+    pub(crate) async fn start(&mut self, node: RaftNode, is_witness: bool) {
+        (self.node, self.is_witness) = (Some(node), is_witness);
+        self.callers = Callers::listen(&self.path).ok();
         self.adjust();
-    }
-
-    /// Starts the services that are wanted, and stops the others. Those that run as they are wanted are not touched.
-    fn adjust(&mut self) {
-        self.children.retain(|_, kept| !kept.task.is_finished());
-        for (name, kept) in &mut self.children {
-            let is_unwanted = |(service, _): &mut (Definition, _)| !self.wanted.contains(service);
-            if kept.running.take_if(is_unwanted).is_some() {
-                let why = match self.wanted.iter().any(|service| service.name == *name) {
-                    true => "changed in the configuration: restarting it",
-                    false => "removed from the configuration: stopping it",
-                };
-                tracing::info!(service = name, "{why}");
-            }
-        }
-        for service in &self.wanted {
-            let name = service.name.clone();
-            let kept = match self.children.remove(&name) {
-                Some(kept) if kept.running.is_some() => kept,
-                earlier => self.keep(service, earlier),
-            };
-            self.children.insert(name, kept);
+        let mistakes = std::mem::take(&mut self.mistakes).join("; ");
+        if !mistakes.is_empty() {
+            self.report(Some(format!("a section is not used: {mistakes}")))
+                .await;
         }
     }
 
     /// Reads the file again. A faulty one changes nothing.
     pub(crate) async fn reload(&mut self) {
-        let Some(path) = self.setup.node.file.clone().filter(|path| !is_pipe(path)) else {
-            return;
-        };
-        let (wanted, rest) = match self.read_aside(path.clone()).await {
-            Ok(read) => read,
-            Err(Failure { message, .. }) => {
-                return tracing::error!(
-                    "configuration not reloaded, nothing has changed: {message}"
-                );
-            }
-        };
-        let path = path.display();
-        tracing::info!("services of {path} reloaded: {}", wanted.len());
-        if rest != self.started_with {
-            tracing::warn!(
-                "{path} has other changes than those of services: restart the node to use them"
-            );
+        let callers = self.callers.as_mut().map(Callers::take).unwrap_or_default();
+        let outcome = self.take_file().await.map_err(|failure| failure.message);
+        let refusal = outcome.as_ref().err();
+        let refusal =
+            refusal.map(|why| format!("configuration not reloaded, nothing has changed: {why}"));
+        refusal.iter().for_each(|why| tracing::error!("{why}"));
+        self.report(refusal).await;
+        for mut caller in callers {
+            let _ = notice::send(&mut caller, &outcome).await;
         }
-        self.wanted = wanted;
-        self.adjust();
     }
 
     /// Stops all services at once, and waits until each has released its claim.
@@ -144,12 +128,87 @@ impl Services {
         }
     }
 
-    /// Reads the file on another thread: the claims of the running services are renewed on this one.
-    async fn read_aside(&self, path: PathBuf) -> Result<(Vec<Definition>, Layer), Failure> {
+    /// Shows a mistake of the file in the node's status, or with `None` that there is none any more.
+    async fn report(&self, mistake: Option<String>) {
+        if let Some(node) = &self.node {
+            // A node that has stopped has no status.
+            let _ = node
+                .set_config_trouble(mistake.map(|why| short_line(&why, SHOWN)))
+                .await;
+        }
+    }
+
+    /// Returns a line for each change.
+    async fn take_file(&mut self) -> Result<Vec<String>, Failure> {
+        if is_pipe(&self.path) {
+            return Ok(Vec::new());
+        }
+        let (wanted, has_other_changes) = self.read_aside().await?;
+        tracing::info!(
+            "services of {} reloaded: {}",
+            self.path.display(),
+            wanted.len()
+        );
+        self.wanted = wanted;
+        let mut changes = self.adjust();
+        if has_other_changes {
+            let path = self.path.display();
+            let line = format!(
+                "{path} has other changes than those of services: restart the node to use them"
+            );
+            tracing::warn!("{line}");
+            changes.push(line);
+        }
+        Ok(changes)
+    }
+
+    /// The services of the file, and whether its other settings have changed. These must be fit for the next start.
+    /// It is read on another thread: the claims of the running services are renewed on this one.
+    async fn read_aside(&self) -> Result<(Vec<Definition>, bool), Failure> {
         let (setup, running) = (Arc::clone(&self.setup), self.wanted.clone());
-        let read = move || Handle::current().block_on(setup.read_again(&path, &running));
+        let (path, flags, started_with) = (
+            self.path.clone(),
+            self.flags.clone(),
+            self.started_with.clone(),
+        );
+        let read = move || {
+            let mut file = read_file(&path)?;
+            let wanted = Handle::current().block_on(setup.define_strictly(&file, &running))?;
+            file.services.clear();
+            if file != started_with {
+                reading::must_start(
+                    &settings::read(flags, Some(path.clone()), Reader::Node)?,
+                    &path,
+                )?;
+            }
+            Ok((wanted, file != started_with))
+        };
         let read = tokio::task::spawn_blocking(read).await;
         read.map_err(|error| Failure::new(Exit::Stopped, error.to_string()))?
+    }
+
+    /// Starts, changes and stops children until they are as wanted. Returns a line for each that it has touched.
+    fn adjust(&mut self) -> Vec<String> {
+        let mut changes = Vec::new();
+        self.children.retain(|_, kept| !kept.task.is_finished());
+        for (name, kept) in &mut self.children {
+            if let Some(what) = kept.change(self.wanted.iter().find(|it| it.name == *name)) {
+                tracing::info!(service = name, "{what}");
+                changes.push(format!("service {name}: {what}"));
+            }
+        }
+        for service in &self.wanted {
+            let name = service.name.clone();
+            let kept = match self.children.remove(&name) {
+                Some(kept) if kept.running.is_some() => kept,
+                earlier => {
+                    changes.extend(earlier.is_none().then(|| format!("service {name}: added")));
+                    self.keep(service, earlier)
+                }
+            };
+            self.children.insert(name, kept);
+        }
+        changes
     }
 
     /// Starts a child as soon as the earlier one of this name has ended.
@@ -158,21 +217,24 @@ impl Services {
         if socket.is_none() {
             self.check_login(service);
         }
-        let (stop, stopped) = oneshot::channel();
-        let keep = child::keep(service.clone(), Arc::clone(&self.setup), socket, stopped);
+        let (sender, changes) = mpsc::unbounded_channel();
+        let keep = child::keep(service.clone(), Arc::clone(&self.setup), socket, changes);
         let task = tokio::spawn(async move {
             if let Some(earlier) = earlier {
                 let _ = earlier.task.await;
             }
             keep.await;
         });
-        let running = Some((service.clone(), stop));
+        let running = Some((service.clone(), sender));
         Kept { running, task }
     }
 
     /// `None` for a service that has a session of its own.
     fn socket_for(&self, service: &Definition) -> Option<NodeSocket> {
-        let node = self.node.as_ref().filter(|_| !service.has_own_login)?;
+        let node = self
+            .node
+            .as_ref()
+            .filter(|_| !self.is_witness && !service.has_own_login)?;
         let warn = |error: &std::io::Error| {
             tracing::warn!(
                 "cannot open a Unix socket ({error}), so each service has its own session at the broker: allow this process abstract Unix sockets"
@@ -196,41 +258,22 @@ impl Services {
     }
 }
 
-impl Setup {
-    /// The services of the file, and its other settings. The program of a new or changed service must be there,
-    /// so that a misspelt one stops nothing.
-    async fn read_again(
-        &self,
-        path: &Path,
-        running: &[Definition],
-    ) -> Result<(Vec<Definition>, Layer), Failure> {
-        let mut file = read_file(path)?;
-        let wanted = self.define(&file, running)?;
-        for (service, section) in wanted.iter().zip(std::mem::take(&mut file.services)) {
-            if !running.contains(service) {
-                let found = service.find_program(&section).await;
-                found.map_err(|why| self.in_file(&why))?;
-            }
+impl Kept {
+    /// Tells the child of its section's new definition, or of its removal. Returns what follows, if anything does.
+    fn change(&mut self, new: Option<&Definition>) -> Option<&'static str> {
+        let (old, sender) = self.running.take_if(|(old, _)| Some(&*old) != new)?;
+        let Some(new) = new else {
+            return Some("removed from the configuration: stopping it");
+        };
+        if old.takes_live(new) {
+            let _ = sender.send(Change::Revised(new.clone()));
+            self.running = Some((new.clone(), sender));
+            return Some("changed in the configuration, without a restart");
         }
-        Ok((wanted, file))
-    }
-
-    fn define(&self, file: &Layer, running: &[Definition]) -> Result<Vec<Definition>, Failure> {
-        let Setup { dir, node, .. } = self;
-        let define = |section| Definition::of(section, dir, node).map_err(|why| self.in_file(&why));
-        let mut wanted = file
-            .services
-            .iter()
-            .map(define)
-            .collect::<Result<Vec<_>, _>>()?;
-        definition::bar_rivals(&mut wanted, running);
-        Ok(wanted)
-    }
-
-    fn in_file(&self, why: &str) -> Failure {
-        let Setup { dir, node, .. } = self;
-        let path = node.file.as_deref().unwrap_or(dir).display();
-        Failure::usage(format!("{path}, {why}"))
+        if new.barred.is_none() {
+            let _ = sender.send(Change::Replaced);
+        }
+        Some("changed in the configuration: restarting it")
     }
 }
 

@@ -45,6 +45,12 @@ pub(super) fn must_be_startable(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
+/// Fails if a file is missing that the program, a hook or a check names.
+pub(crate) fn must_be_ready(settings: &Settings) -> Result<(), Failure> {
+    let obstacle = Subject::of(settings).examine().obstacle;
+    obstacle.map_or(Ok(()), |it| Err(Failure::usage(it.why())))
+}
+
 /// The hooks and checks that are shell lines, with their keys.
 fn shell_lines(settings: &Settings) -> Vec<(&'static str, &OsStr)> {
     let hooks = [

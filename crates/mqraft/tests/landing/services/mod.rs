@@ -2,6 +2,7 @@
 
 mod address;
 mod address_watch;
+mod changes;
 mod check_commands;
 mod checks;
 mod commands;

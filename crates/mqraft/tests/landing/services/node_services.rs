@@ -162,18 +162,9 @@ fn a_child_has_the_nodes_secrets_but_not_as_flags_and_is_started_again() {
 }
 
 #[test]
-fn a_mistake_stops_the_start_of_a_node_and_no_other_command() {
+fn a_missing_program_does_not_stop_the_start_of_a_node() {
     let bench = bench_or_skip!();
     let _voter = bench.lone_leader();
-    let config = configure(&bench, "gw-2", "[service.door]\ncomand = 'true'");
-    let why = "line 8: [service.door]: unknown field `comand`: write `command`";
-    for command in ["node", "witness"] {
-        bench
-            .run(&format!("{command} {config}"))
-            .expect_failure(2, why);
-    }
-    bench.run_ok(&format!("put door open {config}"));
-
     // A program may be on a disk that comes later, and the cluster needs its node.
     let node = node(&bench, "gw-2", "[service.door]\ncommand = ['./late']");
     node.expect_log("late: no such program");

@@ -1,0 +1,75 @@
+//! `mqraft config`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, printable};
+use crate::service::config::reload::{self, Target};
+use crate::settings::{self, NodeFlags, Reader};
+
+/// Checks this machine's configuration file, or has its node read the file again.
+#[derive(Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Checks a file and what its services need on this machine. It starts and changes nothing, and needs no broker.
+    Check {
+        /// The file [default: --config, or the file that `mqraft init` wrote]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        flags: Box<NodeFlags>,
+    },
+    /// Has the node of the file read it again, and prints the changes or the mistake.
+    Reload {
+        /// The node's process, in place of its file.
+        #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
+        pid: Option<i32>,
+    },
+}
+
+impl ConfigCommand {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let (key, lines, last) = match self {
+            ConfigCommand::Check { file, flags } => {
+                let path = settings::config_path(file.or(context.config.clone()))?;
+                let layer = settings::read(flags.layer(), Some(path.clone()), Reader::Node)?;
+                let lines = crate::service::config::check(&layer, &path).await?;
+                ("services", lines, format!("{} is valid", path.display()))
+            }
+            ConfigCommand::Reload { pid: Some(pid) } => {
+                match reload::request(Target::Process(pid)).await? {
+                    Some(lines) => ("changes", lines, "reloaded".to_owned()),
+                    None => ("changes", Vec::new(), hang_up(pid)?),
+                }
+            }
+            ConfigCommand::Reload { pid: None } => {
+                let path = settings::config_path(context.config.clone())?;
+                let lines = reload::request(Target::File(&path)).await?.ok_or_else(|| {
+                    let why = format!("no node runs with {}: start it, or check the file with `mqraft config check`", path.display());
+                    Failure::new(Exit::Negative, why)
+                })?;
+                ("changes", lines, "reloaded".to_owned())
+            }
+        };
+        let text =
+            || Vec::from_iter(lines.iter().chain([&last]).map(|line| printable(line))).join("\n");
+        output::answer(context.format, text, || json!({ key: lines }))
+    }
+}
+
+/// For a node without a file, or of an earlier release.
+fn hang_up(pid: i32) -> Result<String, Failure> {
+    let process = Pid::from_raw(pid).expect("the parser takes only positive numbers");
+    kill_process(process, Signal::HUP).map_err(|error| {
+        Failure::new(
+            Exit::Negative,
+            format!("cannot signal process {pid}: {error}"),
+        )
+    })?;
+    Ok(format!(
+        "process {pid} has got SIGHUP, and gives no answer: see its log"
+    ))
+}

@@ -1,0 +1,85 @@
+//! Changes of a machine's configuration, which do not move the service.
+//!
+//! Some settings are replaced in the running candidate. For the others a new candidate takes its place:
+//!
+//! ```text
+//!  the holder   notes in the start record that its machine returns, stops the program, releases the claim
+//!  standbys     wait for that machine for a limited time, and let it pass
+//!  the new one  joins, wins the claim with a new token, and writes a new start record
+//! ```
+//!
+//! Only the order of the queue depends on this. A standby of an earlier version does not wait, and the service moves.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use super::{Candidacy, Placement};
+use crate::record::StartRecord;
+use crate::view::ServiceView;
+
+/// A standby never waits longer for a machine that returns, whatever the record says.
+const LONGEST_RETURN: Duration = Duration::from_secs(120);
+
+impl Placement {
+    /// Takes the priority, the failback and the facts about checks from `new`.
+    pub fn reconfigure(&mut self, new: &Candidacy, now: Time) {
+        let own = &mut self.candidacy;
+        let loses_check = own.has_check && !new.has_check;
+        (own.priority, own.failback) = (new.priority, new.failback);
+        (own.has_check, own.has_trial, own.silence) = (new.has_check, new.has_trial, new.silence);
+        own.definition.clone_from(&new.definition);
+        if loses_check {
+            self.has_passed_check = false;
+            if self.run.is_some_and(|run| !run.is_preparing) {
+                self.improve(now);
+            }
+        }
+    }
+
+    /// This candidate is about to end, and another of the same machine joins within this time.
+    pub fn announce_return(&mut self, within: Duration) {
+        self.returns_within = Some(within);
+    }
+
+    /// The start record that tells the standbys of the return, once. Only the holder has one.
+    pub fn take_return(&mut self, view: &ServiceView) -> Option<StartRecord> {
+        let held = self.run.and(self.token)?;
+        let start = view.start.as_ref().filter(|start| start.token == held)?;
+        let within = self.returns_within.take()?;
+        Some(StartRecord {
+            returns_ms: u64::try_from(within.as_millis()).ok(),
+            ..start.clone()
+        })
+    }
+
+    /// Whether the first of the queue still waits for a machine that returns.
+    pub(super) fn awaits_return(&mut self, view: &ServiceView, now: Time) -> bool {
+        let Some(StartRecord {
+            machine,
+            returns_ms: Some(within),
+            ..
+        }) = &view.start
+        else {
+            return false;
+        };
+        let is_back = view.queue.iter().any(|it| it.record.machine == *machine);
+        if is_back || view.drained.contains(machine) {
+            return false;
+        }
+        let within = Duration::from_millis(*within).min(LONGEST_RETURN);
+        let until = *self.first_since.get_or_insert(now) + within;
+        if now < until {
+            self.wake_at(until);
+        }
+        now < until
+    }
+}
+
+impl ServiceView {
+    /// Whether this machine has released the claim only to take it again with other settings.
+    pub(crate) fn is_returning(&self, machine: &str) -> bool {
+        let start = self.start.as_ref();
+        start.is_some_and(|start| start.returns_ms.is_some() && start.machine == machine)
+    }
+}
