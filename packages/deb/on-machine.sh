@@ -32,8 +32,8 @@ systemctl start mosquitto
 
 dpkg -i /mnt/old.deb
 [ ! -e /etc/mqraft/cluster.key ]
-[ "$(stat -c %U:%a /etc/mqraft)" = mqraft:750 ]
-for unit in mqraft.service mqraft-witness.service mqraft-run@collector.service; do
+[ "$(stat -c %U:%G:%a /etc/mqraft)" = root:mqraft:750 ]
+for unit in mqraft.service mqraft-service.socket mqraft-service@0.service mqraft-witness.service mqraft-run@collector.service; do
   systemd-analyze verify "$unit"
   fails systemctl is-active "$unit"
 done
@@ -45,8 +45,8 @@ echo "ok: installed"
 echo secret >/root/password
 says "systemctl enable --now mqraft" mqraft init --broker mqtt://127.0.0.1 --cluster plant-a --id gw-1 \
   --username gw-1 --password-file /root/password
-[ "$(stat -c %U:%a /etc/mqraft/password)" = mqraft:600 ]
-[ "$(stat -c %U:%a /etc/mqraft/cluster.key)" = mqraft:600 ]
+[ "$(stat -c %U:%G:%a /etc/mqraft/password)" = root:mqraft:640 ]
+[ "$(stat -c %U:%G:%a /etc/mqraft/cluster.key)" = root:mqraft:640 ]
 for id in gw-2 gw-3; do
   # As on a machine of its own.
   sed -e "s|^ExecStart=.*|& --id $id --data-dir /var/lib/$id|" -e "s|^StateDirectory=.*|StateDirectory=$id|" \
@@ -79,7 +79,10 @@ dpkg -i /mnt/old.deb
 rm /usr/sbin/policy-rc.d
 echo "ok: nothing is restarted or stopped against policy-rc.d"
 
+# As an earlier release has left it.
+chown -R mqraft: /etc/mqraft
 dpkg -i /mnt/new.deb
+[ "$(stat -c %U /etc/mqraft)" = mqraft ]
 is_restarted mqraft "$node"
 is_restarted mqraft-run@collector "$program"
 await says "3 of 3 voters online" mqraft status

@@ -70,8 +70,15 @@ done
 for id in gw-2 gw-3; do sed -i "s|/etc/mqraft/mqraft.toml|$(config_of $id)|" /etc/systemd/system/$id.service; done
 systemctl daemon-reload
 says "no such unit" eval 'mqraft run --unit none 2>&1'
-systemctl reload mqraft
-await logged mqraft "[service.plant]: --unit plant@gw-1.service: only root may bind a unit to the claim"
+# The node's user can change this file, so root runs nothing from it, even if that user asks by itself.
+fails systemctl reload mqraft
+await says "[service.plant]: --unit plant@gw-1.service: only root may bind a unit to the claim" status_of mqraft
+says "root runs nothing from it" runuser -u mqraft -- python3 -c '
+import socket
+launcher = socket.socket(socket.AF_UNIX)
+launcher.connect("/run/mqraft-service.socket")
+launcher.sendall(b"""{"service": "plant", "examines": true}\n""")
+print(launcher.recv(999))'
 
 rm -f /etc/systemd/system/gw-3.service.d/node-only.conf
 for unit in mqraft gw-2 gw-3; do

@@ -126,6 +126,9 @@ pub(crate) enum Command {
     #[cfg(target_os = "linux")]
     #[command(name = reexec::STOP, hide = true)]
     StopStage(kind::StageArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = reexec::LAUNCH, hide = true)]
+    Launch,
     #[cfg(feature = "demo")]
     #[command(name = bench::OBSERVERS, hide = true)]
     Observers(bench::Observers),
@@ -167,6 +170,8 @@ impl Cli {
             reexec::WATCHDOG => watchdog::WatchdogArgs::augment_args(named(reexec::WATCHDOG)),
             #[cfg(target_os = "linux")]
             reexec::CHECK => check::HelperArgs::augment_args(named(reexec::CHECK)),
+            #[cfg(target_os = "linux")]
+            reexec::LAUNCH => named(reexec::LAUNCH),
             _ => return None,
         };
         let parser = General::augment_args(named("mqraft")).subcommand(command);
@@ -206,6 +211,8 @@ impl Command {
             Command::Run(args) => return args.run(&context).await,
             #[cfg(target_os = "linux")]
             Command::Lock(args) => return args.run(&context).await,
+            #[cfg(target_os = "linux")]
+            Command::Launch => crate::service::config::launch().await,
             #[cfg(target_os = "linux")]
             Command::Watchdog(_)
             | Command::Exec(_)

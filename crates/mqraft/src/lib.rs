@@ -121,6 +121,8 @@ fn end(format: Format, failure: &Failure) -> ExitCode {
 fn execute(general: General, command: Command) -> Result<ExitCode, Failure> {
     let default_level = match &command {
         Command::Node(_) | Command::Witness(_) | Command::Run(_) => LevelFilter::INFO,
+        #[cfg(target_os = "linux")]
+        Command::Launch => LevelFilter::INFO,
         // `lock` logs why it waits, and why it ended the program.
         Command::Lock(_) => LevelFilter::WARN,
         _ => LevelFilter::ERROR,

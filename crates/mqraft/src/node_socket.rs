@@ -2,21 +2,26 @@
 //!
 //! The socket is named rather than inherited, because the watchdog of a killed `mqraft run` connects anew to release the
 //! claim. The name is abstract, so it needs no directory and ends with the node. Any local process can see such a name.
-//! So the node admits only processes of its own user that know a secret from their environment, and those talk only
+//! So the node admits only processes that know a secret from their environment, and those talk only
 //! to the node's process.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_over_mqtt::{RaftNode, generate_cluster_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-/// Holds the socket's name, a space, and the secret.
+/// Holds the socket's name, the secret and the node's process, with spaces between them.
 pub(crate) const SOCKET_VARIABLE: &str = "_MQRAFT_NODE_SOCKET";
 
 /// How long a process may take to send the secret.
 const ADMISSION: Duration = Duration::from_secs(30);
+
+/// How many processes of one other user may be about to send it. So no user takes the node's file descriptors.
+const MOST_PENDING: usize = 64;
 
 /// The pause after a failure to accept, such as a lack of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -44,18 +49,22 @@ impl NodeSocket {
 
     /// The value of [`SOCKET_VARIABLE`] for a child.
     pub(crate) fn to_variable(&self) -> String {
-        format!("{} {}", self.name, self.secret)
+        format!("{} {} {}", self.name, self.secret, self.node_pid)
     }
 
-    /// The socket that the node with this pid has given to this process, if any.
+    /// The socket that a node has given to this process, if any.
     #[cfg(target_os = "linux")]
-    pub(crate) fn from_env(node_pid: i32) -> Option<NodeSocket> {
-        let value = std::env::var(SOCKET_VARIABLE).ok()?;
-        let (name, secret) = value.split_once(' ')?;
+    pub(crate) fn from_env() -> Option<NodeSocket> {
+        NodeSocket::from_variable(&std::env::var(SOCKET_VARIABLE).ok()?)
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(crate) fn from_variable(value: &str) -> Option<NodeSocket> {
+        let mut parts = value.split(' ');
         Some(NodeSocket {
-            name: name.to_owned(),
-            secret: secret.to_owned(),
-            node_pid,
+            name: parts.next()?.to_owned(),
+            secret: parts.next()?.to_owned(),
+            node_pid: parts.next()?.parse().ok()?,
         })
     }
 
@@ -81,25 +90,34 @@ fn random_text() -> io::Result<String> {
 }
 
 async fn accept(listener: UnixListener, secret: String, node: RaftNode) {
+    let mut pending: BTreeMap<u32, Arc<()>> = BTreeMap::new();
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) if is_own_user(&stream) => {
-                drop(tokio::spawn(serve(stream, secret.clone(), node.clone())))
-            }
-            Ok(_) => {}
-            Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_AGAIN).await;
+            continue;
+        };
+        let Ok(peer) = stream.peer_cred() else {
+            continue;
+        };
+        pending.retain(|_, places| Arc::strong_count(places) > 1);
+        let places = pending.entry(peer.uid()).or_default();
+        if peer.uid() == rustix::process::geteuid().as_raw()
+            || Arc::strong_count(places) <= MOST_PENDING
+        {
+            tokio::spawn(serve(
+                stream,
+                Arc::clone(places),
+                secret.clone(),
+                node.clone(),
+            ));
         }
     }
 }
 
-fn is_own_user(stream: &UnixStream) -> bool {
-    let own = rustix::process::geteuid().as_raw();
-    stream.peer_cred().is_ok_and(|peer| peer.uid() == own)
-}
-
-async fn serve(mut stream: UnixStream, secret: String, node: RaftNode) {
+async fn serve(mut stream: UnixStream, place: Arc<()>, secret: String, node: RaftNode) {
     let mut sent = vec![0; secret.len()];
     let read = tokio::time::timeout(ADMISSION, stream.read_exact(&mut sent)).await;
+    drop(place);
     // All bytes are compared, so that the time reveals nothing.
     let difference = secret
         .bytes()

@@ -1,7 +1,8 @@
-//! New files that only their owner can read.
+//! New files that only their owner can read, or the group of a directory that root keeps for that group.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use raft_over_mqtt::leave_to_owner;
@@ -38,7 +39,7 @@ pub(crate) fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = options.open(path)?;
     let written = file
         .write_all(bytes)
-        .and_then(|()| leave_to_owner(&file, path))
+        .and_then(|()| leave_to_reader(&file, path))
         .and_then(|()| file.sync_all());
     if written.is_err() {
         // A partial file would block the next attempt. The first error is the one to report.
@@ -47,11 +48,25 @@ pub(crate) fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     written
 }
 
-/// Gives an existing file of root's to the owner of its directory, as [`create`] does.
+/// Gives an existing file of root's to the owner or the group of its directory, as [`create`] does.
 pub(crate) fn give_to_owner(path: &Path) -> io::Result<()> {
-    match leave_to_owner(&File::open(path)?, path) {
+    match leave_to_reader(&File::open(path)?, path) {
         // A user who may only read the file cannot change its owner.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         given => given,
     }
+}
+
+/// The package's /etc/mqraft is root's, closed to others, and readable for the node's group. So are its files.
+fn leave_to_reader(file: &File, path: &Path) -> io::Result<()> {
+    let whole = std::path::absolute(path)?;
+    let (dir, own) = (
+        whole.parent().unwrap_or(&whole).metadata()?,
+        file.metadata()?,
+    );
+    if own.uid() != 0 || dir.uid() != 0 || dir.gid() == 0 || dir.mode() & 0o077 != 0o050 {
+        return leave_to_owner(file, path);
+    }
+    fchown(file, None, Some(dir.gid()))?;
+    file.set_permissions(fs::Permissions::from_mode(own.mode() & 0o755 | 0o040))
 }

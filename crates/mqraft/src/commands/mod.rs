@@ -16,6 +16,7 @@ pub(crate) mod nodes;
 mod question;
 pub(crate) mod run;
 pub(crate) mod service;
+mod service_add;
 #[cfg(unix)]
 mod service_files;
 pub(crate) mod snapshot;

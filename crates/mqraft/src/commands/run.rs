@@ -19,6 +19,8 @@ use clap::Args;
 
 use crate::context::Context;
 use crate::exit::Failure;
+use crate::node_socket::NodeSocket;
+use crate::service::args::account::AccountArgs;
 use crate::service::args::kind::KindArgs;
 use crate::service::args::placement::ServiceArgs;
 #[cfg(target_os = "linux")]
@@ -65,6 +67,8 @@ pub(crate) struct RunArgs {
     command: Vec<OsString>,
     #[command(flatten)]
     kind: KindArgs,
+    #[command(flatten)]
+    account: AccountArgs,
     #[command(flatten)]
     service: ServiceArgs,
     #[cfg(target_os = "linux")]
@@ -119,6 +123,11 @@ pub(crate) struct LockArgs {
 impl RunArgs {
     /// The exit code is the program's.
     pub(crate) async fn run(mut self, context: &Context) -> Result<ExitCode, Failure> {
+        if self.account.is_set() && self.child_of.is_none() {
+            return Err(Failure::usage(
+                "--user, --directory, --env and --env-file belong to `mqraft service add`: here, use runuser, cd and env",
+            ));
+        }
         self.checks.hide_from_commands();
         let orphaned = Orphaned::from_env();
         if let Some(node) = self.child_of {
@@ -137,9 +146,8 @@ impl RunArgs {
         };
         let layer = context.settings(flags.layer(), reader)?;
         if self.examine {
-            let found = self.find_program().await;
-            let ready = found.and_then(|()| service::must_be_ready(&self.settings(&layer)?));
-            crate::output::line(&ready.err().map(|it| it.message).unwrap_or_default())?;
+            let lack = self.examine(&layer).await.err().map(|it| it.message);
+            crate::output::line(&lack.unwrap_or_default())?;
             return Ok(ExitCode::SUCCESS);
         }
         if is_node && orphaned.is_none() && !layer.services.is_empty() {
@@ -147,15 +155,33 @@ impl RunArgs {
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
             );
         }
-        let node = self
-            .child_of
-            .and_then(crate::node_socket::NodeSocket::from_env);
+        let node = self.child_of.and_then(|_| NodeSocket::from_env());
+        // The user of a section need not be able to read the node's secrets.
+        let has_only_node =
+            node.is_some() && self.account.user.is_some() && Connection::resolve(&layer).is_err();
+        let layer = match has_only_node {
+            true => layer.without_secrets()?,
+            false => layer,
+        };
         let connection = |layer| {
             Connection::resolve(layer).map(|own| Connection {
                 node: node.clone(),
                 ..own
             })
         };
+        if self.account.is_pending() && self.barred.is_none() {
+            let prepare = || self.account.prepare(self.kind.is_outside());
+            let settings = self.clone().settings(&layer)?;
+            service::await_found(&settings, &connection(&layer)?, async || {
+                prepare().map(drop)
+            })
+            .await?;
+            let entry = prepare()?;
+            if let Err(error) = entry.make_directory(&self.resources) {
+                tracing::warn!("cannot make the directory of `sync-dir`: {error}");
+            }
+            return Err(entry.enter(&self.resources));
+        }
         if orphaned.is_none() {
             if self.child_of.is_some() {
                 let settings = self.clone().settings(&layer)?;
@@ -185,6 +211,32 @@ impl RunArgs {
         }
     }
 
+    /// Fails if this machine lacks something that the section names. Changes nothing.
+    async fn examine(self, layer: &Layer) -> Result<(), Failure> {
+        if self.account.is_pending() {
+            return Err(self
+                .account
+                .prepare(self.kind.is_outside())?
+                .enter(&self.resources));
+        }
+        // The files of such a directory come with the service.
+        if self
+            .account
+            .directory
+            .as_ref()
+            .is_some_and(|dir| self.resources.holds(dir))
+        {
+            return self.resources.clone().find_interfaces();
+        }
+        self.find_program().await?;
+        service::must_be_ready(&self.settings(layer)?)
+    }
+
+    /// Whether the section needs rights that only root can give to this process.
+    pub(crate) fn exceeds_own_rights(&self) -> bool {
+        self.account.reaches_out() || self.kind.is_outside() || self.resources.exceeds_own_rights()
+    }
+
     /// These arguments, with the place and the checks of a section that has changed.
     fn revised(&self, arguments: &[OsString]) -> Result<RunArgs, Failure> {
         let new = service::config::parse(arguments).map_err(Failure::usage)?;
@@ -200,6 +252,7 @@ impl RunArgs {
         if let Some(why) = &self.barred {
             return Err(Failure::usage(why));
         }
+        self.account.change_directory(&self.resources)?;
         crate::process::program::must_exist(&self.command)?;
         self.resources.clone().find_interfaces()?;
         service::kind::find(&self.kind).await
@@ -226,6 +279,7 @@ impl RunArgs {
         candidacy.lacks_directory = !self.resources.has_files();
         candidacy.prepares = !self.resources.is_empty();
         self.resources.check(layer, candidacy.keeps_running)?;
+        self.account.check(&self.resources)?;
         let mut checks = self.checks.resolve(layer, self.kind.is_outside())?;
         candidacy.silence = checks.silence();
         checks.require_links(self.resources.addresses(), layer);
@@ -264,6 +318,10 @@ impl RunArgs {
 
 #[cfg(not(target_os = "linux"))]
 impl RunArgs {
+    pub(crate) fn exceeds_own_rights(&self) -> bool {
+        false
+    }
+
     pub(crate) fn demands(self, _: &Layer) -> Result<(Duration, Vec<String>), Failure> {
         Err(Failure::usage("services run on Linux only"))
     }

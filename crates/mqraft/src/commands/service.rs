@@ -25,6 +25,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
+    Add(super::service_add::AddArgs),
     /// Moves a service to another machine: stop, demote, release, start. From then on it runs there whenever that
     /// machine is fit.
     Move {
@@ -104,6 +105,7 @@ pub(crate) struct Giving {
 impl ServiceCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (order, giving) = match self {
+            ServiceCommand::Add(add) => return add.run(context).await,
             ServiceCommand::List { connection } => return list(context, connection).await,
             #[cfg(unix)]
             ServiceCommand::Files(files) => return files.run(context).await,

@@ -17,6 +17,9 @@ pub(crate) const START: &str = "__start";
 /// The command that stops a unit or a container before `--on-demote`.
 pub(crate) const STOP: &str = "__stop";
 
+/// The command that systemd runs as root for a service that needs more rights than its node has.
+pub(crate) const LAUNCH: &str = "__launch";
+
 /// Set by the watchdog, which then starts mqraft's command line again: the fencing token, a comma, and the exit code
 /// of the demotion.
 pub(crate) const ORPHANED: &str = "_MQRAFT_ORPHANED_CLAIM";

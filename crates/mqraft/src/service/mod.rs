@@ -8,12 +8,15 @@
 //! ```
 //!
 //! - `args`, `config`, `settings`, `revision`: a service's definition, from flags or from a section, and its changes;
+//! - `account`, `env_file`: the user, the directory and the variables of a section;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
 //! - `readiness`, `comparison`: whether a start would work here, and whether the other machines would start the same;
 //! - `kind`, `steps`: units, containers and `--on-promote`;
 //! - `resources`, `address`: the directory and the addresses that follow the service.
 
+#[cfg(target_os = "linux")]
+mod account;
 #[cfg(target_os = "linux")]
 mod address;
 pub(crate) mod args;
@@ -26,6 +29,8 @@ mod comparison;
 pub(crate) mod config;
 #[cfg(target_os = "linux")]
 mod contact;
+#[cfg(target_os = "linux")]
+mod env_file;
 #[cfg(target_os = "linux")]
 mod holder;
 #[cfg(target_os = "linux")]
@@ -51,7 +56,7 @@ mod steps;
 pub(crate) use {
     address::{own_addresses, source_for},
     args::resources::ResourceArgs,
-    readiness::{await_usable, must_be_ready},
+    readiness::{await_found, await_usable, must_be_ready},
     release::Orphaned,
     runner::{as_client, as_node},
     settings::{Settings, Wanted},

@@ -16,6 +16,10 @@ pub(crate) const CONFIG: &str = "mqraft.toml";
 /// The directory of the machine's configuration.
 const CONFIG_DIR: &str = "/etc/mqraft";
 
+/// The remedy for a service that lacks rights.
+#[cfg(target_os = "linux")]
+pub(crate) const AS_ROOT: &str = "run mqraft as root, or as the packaged unit with /etc/mqraft and its mqraft.toml writable by root alone";
+
 /// This machine's host name.
 pub(crate) fn host_name() -> String {
     rustix::system::uname()
@@ -109,6 +113,28 @@ fn below_home(variable: Variable<'_>, named_by: &str, usual: &str) -> Option<Pat
     Some(base?.join("mqraft"))
 }
 
+/// The file that the packaged units read.
+pub(crate) fn machines_config() -> PathBuf {
+    Path::new(CONFIG_DIR).join(CONFIG)
+}
+
+/// Whether no user but root can change a file, or the way to it.
+pub(crate) fn is_roots_alone(path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let is_guarded = |part: &Path| match part.symlink_metadata() {
+        Ok(link) if link.is_symlink() => {
+            link.uid() == 0
+                && part.metadata().is_ok()
+                && part
+                    .read_link()
+                    .is_ok_and(|to| is_roots_alone(&part.with_file_name(to)))
+        }
+        Ok(file) => file.uid() == 0 && file.mode() & 0o022 == 0,
+        Err(_) => false,
+    };
+    path.is_absolute() && path.ancestors().all(is_guarded)
+}
+
 /// Whether every user of this machine can read a file.
 pub(crate) fn is_readable_by_all(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
@@ -151,6 +177,24 @@ mod tests {
         for (variable, is_root, data, config) in cases {
             assert_eq!(data_dir_by(variable, is_root), data.map(PathBuf::from));
             assert_eq!(config_dir_by(variable, is_root), config.map(PathBuf::from));
+        }
+    }
+
+    #[test]
+    fn a_file_is_not_roots_alone_where_others_may_write_above_it() {
+        let dir = testkit::temp_dir();
+        std::fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o777))
+            .unwrap();
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink("/", &link).unwrap();
+        assert!(is_roots_alone(Path::new("/")));
+        for path in [
+            dir.path(),
+            &link,
+            Path::new("."),
+            Path::new("/no/such/file"),
+        ] {
+            assert!(!is_roots_alone(path), "{path:?}");
         }
     }
 

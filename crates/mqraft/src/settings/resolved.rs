@@ -62,6 +62,24 @@ impl Connection {
     }
 }
 
+impl Layer {
+    /// For a process that reaches the cluster only through its node. A client needs some key, and this one opens nothing.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn without_secrets(self) -> Result<Layer, Failure> {
+        Ok(Layer {
+            cluster_key: Some(raft_over_mqtt::generate_cluster_key()?.to_text()),
+            cluster_key_file: None,
+            insecure: None,
+            trust_broker: None,
+            password_file: None,
+            ca: None,
+            cert: None,
+            key: None,
+            ..self
+        })
+    }
+}
+
 /// A node that is ready to start, and the settings that the process around it needs.
 #[cfg_attr(not(feature = "http"), expect(dead_code))]
 pub(crate) struct NodeSettings {

@@ -3,7 +3,7 @@
 //! Only a node checks them (`crate::service::config`), so a mistake in one hinders no other command.
 
 use toml::Spanned;
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
 /// The table that holds the sections.
 pub(super) const SERVICE: &str = "service";
@@ -60,6 +60,22 @@ pub(crate) enum Written {
 }
 
 impl Written {
+    /// A table as a list of `NAME=VALUE`.
+    fn of_variables(table: &DeTable<'_>) -> Written {
+        let pairs = table
+            .iter()
+            .map(|(name, value)| match Written::of(value.get_ref()) {
+                Written::Text(value) | Written::Number(value) => {
+                    Some(format!("{}={value}", name.get_ref()))
+                }
+                Written::Switch(value) => Some(format!("{}={value}", name.get_ref())),
+                Written::List(_) | Written::Other => None,
+            });
+        pairs
+            .collect::<Option<_>>()
+            .map_or(Written::Other, Written::List)
+    }
+
     fn of(value: &DeValue<'_>) -> Written {
         let word = |item: &Spanned<DeValue<'_>>| match Written::of(item.get_ref()) {
             Written::Text(word) | Written::Number(word) => Some(word),
@@ -99,7 +115,10 @@ pub(super) fn read(text: &str, services: &Spanned<DeValue<'_>>) -> Result<Vec<Se
         let entries = entries.iter().map(|(key, value)| Entry {
             key: key.get_ref().to_string(),
             line: line_at(text, key.span().start),
-            value: Written::of(value.get_ref()),
+            value: match value.get_ref().as_table() {
+                Some(variables) if key.get_ref() == "env" => Written::of_variables(variables),
+                _ => Written::of(value.get_ref()),
+            },
         });
         sections.push(Section {
             name: name.get_ref().to_string(),

@@ -9,7 +9,7 @@ mod config_file;
 mod offers;
 mod pair;
 pub(crate) mod paths;
-mod section;
+pub(crate) mod section;
 mod service;
 
 use std::fs;

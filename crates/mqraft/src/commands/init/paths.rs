@@ -14,7 +14,7 @@ pub(crate) fn for_shell(word: &str) -> String {
     }
 }
 
-pub(super) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure {
+pub(crate) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure {
     let message = format!("cannot {what} {}", path.display());
     move |error| Failure::new(Exit::Disk, format!("{message}: {error}"))
 }

@@ -56,26 +56,7 @@ impl SectionArgs {
         let Some(name) = &self.service else {
             return Ok(format!("{ABOUT}{EXAMPLE}"));
         };
-        let mut text = format!("{ABOUT}[service.{}]\n", key(name));
-        if !self.command.is_empty() {
-            text += &format!("command = {}\n", list(&self.command()?));
-        }
-        let mut written = Vec::new();
-        for (name, _) in &self.set {
-            if written.contains(&name) {
-                continue;
-            }
-            written.push(name);
-            let same = self.set.iter().filter(|(other, _)| other == name);
-            let values: Vec<String> = same.map(|(_, value)| value.clone()).collect();
-            let value = match &values[..] {
-                [one] if is_bare(one) && name != "command" => one.clone(),
-                [one] => quoted(one),
-                all => list(all),
-            };
-            text += &format!("{} = {value}\n", key(name));
-        }
-        Ok(text)
+        Ok(ABOUT.to_owned() + &text_of(name, &self.set, &self.command()?))
     }
 
     /// The end of the command for the next machine.
@@ -116,6 +97,30 @@ impl SectionArgs {
         }
         Ok(words)
     }
+}
+
+/// A section with this command and these keys. A key that is repeated becomes a list.
+pub(crate) fn text_of(name: &str, set: &[(String, String)], command: &[String]) -> String {
+    let mut text = format!("[service.{}]\n", key(name));
+    if !command.is_empty() {
+        text += &format!("command = {}\n", list(command));
+    }
+    let mut written = Vec::new();
+    for (name, _) in set {
+        if written.contains(&name) {
+            continue;
+        }
+        written.push(name);
+        let same = set.iter().filter(|(other, _)| other == name);
+        let values: Vec<String> = same.map(|(_, value)| value.clone()).collect();
+        let value = match &values[..] {
+            [one] if is_bare(one) && name != "command" => one.clone(),
+            [one] => quoted(one),
+            all => list(all),
+        };
+        text += &format!("{} = {value}\n", key(name));
+    }
+    text
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {

@@ -13,7 +13,7 @@ use super::netlink::{self, Assigned, Link};
 use super::route;
 use super::spec::Address;
 
-const RIGHTS: &str = "run mqraft as root or with CAP_NET_ADMIN and CAP_NET_RAW; for its packaged unit, /usr/share/mqraft/address.conf says how";
+const RIGHTS: &str = "run mqraft as root or with CAP_NET_ADMIN and CAP_NET_RAW, or as the packaged unit with /etc/mqraft and its mqraft.toml writable by root alone";
 
 /// Linux turns IPv6 off on a link with a smaller MTU.
 const IPV6_MTU: u32 = 1280;

@@ -1,5 +1,6 @@
 //! The flags of a service, which are also the keys of its section in a node's configuration.
 
+pub(crate) mod account;
 pub(crate) mod kind;
 pub(crate) mod placement;
 #[cfg(target_os = "linux")]

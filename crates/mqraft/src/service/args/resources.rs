@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use raft_over_mqtt::{ExcludePattern, SyncSettings};
+use rustix::fs::Access;
 
 use crate::exit::Failure;
+use crate::process::program::may;
+use crate::process::user::administers_network;
 use crate::service::address::{self, Address};
 use crate::settings::{Layer, Span};
 
@@ -71,6 +74,16 @@ impl ResourceArgs {
         &self.address
     }
 
+    /// Whether this process lacks the right to add the addresses or to write the directory.
+    pub(crate) fn exceeds_own_rights(&self) -> bool {
+        let is_closed = |dir: PathBuf| {
+            let existing = dir.ancestors().find(|it| it.exists());
+            existing.is_none_or(|it| may(it, Access::WRITE_OK).is_err())
+        };
+        !self.address.is_empty() && !administers_network()
+            || self.directory().is_some_and(is_closed)
+    }
+
     /// Refuses flags that do not go with each other, or with the machine's settings.
     pub(crate) fn check(&self, layer: &Layer, keeps_running: bool) -> Result<(), Failure> {
         if keeps_running && !self.address.is_empty() {
@@ -88,6 +101,11 @@ impl ResourceArgs {
                     address.ip
                 )));
             }
+        }
+        if layer.file.as_ref().is_some_and(|file| self.holds(file)) {
+            return Err(Failure::usage(
+                "--sync-dir holds the configuration, so the cluster could decide what runs here: give the service a directory of its own",
+            ));
         }
         layer
             .data_dir

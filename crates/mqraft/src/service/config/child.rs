@@ -8,11 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
+use super::launcher;
 use super::notice::{self, Notice};
 use crate::arguments;
 use crate::log::SERVICE_VARIABLE;
@@ -34,6 +37,9 @@ const RELEASE: Duration = Duration::from_secs(15);
 /// How long an examination may take. systemd, a container engine or a disk may hang.
 const EXAMINATION: Duration = Duration::from_secs(15);
 
+/// The variable with the node's unit, for a child that runs in another.
+pub(crate) const NODE_UNIT: &str = "_MQRAFT_NODE_UNIT";
+
 /// A change of a section.
 pub(super) enum Change {
     /// The child takes this definition while its program runs.
@@ -50,6 +56,10 @@ pub(super) struct Setup {
     pub(super) node: Layer,
     /// The filter of `--log`.
     pub(super) log: Option<String>,
+    /// The node's user, if this process is its launcher.
+    pub(super) node_user: Option<u32>,
+    /// The node's unit, likewise.
+    pub(super) node_unit: Option<String>,
     /// Held by the child that is started next.
     pub(super) starting: Mutex<()>,
 }
@@ -73,7 +83,7 @@ pub(super) async fn keep(
             () = await_turn(&setup, pause) => {}
         }
         let since = Instant::now();
-        let what = match start(&service, &setup, socket.as_ref()) {
+        let what = match Running::start(&service, &setup, socket.as_ref()).await {
             Ok(child) => match follow(child, &mut service, &mut changes).await {
                 Some(how) => format!("has ended ({how})"),
                 None => return tracing::info!(service = service.name, "stopped on this machine"),
@@ -93,42 +103,41 @@ pub(super) async fn keep(
 
 /// Passes changes on until the child has ended. Returns how, if it is to be started again.
 async fn follow(
-    mut child: Child,
+    mut child: Running,
     service: &mut Definition,
     changes: &mut mpsc::UnboundedReceiver<Change>,
 ) -> Option<String> {
-    // Waiting would close it.
-    let mut stdin = child.stdin.take().expect("a pipe");
     let how = loop {
         let change = tokio::select! {
             biased;
             change = changes.recv() => change,
-            ended = child.wait() => {
-                return Some(ended.map_or_else(|error| error.to_string(), |status| status.to_string()));
-            }
+            how = child.ended() => return Some(how),
         };
         match change {
             Some(Change::Revised(new)) => {
                 *service = new;
                 let revised = Notice::Revised(service.arguments.clone());
-                if let Err(error) = notice::send(&mut stdin, &revised).await {
+                if let Err(error) = child.tell(&revised).await {
                     break Some(format!("it did not take its new settings: {error}"));
                 }
             }
             Some(Change::Replaced) => {
                 // If this fails, the service moves.
-                let _ = notice::send(&mut stdin, &Notice::Replaced).await;
+                let _ = child.tell(&Notice::Replaced).await;
                 break None;
             }
             None => break None,
         }
     };
-    end(child, service).await;
+    child.end(service).await;
     how
 }
 
 /// Fails if this machine lacks what the service needs. A process of its own sees that as the child would.
 pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), String> {
+    if service.is_delegated {
+        return launcher::examine(service, setup).await;
+    }
     let mut run = command(service, setup, None, Some("--examine".to_owned()));
     let output = timeout(
         EXAMINATION,
@@ -161,15 +170,6 @@ async fn await_turn(setup: &Setup, pause: Duration) {
     sleep(BETWEEN_STARTS).await;
 }
 
-fn start(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> io::Result<Child> {
-    let barred = service.barred.as_ref().map(|why| format!("--barred={why}"));
-    command(service, setup, socket, barred)
-        .stdin(Stdio::piped())
-        // The node's stdout is for its status as JSON.
-        .stdout(io::stderr())
-        .spawn()
-}
-
 fn command(
     service: &Definition,
     setup: &Setup,
@@ -181,8 +181,25 @@ fn command(
         format!("--name={}", service.name),
         format!("--child-of={}", std::process::id()),
     ];
-    let log = setup.log.iter().map(|filter| format!("--log={filter}"));
-    let own = own.into_iter().chain(log).chain(flag).map(OsString::from);
+    // The section's own RUST_LOG is for its program.
+    let has_variables = service.env_file.is_some()
+        || service
+            .arguments
+            .iter()
+            .any(|it| it.as_encoded_bytes().starts_with(b"--env="));
+    let of_node = has_variables.then(|| std::env::var("RUST_LOG").unwrap_or("info".to_owned()));
+    let log = setup
+        .log
+        .clone()
+        .or(of_node)
+        .map(|filter| format!("--log={filter}"));
+    let user = setup.node_user.map(|uid| format!("--node-user={uid}"));
+    let own = own
+        .into_iter()
+        .chain(log)
+        .chain(user)
+        .chain(flag)
+        .map(OsString::from);
     let words: Vec<_> = own.chain(service.arguments.iter().cloned()).collect();
     let mut run = Command::from(arguments::hidden(&words));
     let of_systemd = systemd::VARIABLES.map(OsString::from);
@@ -191,6 +208,8 @@ fn command(
     }
     run.envs(client_variables(&setup.node))
         .env(SERVICE_VARIABLE, &service.name)
+        .env_remove(NODE_UNIT)
+        .envs(setup.node_unit.iter().map(|unit| (NODE_UNIT, unit)))
         .env_remove(SOCKET_VARIABLE)
         .envs(socket.map(|socket| (SOCKET_VARIABLE, socket.to_variable())))
         .current_dir(&setup.dir)
@@ -199,17 +218,76 @@ fn command(
     run
 }
 
-async fn end(mut child: Child, service: &Definition) {
-    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-        let _ = kill_process(pid, Signal::TERM);
-        let _ = kill_process(pid, Signal::CONT);
+/// The `mqraft run` of a service.
+enum Running {
+    Own(Child, ChildStdin),
+    /// The connection to its launcher.
+    Delegated(UnixStream),
+}
+
+impl Running {
+    async fn start(
+        service: &Definition,
+        setup: &Setup,
+        socket: Option<&NodeSocket>,
+    ) -> io::Result<Running> {
+        if service.is_delegated && service.barred.is_none() {
+            return launcher::start(service, setup, socket)
+                .await
+                .map(Running::Delegated);
+        }
+        let barred = service.barred.as_ref().map(|why| format!("--barred={why}"));
+        let mut child = command(service, setup, socket, barred)
+            .stdin(Stdio::piped())
+            // The node's stdout is for its status as JSON.
+            .stdout(io::stderr())
+            .spawn()?;
+        // Waiting would close it.
+        let stdin = child.stdin.take().expect("a pipe");
+        Ok(Running::Own(child, stdin))
     }
-    let (name, limit) = (service.name.as_str(), service.stopping_time + RELEASE);
-    if timeout(limit, child.wait()).await.is_err() {
-        tracing::error!(
-            service = name,
-            "its `mqraft run` has not ended within {limit:?}: killing it"
-        );
-        let _ = child.start_kill();
+
+    async fn tell(&mut self, notice: &Notice) -> io::Result<()> {
+        match self {
+            Running::Own(_, stdin) => notice::send(stdin, notice).await,
+            Running::Delegated(launcher) => notice::send(launcher, notice).await,
+        }
+    }
+
+    /// Waits for its end, and says how that came. Safe to cancel.
+    async fn ended(&mut self) -> String {
+        match self {
+            Running::Own(child, _) => child
+                .wait()
+                .await
+                .map_or_else(|error| error.to_string(), |status| status.to_string()),
+            Running::Delegated(launcher) => {
+                while launcher.read_u8().await.is_ok() {}
+                "see `journalctl -u 'mqraft-service*'`".to_owned()
+            }
+        }
+    }
+
+    async fn end(mut self, service: &Definition) {
+        match &mut self {
+            Running::Own(child, _) => {
+                if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+                    let _ = kill_process(pid, Signal::TERM);
+                    let _ = kill_process(pid, Signal::CONT);
+                }
+            }
+            Running::Delegated(launcher) => drop(launcher.shutdown().await),
+        }
+        let (name, limit) = (service.name.as_str(), service.stopping_time + RELEASE);
+        if timeout(limit, self.ended()).await.is_err() {
+            tracing::error!(
+                service = name,
+                "its `mqraft run` has not ended within {limit:?}: killing it"
+            );
+            // A launcher has the same limit.
+            if let Running::Own(child, _) = &mut self {
+                let _ = child.start_kill();
+            }
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ErrorKind};
@@ -15,8 +15,10 @@ use raft_over_mqtt::Queue;
 use service::Reservation;
 use tracing::subscriber::{NoSubscriber, with_default};
 
+use super::launcher;
 use crate::commands::run::RunArgs;
 use crate::exit::plain_words;
+use crate::service::args::account;
 use crate::service::args::placement::COMPARED;
 use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
 
@@ -54,6 +56,10 @@ pub(crate) struct Definition {
     /// How long its program and its demotion may take to end.
     pub(super) stopping_time: Duration,
     pub(super) has_own_login: bool,
+    /// It needs more rights than the node has, and root's launcher starts it.
+    pub(super) is_delegated: bool,
+    /// `None` without `env-file`, and otherwise the time of that file's last change, if this process can see it.
+    pub(super) env_file: Option<Option<SystemTime>>,
     /// Its addresses, unit, container and directory.
     pub(super) resources: Vec<String>,
     /// Why it is only listed: its section has a mistake, or another has one of its resources.
@@ -71,13 +77,20 @@ impl Definition {
         }
         let run = run_command();
         let (mut arguments, mut command) = (Vec::new(), Vec::new());
+        let has = |key| !section.texts(key).is_empty();
+        // With a working directory of its own, the program is relative to that.
+        let of_program = if has("user") || has("directory") {
+            Path::new("")
+        } else {
+            dir
+        };
         for entry in &section.entries {
             let wrong = |why| at(entry.line, why);
             if has_nul(&entry.value) {
                 return Err(wrong(format!("`{}` has a NUL: remove it", entry.key)));
             }
             match entry.key.as_str() {
-                COMMAND => command = words(&entry.value, dir).map_err(wrong)?,
+                COMMAND => command = words(&entry.value, of_program).map_err(wrong)?,
                 _ => arguments.extend(flags(&run, entry, dir).map_err(wrong)?),
             }
         }
@@ -86,6 +99,9 @@ impl Definition {
             arguments.extend(command);
         }
         let parsed = parse(&arguments).map_err(|why| at(section.line, why))?;
+        let is_delegated = parsed.exceeds_own_rights() && launcher::serves(node);
+        let changed_at =
+            |file: &String| dir.join(file).metadata().and_then(|it| it.modified()).ok();
         // Warnings are left to the child, which has the right working directory and names its service.
         let demands = with_default(NoSubscriber::new(), || parsed.demands(node));
         let (stopping_time, resources) =
@@ -94,6 +110,8 @@ impl Definition {
             name: name.clone(),
             arguments,
             has_own_login: section.has_own_login(),
+            is_delegated,
+            env_file: section.texts("env-file").first().map(changed_at),
             stopping_time,
             resources,
             barred: None,
@@ -110,6 +128,8 @@ impl Definition {
             arguments: words.map(OsString::from).collect(),
             stopping_time: Duration::ZERO,
             has_own_login: false,
+            is_delegated: false,
+            env_file: None,
             resources: Vec::new(),
             barred: Some(why.to_owned()),
         })
@@ -117,13 +137,15 @@ impl Definition {
 
     /// Whether the `mqraft run` of this definition can take the `new` one while its program runs.
     pub(super) fn takes_live(&self, new: &Definition) -> bool {
-        self.barred == new.barred && self.without(&LIVE_KEYS) == new.without(&LIVE_KEYS)
+        (&self.barred, self.is_delegated, self.env_file)
+            == (&new.barred, new.is_delegated, new.env_file)
+            && self.without(&LIVE_KEYS) == new.without(&LIVE_KEYS)
     }
 
-    /// Whether the two need the same programs and files.
+    /// Whether the two need the same programs and files. Those of an `env-file` may have changed unseen.
     pub(super) fn needs_the_same(&self, other: &Definition) -> bool {
         let of_place = ["priority", "failback", "may-differ"];
-        self.without(&of_place) == other.without(&of_place)
+        self.env_file.is_none() && self.without(&of_place) == other.without(&of_place)
     }
 
     /// The arguments without the flags of these keys, but with all that the limit of `notify` follows from.
@@ -260,13 +282,25 @@ fn of_node() -> Vec<String> {
 /// The flags of `run` that are keys, with their names.
 fn keys(run: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     let of_node = of_node();
-    let flags = run.get_arguments().filter(|flag| !flag.is_hide_set());
-    let flags = flags.filter_map(|flag| Some((flag.get_long()?, flag)));
+    let flags = run
+        .get_arguments()
+        .filter_map(|flag| Some((flag.get_long()?, flag)));
+    let flags = flags.filter(|(name, flag)| !flag.is_hide_set() || account::KEYS.contains(name));
     flags.filter(move |(name, _)| {
         let is_of_node = of_node.iter().any(|other| other == name);
         let is_own = *name == OWN_SETTING || Section::LOGIN_KEYS.contains(name);
         is_own || !(is_of_node || NOT_KEYS.contains(name))
     })
+}
+
+/// The flags that stand for the keys of a section, apart from `command`.
+pub(crate) fn key_flags() -> Vec<Arg> {
+    keys(&run_command()).map(|(_, flag)| flag.clone()).collect()
+}
+
+/// Whether the value of a flag is a path.
+pub(crate) fn is_path(flag: &Arg) -> bool {
+    flag.get_value_parser().type_id() == ValueParser::path_buf().type_id()
 }
 
 /// The words that an entry is on a command line.
@@ -278,10 +312,9 @@ fn flags(run: &Command, entry: &Entry, dir: &Path) -> Result<Vec<OsString>, Stri
     let takes_value = flag.get_action().takes_values();
     let needs_value = takes_value && flag.get_num_args().is_none_or(|n| n.min_values() > 0);
     let is_repeatable = matches!(flag.get_action(), ArgAction::Append);
-    let is_path = flag.get_value_parser().type_id() == ValueParser::path_buf().type_id();
     let with = |value: &String| {
         let mut word = OsString::from(format!("--{key}="));
-        match is_path {
+        match is_path(flag) {
             true => word.push(dir.join(value)),
             false => word.push(value),
         }
@@ -407,6 +440,24 @@ mod tests {
             ("grace = true", 3, "`grace`: write one text"),
             ("on-outage = 'go'", 3, "write one of stop, keep"),
             ("unit = 'a'\ncommand = 'x'", 2, "cannot be combined with"),
+            ("unit = 'a'\nuser = 'pi'", 2, "cannot be combined with"),
+            (
+                "env = { MQRAFT_ID = 'a' }",
+                3,
+                "mqraft sets or reads MQRAFT_ID",
+            ),
+            ("env = ['A']", 3, "write NAME=VALUE"),
+            ("node-user = 0", 3, "unknown field"),
+            (
+                "command = 'x'\nsync-dir = 'd'\nenv-file = 'd/e'",
+                2,
+                "lies in `sync-dir`",
+            ),
+            (
+                "command = 'x'\nsync-dir = 'd'\ndirectory = 'd/e'",
+                2,
+                "lies below `sync-dir`",
+            ),
             ("command = []", 3, "`command`: write a shell line"),
             ("command = \"a\\u0000\"", 3, "has a NUL"),
             ("grace = '1s'", 2, "missing field `command`"),

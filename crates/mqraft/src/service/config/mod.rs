@@ -3,10 +3,14 @@
 //! A supervisor adopts and kills all processes below it, so each service needs a process of its own: the node starts
 //! one `mqraft run` for each section, as a client that goes through the node (`crate::node_socket`).
 //! `reading.rs` checks the file, `definition.rs` makes a section's arguments, `child.rs` keeps its process running and
-//! sends it the changes of `notice.rs`, and `reload.rs` answers callers. This file keeps the children in step with the file.
+//! sends it the changes of `notice.rs`, and `reload.rs` answers callers. `launcher.rs` has root start a
+//! service that needs more rights. This file keeps the children in step with the file.
 
 mod child;
 mod definition;
+#[cfg(target_os = "linux")]
+mod launch;
+mod launcher;
 mod notice;
 mod reading;
 pub(crate) mod reload;
@@ -25,11 +29,11 @@ use crate::exit::{Exit, Failure};
 use crate::node_socket::NodeSocket;
 use crate::settings::{self, Layer, Reader, read_file};
 use child::{Change, Setup};
-pub(crate) use definition::Definition;
+pub(crate) use definition::{Definition, is_path, key_flags};
 pub(crate) use reading::check;
 use reload::Callers;
 #[cfg(target_os = "linux")]
-pub(crate) use {definition::parse, notice::Notice};
+pub(crate) use {child::NODE_UNIT, definition::parse, launch::launch, notice::Notice};
 
 /// How much of a mistake the node's status has, in characters.
 const SHOWN: usize = 400;
@@ -261,6 +265,14 @@ impl Services {
 impl Kept {
     /// Tells the child of its section's new definition, or of its removal. Returns what follows, if anything does.
     fn change(&mut self, new: Option<&Definition>) -> Option<&'static str> {
+        if let Some((same, sender)) = &self.running
+            && Some(same) == new
+            && same.is_delegated
+            && same.env_file.is_some()
+        {
+            // Only the launcher may be able to see whether that file has changed.
+            let _ = sender.send(Change::Revised(same.clone()));
+        }
         let (old, sender) = self.running.take_if(|(old, _)| Some(&*old) != new)?;
         let Some(new) = new else {
             return Some("removed from the configuration: stopping it");

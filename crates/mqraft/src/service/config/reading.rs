@@ -6,7 +6,7 @@ use std::path::Path;
 use super::child::{self, Setup};
 use super::definition::{self, Definition};
 use crate::exit::Failure;
-use crate::settings::{Layer, NodeSettings};
+use crate::settings::{Layer, NodeSettings, Section};
 
 impl Setup {
     /// For a node with these settings, which name its file.
@@ -16,6 +16,8 @@ impl Setup {
             dir: file.parent().unwrap_or(Path::new("/")).to_owned(),
             node: node.clone(),
             log,
+            node_user: None,
+            node_unit: None,
             starting: tokio::sync::Mutex::new(()),
         }
     }
@@ -52,7 +54,8 @@ impl Setup {
                     |old: &Definition| old.name == service.name && old.needs_the_same(&service);
                 if !running.iter().any(is_known) {
                     let examined = child::examine(&service, self).await;
-                    examined.map_err(|why| definition::at_its_key(section, why))?;
+                    examined
+                        .map_err(|why| definition::at_its_key(section, with_hint(section, why)))?;
                 }
                 Ok::<_, String>(service)
             };
@@ -71,6 +74,15 @@ impl Setup {
     fn in_file(&self, why: &str) -> String {
         let path = self.node.file.as_deref().unwrap_or(&self.dir);
         format!("{}, {why}", path.display())
+    }
+}
+
+/// A file in a home directory is there for whoever looks, and missing for the packaged unit.
+fn with_hint(section: &Section, why: String) -> String {
+    let is_in_home = why.contains("/home/") || why.contains("/root/");
+    match is_in_home && section.texts("user").is_empty() && !rustix::process::geteuid().is_root() {
+        true => format!("{why}; for a file in a home directory, name its owner in `user`"),
+        false => why,
     }
 }
 

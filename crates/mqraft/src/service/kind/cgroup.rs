@@ -1,9 +1,10 @@
 //! The processes of units and containers, as the kernel knows them. That needs neither systemd nor an engine to answer.
 
-use rustix::process::{Signal, getpid};
+use rustix::process::{Pid, Signal, getpid};
 
 use crate::process::descendants::{self, Process};
 use crate::procfs;
+use crate::service::config::NODE_UNIT;
 
 /// The processes of these units, or of the containers with these ids.
 pub(super) fn processes<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<Process> {
@@ -33,7 +34,16 @@ pub(super) fn is_container_id(word: &str) -> bool {
 
 /// The service of systemd in which this process runs.
 pub(super) fn own_unit() -> Option<String> {
-    let groups = procfs::cgroups(getpid());
+    unit_of_process(getpid())
+}
+
+/// The service whose stop waits for this process: its own, or that of the node for which root has started it.
+pub(super) fn supervising_unit() -> Option<String> {
+    std::env::var(NODE_UNIT).ok().or_else(own_unit)
+}
+
+pub(crate) fn unit_of_process(pid: Pid) -> Option<String> {
+    let groups = procfs::cgroups(pid);
     let mut units = groups.lines().filter_map(unit_of);
     units
         .find(|unit| unit.ends_with(".service"))

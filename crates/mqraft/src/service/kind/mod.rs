@@ -35,6 +35,7 @@ use crate::process::reexec::{OWN_PROGRAM, START, STOP};
 use container::Container;
 use unit::{Control, Unit};
 
+pub(super) use cgroup::unit_of_process;
 pub(super) use members::Members;
 pub(crate) use stages::{StageArgs, start, stop};
 

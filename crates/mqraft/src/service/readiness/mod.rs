@@ -23,7 +23,7 @@ use crate::exit::Failure;
 use crate::process::program::{must_exist, shell_syntax_fault};
 use needs::Need;
 
-pub(crate) use waiting::await_usable;
+pub(crate) use waiting::{await_found, await_usable};
 
 /// The pause between two examinations.
 const INTERVAL: Duration = Duration::from_secs(2);

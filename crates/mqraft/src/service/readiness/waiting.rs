@@ -18,15 +18,20 @@ pub(crate) async fn await_usable(
     find: impl AsyncFn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let timing = settings.timing(USUAL_DRIFT_PPM)?;
-    let obstacle = async || {
-        let found = find().await.and_then(|()| must_be_startable(settings));
-        Some(
-            found
-                .and_then(|()| settings.open_files(timing))
-                .err()?
-                .message,
-        )
+    let usable = async || {
+        find().await.and_then(|()| must_be_startable(settings))?;
+        settings.open_files(timing).map(drop)
     };
+    await_found(settings, connection, usable).await
+}
+
+/// Returns once `find` succeeds.
+pub(crate) async fn await_found(
+    settings: &Settings,
+    connection: &Connection,
+    find: impl AsyncFn() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let obstacle = async || Some(find().await.err()?.message);
     let (Some(first), Some(mut candidacy)) = (obstacle().await, settings.candidacy.clone()) else {
         return Ok(());
     };

@@ -31,7 +31,7 @@ fn the_machines_own_address_is_never_taken_or_removed_and_missing_rights_are_nam
             "setpriv --bounding-set -{right} {}",
             run("192.0.2.7/24@eth0")
         ))
-        .expect_failure(2, "address.conf");
+        .expect_failure(2, "with CAP_NET_ADMIN and CAP_NET_RAW");
     }
 
     ask("ip link set lo up && echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries")

@@ -9,6 +9,7 @@ mod commands;
 mod fence_examples;
 mod node_services;
 mod outages;
+mod own_program;
 mod placement;
 mod run_node;
 mod through_node;

@@ -289,7 +289,7 @@ impl Control {
 /// In a reload systemd forgets that mqraft has asked for more time to stop, and would end the other services. So while a
 /// packaged unit stops, the reload is left to its last command.
 async fn reload_when_harmless() -> Result<(), String> {
-    for own in show(cgroup::own_unit().as_slice()).await? {
+    for own in show(cgroup::supervising_unit().as_slice()).await? {
         let marker = format!("{RUN_DIR}/{}.reload", own.name());
         if own.is_stopping()
             && own.all("ExecStopPost").any(|line| line.contains(&marker))

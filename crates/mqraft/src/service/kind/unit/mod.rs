@@ -20,15 +20,13 @@ use rustix::process::geteuid;
 use super::record::RunRecord;
 use super::selector::Selector;
 use crate::process::program::must_exist;
+use crate::settings::places::AS_ROOT;
 use properties::{Properties, names, show, systemctl};
 
 pub(super) use binding::Control;
 
 /// Units that last until the next boot.
 const RUNTIME_UNITS: &str = "/run/systemd/system";
-
-const AS_ROOT: &str =
-    "run mqraft as root; for its packaged unit, /usr/share/mqraft/as-root.conf says how";
 
 pub(super) struct Unit {
     pub(super) name: String,

@@ -48,7 +48,11 @@ pub(super) async fn show(units: &[impl AsRef<str>]) -> Result<Vec<Properties>, S
 /// The unit, and after it all its parts.
 pub(super) async fn show_with_parts(name: &str) -> Result<Vec<Properties>, String> {
     let mut units = show(&[name]).await?;
-    let mut known = BTreeSet::from_iter(cgroup::own_unit().into_iter().chain([name.to_owned()]));
+    let mut known = BTreeSet::from_iter(
+        cgroup::supervising_unit()
+            .into_iter()
+            .chain([name.to_owned()]),
+    );
     loop {
         let parts = units.iter().flat_map(Properties::parts);
         let new: Vec<String> = parts.filter(|part| known.insert(part.clone())).collect();

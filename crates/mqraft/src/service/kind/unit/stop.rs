@@ -118,7 +118,8 @@ async fn stop_in_order(all: &[String]) -> Result<Vec<Properties>, String> {
 /// If mqraft's own unit is ordered after a unit, directly or not, systemd holds back the stop of that unit until mqraft
 /// has ended, which waits for it. Then those whose turn it is are stopped regardless of the order.
 async fn break_deadlock(units: &[Properties]) -> Result<(), String> {
-    let Some(own) = cgroup::own_unit().filter(|_| !units.iter().any(Properties::is_stopping))
+    let Some(own) =
+        cgroup::supervising_unit().filter(|_| !units.iter().any(Properties::is_stopping))
     else {
         return Ok(());
     };

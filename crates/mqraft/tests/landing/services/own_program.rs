@@ -1,0 +1,100 @@
+//! A section's user, directory and variables, and `mqraft service add`.
+
+#![cfg(target_os = "linux")]
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use testkit::{Text, bench_or_skip};
+
+use super::node_services::{configure, expect_notes, node, notes, section};
+
+#[test]
+fn a_program_has_its_directory_and_variables_and_a_reload_takes_a_new_env_file() {
+    let bench = bench_or_skip!();
+    fs::create_dir(bench.path("work")).expect("a directory");
+    testkit::write_script(
+        bench.path("work/door"),
+        "#!/bin/sh\necho $A $B ${PWD##*/} >> ../door.notes; exec sleep 600",
+    );
+    let door = "[service.door]\ncommand = ['./door']\ndirectory = 'work'\nenv = { A = '$x', RUST_LOG = 'off' }\n\
+                env-file = 'door.env'\ncheck = 'test -x door -a \"$A\"'\n";
+    let node = node(&bench, "gw-1", door);
+    node.expect_log("cannot run the service yet: `env-file`: ");
+    fs::rename(
+        bench.write("new", "A=overridden\nB='one two'\n"),
+        bench.path("door.env"),
+    )
+    .expect("a file");
+    expect_notes(&bench, &node, "door", &["$x one two work"]);
+    node.expect_log("program is healthy");
+
+    bench.write("door.env", "B secret\n");
+    let refused = bench.run("config reload --config gw-1.toml").expect_exit(2);
+    refused.assert_stderr_has("line 11: [service.door]: `env-file`: ");
+    refused.stderr.assert_lacks("secret");
+    bench.write("door.env", "B=three\n");
+    bench.run_ok("config reload --config gw-1.toml");
+    expect_notes(&bench, &node, "door", &["$x one two work", "$x three work"]);
+}
+
+#[test]
+fn one_service_has_another_user_who_cannot_read_the_cluster_key() {
+    let bench = bench_or_skip!();
+    if !rustix::process::geteuid().is_root() {
+        return testkit::skip("only root can become another user");
+    }
+    bench.keygen("key");
+    fs::set_permissions(bench.path(""), Permissions::from_mode(0o755)).expect("a directory");
+    let report = "echo $MQRAFT_NAME: $USER $(id -un) $(id -G | wc -w) $(test -r $MQRAFT_CLUSTER_KEY_FILE && echo key).; exec sleep 600";
+    let text = format!(
+        "broker = {:?}\ncluster-key-file = 'key'\nid = 'gw-1'\nvoters = ['gw-1']\ndata-dir = 'data'\n\
+         [service.own]\ncommand = '{report}'\nuser = 'nobody'\nrequires = 'test $(id -un) = nobody'\n\
+         [service.plain]\ncommand = 'echo plain: $(id -un).; exec sleep 600'\n\
+         [service.stranger]\ncommand = 'true'\nuser = 'no-such-user'\n",
+        bench.url()
+    );
+    bench.write("gw-1.toml", text);
+    let node = bench.process("node --config gw-1.toml");
+    node.expect_log("own: nobody nobody 1 .");
+    node.expect_log("plain: root.");
+    let why = "this machine has no user no-such-user";
+    node.expect_soon(|| bench.run("status --config gw-1.toml").stdout.contains(why));
+    bench.run("config check gw-1.toml").expect_failure(2, why);
+}
+
+#[test]
+fn service_add_writes_a_section_that_runs_and_takes_a_refused_one_out() {
+    let bench = bench_or_skip!();
+    let config = configure(&bench, "gw-1", &section("first", "1"));
+    let add = |words: &str| bench.run(&format!("service add {config} {words}"));
+    let file = || fs::read_to_string(bench.path("gw-1.toml")).expect("a file");
+    add("early -- ./none").expect_failure(2, "no such program");
+    add("early -- sleep 600")
+        .expect_exit(0)
+        .assert_stdout_has("no node runs");
+    let node = bench.process(&format!("node {config}"));
+    expect_notes(&bench, &node, "first", &["start 1 on gw-1"]);
+
+    let before = file();
+    add("first -- true").expect_failure(1, "already, at line 7");
+    add("door --grace 5 -- true").expect_failure(2, "`grace`: 5 has no unit");
+    add("door -- sh none.sh").expect_failure(2, "none.sh");
+    add("door --sync-dir gw-1.toml -- true").expect_failure(2, "holds the configuration");
+    assert_eq!(file(), before);
+
+    let said = add("door --priority 150 --check true --check pwd -- sh program 1").expect_exit(0);
+    said.assert_stdout_has("service door: added");
+    said.assert_stdout_has(
+        "  mqraft service add door --priority 150 --check true --check pwd --directory /",
+    );
+    file().assert_contains("[service.door]\ncommand = [\"sh\", \"program\", \"1\"]\npriority = 150\ncheck = [\"true\", \"pwd\"]\n");
+    expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);
+    node.expect_soon(|| {
+        bench
+            .run(&format!("status --check {config}"))
+            .stdout
+            .contains("\nok: ")
+    });
+    assert_eq!(notes(&bench, "first"), ["start 1 on gw-1"]);
+}
