@@ -141,6 +141,10 @@ pub struct Tally {
     /// A decaying maximum of how long the check took when it passed.
     slowest: Option<Duration>,
     is_requirement: bool,
+    /// How many successes in a row end a failure.
+    needed_successes: u32,
+    /// Successes in a row.
+    successes: u32,
     finding: Finding,
 }
 
@@ -153,6 +157,8 @@ impl Tally {
             failures: 0,
             slowest: None,
             is_requirement: false,
+            needed_successes: 1,
+            successes: 0,
             finding: Finding::Pending,
         }
     }
@@ -173,6 +179,15 @@ impl Tally {
             failures: rules.failures.saturating_sub(1),
             is_requirement: true,
             ..Tally::new(rules, Time(0))
+        }
+    }
+
+    /// Once the check is failing, it passes again only after so many successes in a row.
+    #[must_use]
+    pub fn with_successes(self, needed_successes: u32) -> Tally {
+        Tally {
+            needed_successes,
+            ..self
         }
     }
 
@@ -215,11 +230,15 @@ impl Tally {
         self.slowest = Some(took.max(before / 4 * 3));
         self.starts_until = None;
         self.failures = 0;
-        self.finding = Finding::Passing;
+        self.successes = self.successes.saturating_add(1);
+        if self.successes >= self.needed_successes || !matches!(self.finding, Finding::Failing(_)) {
+            self.finding = Finding::Passing;
+        }
     }
 
     /// An attempt has failed.
     pub fn failed(&mut self, why: &str, now: Time) {
+        self.successes = 0;
         self.starts_until.take_if(|until| now >= *until);
         if self.starts_until.is_some() {
             return;
@@ -363,6 +382,25 @@ mod tests {
 
     fn fails(pulse: &Pulse) -> bool {
         matches!(pulse.finding(), Some(Finding::Failing(_)))
+    }
+
+    #[test]
+    fn a_requirement_that_has_failed_needs_its_successes_in_a_row() {
+        let rules = CheckRules::for_failover(Duration::from_secs(5));
+        let mut tally = Tally::of_requirement(rules).with_successes(3);
+        let mut is_met = |result| {
+            match result {
+                '+' => tally.passed(Duration::ZERO),
+                _ => tally.failed("no", Time(0)),
+            }
+            if *tally.finding() == Finding::Passing {
+                'y'
+            } else {
+                'n'
+            }
+        };
+        let found: String = "+--+---++-+++".chars().map(&mut is_met).collect();
+        assert_eq!(found, "yyyyyynnnnnny");
     }
 
     #[test]

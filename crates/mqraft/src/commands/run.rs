@@ -62,7 +62,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     once: bool,
     /// The program and its arguments.
-    #[arg(last = true, required_unless_present_any = ["on_promote", "unit", "container"], value_name = "CMD")]
+    #[arg(last = true, required_unless_present_any = ["on_promote", "unit", "container", "address"], value_name = "CMD")]
     #[arg(conflicts_with_all = ["unit", "container"])]
     command: Vec<OsString>,
     #[command(flatten)]

@@ -58,7 +58,7 @@ impl Settings {
                 [shell, flag, line] if shell == "sh" && flag == "-c" => text(line),
                 words => words.iter().map(text).collect::<Vec<_>>().join(" "),
             }),
-            "unit" => self.kind.unit.clone(),
+            "unit" => return self.kind.unit.clone(),
             // The engine may differ.
             "container" => self
                 .kind

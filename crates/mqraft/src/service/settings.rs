@@ -162,10 +162,8 @@ impl Settings {
     /// The demotion as messages name it.
     pub(super) fn demotion_in_words(&self) -> String {
         let has_line = self.on_demote.as_ref().is_some_and(|line| !line.is_empty());
-        match (
-            self.kind.unit.as_ref().or(self.kind.container.as_ref()),
-            has_line,
-        ) {
+        let units = (!self.kind.unit.is_empty()).then(|| self.kind.unit.join(" and "));
+        match (units.or(self.kind.container.clone()), has_line) {
             (None, _) => "--on-demote".to_owned(),
             (Some(name), true) => format!("the stop of {name} or --on-demote"),
             (Some(name), false) => format!("the stop of {name}"),
@@ -175,10 +173,9 @@ impl Settings {
     /// The reason to block the service after a demotion with this exit code, if there is one.
     pub(super) fn blocking_fault(&self, code: u8) -> Option<String> {
         let (machine, demotion) = (&self.node, self.demotion_in_words());
-        if let Some(unit) = &self.kind.unit
-            && self.blocks_on_unconfirmed_stop
-            && code == STOP_UNCONFIRMED
+        if !self.kind.unit.is_empty() && self.blocks_on_unconfirmed_stop && code == STOP_UNCONFIRMED
         {
+            let unit = self.kind.unit.join(" or ");
             return Some(format!(
                 "{unit} could not be stopped on {machine}, and may still be at work"
             ));

@@ -31,23 +31,29 @@ impl FromStr for Address {
         }) {
             return Err(format!("the end is no name of an interface: {EXAMPLE}"));
         }
+        let network = network.trim();
         let (ip, prefix) = network
-            .trim()
             .split_once('/')
-            .ok_or(format!("the length of the prefix is missing: {EXAMPLE}"))?;
+            .map_or((network, None), |(ip, prefix)| (ip, Some(prefix)));
         let ip: IpAddr = ip
             .parse()
             .map_err(|_| format!("it is no IP address: {EXAMPLE}"))?;
         let (bits, width) = bits(ip);
+        // As in keepalived and `ip`.
         let prefix = prefix
-            .parse()
-            .ok()
+            .map_or(Some(width), |prefix| prefix.parse().ok())
             .filter(|prefix| (1..=width).contains(prefix));
         let prefix = prefix.ok_or(format!("the prefix has 1 to {width} bits: {EXAMPLE}"))?;
         let all_hosts = (1u128 << (width - prefix)) - 1;
         let is_whole_network =
             ip.is_ipv4() && prefix < 31 && [0, all_hosts].contains(&(bits & all_hosts));
-        if ip.is_unspecified() || ip.is_multicast() || ip.is_loopback() || is_whole_network {
+        let is_broadcast = ip == IpAddr::from([255; 4]);
+        if is_broadcast
+            || ip.is_unspecified()
+            || ip.is_multicast()
+            || ip.is_loopback()
+            || is_whole_network
+        {
             return Err(format!("no machine can be reached by it: {EXAMPLE}"));
         }
         Ok(Address {
@@ -97,7 +103,13 @@ mod tests {
                 ("192.0.2.7/24".into(), Some("eth0".into()))
             );
         }
-        let wrong = "192.0.2.7 192.0.2.7/33 192.0.2.7/0 192.0.2.0/24 192.0.2.255/24 gw/24 ::/64 ff02::1/64 192.0.2.7/24@ fe80::1%eth0/64";
+        for (text, whole) in [
+            ("192.0.2.7 dev eth0", "192.0.2.7/32"),
+            ("2001:db8::7", "2001:db8::7/128"),
+        ] {
+            assert_eq!(text.parse::<Address>().unwrap().to_string(), whole);
+        }
+        let wrong = "192.0.2.7/ 255.255.255.255 192.0.2.7/33 192.0.2.7/0 192.0.2.0/24 192.0.2.255/24 gw/24 ::/64 ff02::1/64 192.0.2.7/24@ fe80::1%eth0/64";
         for text in wrong.split(' ') {
             assert!(
                 text.parse::<Address>()

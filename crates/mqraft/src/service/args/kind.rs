@@ -22,8 +22,9 @@ pub(crate) struct KindArgs {
     #[arg(long, value_name = "TIME", requires = "on_promote")]
     pub(crate) promote_timeout: Option<Span>,
     /// Runs this systemd service in place of a program; systemd ends it even if mqraft is dead. Needs root.
+    /// May be repeated: the units start in this order, and stop in reverse.
     #[arg(long, value_name = "NAME", value_parser = unit, conflicts_with = "container")]
-    pub(crate) unit: Option<String>,
+    pub(crate) unit: Vec<String>,
     /// Runs this existing container in place of a program: NAME, docker:NAME or podman:NAME. It goes on if mqraft
     /// and its watchdog are both killed.
     #[arg(long, value_name = "NAME", value_parser = container)]
@@ -34,7 +35,7 @@ pub(crate) struct KindArgs {
 impl KindArgs {
     /// Whether what runs is no process below the watchdog, so that only the demotion can end it.
     pub(crate) fn is_outside(&self) -> bool {
-        self.unit.is_some() || self.container.is_some()
+        !self.unit.is_empty() || self.container.is_some()
     }
 
     /// Whether each run ends with the demotion, and not only the last one under a claim.

@@ -15,9 +15,9 @@ use crate::settings::{Layer, Span};
 
 #[derive(Args, Clone, Default)]
 pub(crate) struct ResourceArgs {
-    /// IP address that moves with the service, as in 192.0.2.7/24 or 2001:db8::7/64@eth0; may be repeated. Needs root, or
-    /// CAP_NET_ADMIN and CAP_NET_RAW.
-    #[arg(long, value_name = "IP/BITS[@IFACE]")]
+    /// IP address that moves with the service, as in 192.0.2.7/24 or 2001:db8::7/64@eth0; may be repeated. It needs no program, and
+    /// without BITS it is a network of its own. Needs root, or CAP_NET_ADMIN and CAP_NET_RAW.
+    #[arg(long, value_name = "IP[/BITS][@IFACE]")]
     pub(crate) address: Vec<Address>,
     /// Directory that moves with the service, up to 32 MiB: the next machine starts with its files.
     #[arg(long, value_name = "DIR")]

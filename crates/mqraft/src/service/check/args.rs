@@ -46,6 +46,9 @@ pub(crate) struct CheckArgs {
     /// How many failures in a row make the program unhealthy or the machine unfit [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     check_failures: Option<u32>,
+    /// How many successes of --requires in a row make an unfit machine fit again [default: 1]
+    #[arg(long, value_name = "N", requires = "requires", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    check_successes: Option<u32>,
     /// How long the program may take to start: until --check first passes, its failures do not count for
     /// this time [default: 90s; less after a failback, if it was ready quickly elsewhere]
     #[arg(long, value_name = "TIME")]
@@ -65,6 +68,8 @@ fn within_range(text: &str) -> Result<Duration, String> {
 pub(super) struct Check {
     pub(super) spec: Spec,
     pub(super) rules: CheckRules,
+    /// How many successes in a row end the failure of a requirement.
+    pub(super) successes: u32,
     /// For `mqtt:`.
     pub(super) brokers: Option<Mqtt>,
 }
@@ -72,7 +77,7 @@ pub(super) struct Check {
 /// The brokers are the same for all checks of a process.
 impl PartialEq for Check {
     fn eq(&self, other: &Check) -> bool {
-        (&self.spec, self.rules) == (&other.spec, other.rules)
+        (&self.spec, self.rules, self.successes) == (&other.spec, other.rules, other.successes)
     }
 }
 
@@ -133,6 +138,7 @@ impl Checks {
             .extend(addresses.iter().map(|address| Check {
                 spec: Spec::Link(address.clone()),
                 rules: CheckRules::for_failover(failover),
+                successes: 1,
                 brokers: None,
             }));
     }
@@ -220,6 +226,10 @@ impl CheckArgs {
         Ok(Check {
             spec: spec.clone(),
             rules,
+            successes: self
+                .check_successes
+                .filter(|_| flag == "--requires")
+                .unwrap_or(1),
             brokers,
         })
     }

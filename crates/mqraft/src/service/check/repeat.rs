@@ -40,7 +40,10 @@ impl Repeated {
         for (place, check) in repeated.enumerate() {
             let (flag, tally) = match subject {
                 Subject::Program => ("check", Tally::resumed(check.rules, started, now())),
-                Subject::Machine => ("requirement", Tally::of_requirement(check.rules)),
+                Subject::Machine => (
+                    "requirement",
+                    Tally::of_requirement(check.rules).with_successes(check.successes),
+                ),
             };
             let counter = Counter {
                 name: format!("{flag} {}", check.spec),

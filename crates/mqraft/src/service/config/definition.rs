@@ -26,7 +26,7 @@ use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
 const COMMAND: &str = "command";
 
 /// The keys that a running `mqraft run` takes without a restart of its program.
-const LIVE_KEYS: [&str; 9] = [
+const LIVE_KEYS: [&str; 10] = [
     "priority",
     "failback",
     "may-differ",
@@ -35,6 +35,7 @@ const LIVE_KEYS: [&str; 9] = [
     "check-interval",
     "check-timeout",
     "check-failures",
+    "check-successes",
     "check-start",
 ];
 

@@ -12,7 +12,7 @@ use crate::process::descendants::Process;
 use crate::service::args::kind::KindArgs;
 
 pub(crate) enum Members {
-    Unit(String),
+    Units(Vec<String>),
     Container {
         name: String,
         /// A container that was created anew has another id. Locked while the engine is asked for it.
@@ -29,19 +29,24 @@ impl Members {
             id: Arc::default(),
             runtime: Handle::current(),
         };
-        kind.unit
-            .clone()
-            .map(Members::Unit)
+        (!kind.unit.is_empty())
+            .then(|| Members::Units(kind.unit.clone()))
             .or(kind.container.clone().map(container))
     }
 
     /// Never waits for systemd or an engine.
     pub(crate) fn processes(&self) -> Vec<Process> {
-        let (Members::Unit(name) | Members::Container { name, .. }) = self;
-        let record = RunRecord::read(name);
-        let recorded = cgroup::processes(record.units.iter().chain(&record.containers));
+        let records: Vec<RunRecord> = match self {
+            Members::Units(names) => names.iter().map(|name| RunRecord::read(name)).collect(),
+            Members::Container { name, .. } => vec![RunRecord::read(name)],
+        };
+        let recorded = cgroup::processes(
+            records
+                .iter()
+                .flat_map(|it| it.units.iter().chain(&it.containers)),
+        );
         // A user other than root has no record.
-        if let Members::Container { id, runtime, .. } = self
+        if let Members::Container { name, id, runtime } = self
             && recorded.is_empty()
             && let Ok(mut id) = Arc::clone(id).try_lock_owned()
         {

@@ -29,11 +29,11 @@ use std::time::Duration;
 use service::GRACE;
 
 use super::args::kind::KindArgs;
-use super::settings::{Settings, USUAL_DRIFT_PPM};
+use super::settings::{LONGEST_STOP, Settings, USUAL_DRIFT_PPM};
 use crate::exit::Failure;
 use crate::process::reexec::{OWN_PROGRAM, START, STOP};
 use container::Container;
-use unit::{Control, Unit};
+use unit::{Control, Sequence};
 
 pub(super) use cgroup::unit_of_process;
 pub(super) use members::Members;
@@ -45,7 +45,8 @@ const OBSTACLE_LIMIT: Duration = Duration::from_secs(10);
 impl KindArgs {
     /// The command that the watchdog starts, for the user's `command`.
     pub(super) fn command(&self, command: &[OsString], grace: Duration) -> Vec<OsString> {
-        if !self.demotes_each_run() {
+        // For an address alone, the stage only waits.
+        if !self.demotes_each_run() && !command.is_empty() {
             return command.to_vec();
         }
         let mut words: Vec<OsString> = self.stage(START).into_iter().map(Into::into).collect();
@@ -91,7 +92,7 @@ impl Settings {
 
 /// Stops the containers of a unit that run although the unit has no claim.
 pub(super) async fn stop_unclaimed(kind: &KindArgs) {
-    if let Some(unit) = kind.unit.as_deref().map(Unit::named) {
+    for unit in Sequence::named(&kind.unit).0 {
         // An engine that hangs shows as an obstacle.
         let _ = tokio::time::timeout(OBSTACLE_LIMIT, unit.stop_unclaimed_containers()).await;
     }
@@ -108,13 +109,12 @@ pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
             .and_then(|it| std::path::absolute(it.path).ok()),
     };
     let check = async {
-        match &kind.unit {
-            Some(name) => {
-                Unit::named(name)
-                    .must_be_startable(provided.as_deref())
-                    .await
-            }
-            None => find(kind).await.map_err(|failure| failure.message),
+        for unit in Sequence::named(&kind.unit).0 {
+            unit.must_be_startable(provided.as_deref()).await?;
+        }
+        match &kind.container {
+            Some(name) => Container::find(name).await.map(drop),
+            None => Ok(()),
         }
     };
     match tokio::time::timeout(OBSTACLE_LIMIT, check).await {
@@ -127,10 +127,9 @@ pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
 
 /// Fails with the remedy if the unit or container cannot be used. Changes nothing.
 pub(crate) async fn find(kind: &KindArgs) -> Result<(), Failure> {
-    let found = match (&kind.unit, &kind.container) {
-        (Some(name), _) => Unit::find(name).await.map(drop),
-        (_, Some(name)) => Container::find(name).await.map(drop),
-        (None, None) => Ok(()),
+    let found = match &kind.container {
+        Some(name) => Container::find(name).await.map(drop),
+        None => Sequence::find(&kind.unit).await.map(drop),
     };
     found.map_err(Failure::usage)
 }
@@ -138,10 +137,13 @@ pub(crate) async fn find(kind: &KindArgs) -> Result<(), Failure> {
 /// Fails if another mqraft on this machine has the unit or container, or if we could not take it.
 pub(crate) async fn must_be_free(kind: &KindArgs) -> Result<(), Failure> {
     let free = async {
-        match (&kind.unit, &kind.container) {
-            (Some(name), _) => Unit::find(name).await?.own().map(drop),
-            (_, Some(name)) => Container::find(name).await?.own().await.map(drop),
-            (None, None) => Ok(()),
+        match &kind.container {
+            Some(name) => Container::find(name).await?.own().await.map(drop),
+            None => Sequence::find(&kind.unit)
+                .await?
+                .0
+                .iter()
+                .try_for_each(|unit| unit.own().map(drop)),
         }
     };
     free.await.map_err(Failure::usage)
@@ -165,17 +167,17 @@ pub(super) async fn take_over(settings: &mut Settings) -> Result<TakenOver, Fail
         *name = container.to_string();
         return Ok(TakenOver::Container { _owner });
     }
-    let Some(name) = &mut kind.unit else {
+    if kind.unit.is_empty() {
         return Ok(TakenOver::Nothing);
-    };
-    let unit = Unit::find(name).await.map_err(Failure::usage)?;
-    name.clone_from(&unit.name);
-    let control = unit
+    }
+    let units = Sequence::find(&kind.unit).await.map_err(Failure::usage)?;
+    kind.unit = units.0.iter().map(|unit| unit.name.clone()).collect();
+    let controls = units
         .take_over(timing, settings.grace)
         .await
         .map_err(Failure::usage)?;
-    settings.stop_time = Some(control.stop_time);
-    Ok(TakenOver::Unit(control))
+    settings.stop_time = Some(LONGEST_STOP.min(controls.iter().map(|it| it.stop_time).sum()));
+    Ok(TakenOver::Units(controls))
 }
 
 /// Rounded up: an engine takes no fractions.
@@ -186,17 +188,20 @@ fn whole_seconds(time: Duration) -> u64 {
 /// What was changed on this machine to run the program.
 pub(super) enum TakenOver {
     Nothing,
-    Unit(Control),
+    Units(Vec<Control>),
     Container { _owner: Option<File> },
 }
 
 impl TakenOver {
     /// Undoes the changes, at the orderly end of `mqraft run`.
     pub(super) async fn give_back(self) {
-        if let TakenOver::Unit(control) = self
-            && let Err(why) = control.give_back().await
-        {
-            tracing::warn!("{why}");
+        let TakenOver::Units(controls) = self else {
+            return;
+        };
+        for control in controls {
+            if let Err(why) = control.give_back().await {
+                tracing::warn!("{why}");
+            }
         }
     }
 }

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use super::container::Container;
 use super::stopping::StopFault;
-use super::unit::Unit;
+use super::unit::Sequence;
 use crate::service::args::kind::KindArgs;
 
 pub(super) enum Outside {
-    Unit(Unit),
+    Unit(Sequence),
     Container(Container),
 }
 
 impl Outside {
     pub(super) fn of(kind: &KindArgs) -> Option<Outside> {
-        let unit = kind.unit.as_deref().map(Unit::named).map(Outside::Unit);
+        let unit = (!kind.unit.is_empty()).then(|| Outside::Unit(Sequence::named(&kind.unit)));
         let container = kind.container.as_deref().map(Container::named);
         unit.or(container.map(Outside::Container))
     }

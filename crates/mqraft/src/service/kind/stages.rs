@@ -93,7 +93,7 @@ pub(crate) fn stop(args: StageArgs) -> ExitCode {
         let demoted = demote(&args.command, Duration::from_millis(args.demotion_ms)).await;
         let code = demoted.inspect_err(|why| log_line(why)).unwrap_or(1);
         Ok(match killed {
-            Err(StopFault::Unconfirmed(_)) if args.kind.unit.is_some() => STOP_UNCONFIRMED,
+            Err(StopFault::Unconfirmed(_)) if !args.kind.unit.is_empty() => STOP_UNCONFIRMED,
             _ if code == STOP_UNCONFIRMED => 1,
             _ => code.max(killed.is_err().into()),
         })

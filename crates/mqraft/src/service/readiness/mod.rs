@@ -106,9 +106,9 @@ async fn repeat(
 ) -> Result<(), mpsc::error::SendError<Input>> {
     let (mut reported, mut changed_at) = (None, first.changed_at);
     // The start of a unit may provide what it lacks.
-    let weigh = match subject.settings.kind.unit {
-        Some(_) => Obstacle::Likely,
-        None => Obstacle::Certain,
+    let weigh = match subject.settings.kind.unit.is_empty() {
+        false => Obstacle::Likely,
+        true => Obstacle::Certain,
     };
     let ask = || async { kind::obstacle(&subject.settings).await.map(weigh) };
     let (mut outside, mut round) = (ask().await, 0);

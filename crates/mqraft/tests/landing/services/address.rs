@@ -48,3 +48,36 @@ fn the_machines_own_address_is_never_taken_or_removed_and_missing_rights_are_nam
         "{left}"
     );
 }
+
+#[test]
+fn a_bare_address_needs_no_program_and_returns_after_enough_successes() {
+    require_mosquitto!();
+    let bench = Bench::without_broker();
+    let lan = match Lan::create(1) {
+        Ok(lan) => lan,
+        Err(why) => return testkit::skip(&why),
+    };
+    let shell = |line: &str| {
+        let mut command = lan.command(1, "sh");
+        command.args(["-c", line]).arg(todays_program());
+        command
+    };
+    let ask = |line: &str| Answer::of(shell(line), &bench);
+    ask("ip link set lo up && ip address add 192.0.2.1/24 dev eth0").expect_exit(0);
+    let _broker = Process::start(shell("exec mosquitto"), &bench);
+    let line = r#"exec "$0" run --auto --data-dir data --insecure --broker mqtt://127.0.0.1 --address 192.0.2.7 \
+        --requires 'test ! -e broken && echo >>passed' --check-interval 50ms --check-successes 20"#;
+    let mut machine = Process::start(shell(line), &bench);
+    let has_address = || ask("ip address show eth0").stdout.contains("192.0.2.7/32");
+    machine.expect_soon(has_address);
+    machine.expect_log("program started");
+    ask("ip route get 192.0.2.2").assert_stdout_has("src 192.0.2.1 ");
+
+    bench.write("broken", "");
+    machine.expect_soon(|| !has_address());
+    ask("rm passed broken").expect_exit(0);
+    machine.expect_soon(has_address);
+    ask("test $(wc -l <passed) -ge 20").expect_exit(0);
+    machine.expect_exit_on(Signal::TERM, 0);
+    assert!(!has_address());
+}

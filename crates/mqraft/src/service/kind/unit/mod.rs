@@ -2,6 +2,7 @@
 //!
 //! - `binding`: the guard and the drop-ins, by which the unit runs only while a process of ours lives;
 //! - `readiness`, `run`, `stop`: before, during and after a run;
+//! - `sequence`: several units as one service;
 //! - `properties`, `containers`: what systemd and the engines say.
 
 mod binding;
@@ -9,6 +10,7 @@ mod containers;
 mod properties;
 mod readiness;
 mod run;
+mod sequence;
 mod stop;
 
 use std::fs::File;
@@ -24,6 +26,7 @@ use crate::settings::places::AS_ROOT;
 use properties::{Properties, names, show, systemctl};
 
 pub(super) use binding::Control;
+pub(super) use sequence::Sequence;
 
 /// Units that last until the next boot.
 const RUNTIME_UNITS: &str = "/run/systemd/system";
