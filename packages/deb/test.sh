@@ -2,8 +2,9 @@
 # usage: packages/deb/test.sh [--install] [--no-build]
 #
 # Builds the Debian package, and installs, upgrades and removes it on a copy of this machine: an overlay that systemd
-# boots in a container, with a loopback of its own, and of which nothing is left. Needs root, Rust and dpkg-dev,
-# Mosquitto, Python and systemd-container; `--install` installs what is missing from Debian's packages. MQRAFT_PROFILE names
+# boots in a container, with a loopback of its own, and of which nothing is left. Then day-two.sh follows the
+# manual on two such machines. Needs root, Rust and dpkg-dev,
+# Mosquitto, nginx, Python and systemd-container; `--install` installs what is missing from Debian's packages. MQRAFT_PROFILE names
 # another profile of Cargo than `dist`; with `--no-build` the program is there already.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -12,7 +13,7 @@ trap 'rm -rf "$folder"' EXIT
 
 if [ "${1:-}" = --install ]; then
   shift
-  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev
+  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 nginx:nginx ip:iproute2 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev
 fi
 
 "$here/build.sh" "$@" --fast --output "$folder/new.deb"
@@ -34,3 +35,4 @@ if ! timeout 600 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2
   exit 1
 fi
 grep '^ok: ' "$folder/log"
+"$here/day-two.sh" "$folder/new.deb"
