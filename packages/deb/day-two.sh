@@ -27,7 +27,7 @@ block() { awk -v words="$2" '/^```/ { if (index(text, words)) { printf "%s", tex
 follow() {
   local lines
   lines=$(block "$1" "mqraft service add $2 ")
-  [ -n "$lines" ] && [ "$(grep -vc '\\$' <<<"$lines")" -le 3 ] && [[ $lines != *[\;\&]* ]] || return 1
+  [ -n "$lines" ] && [ "$(grep -vc '\\$' <<<"$lines")" -le 3 ] && [[ ${lines%%\'*} != *[\;\&]* ]] || return 1
   on gw-1 "apt() { systemctl enable --now \"\$2\"; }; $lines" >>"$site/added.log"
   await runs_on "$2" gw-1
   on gw-2 "apt() { systemctl enable --now \"\$2\"; }; $lines" >>"$site/added.log"
@@ -61,6 +61,7 @@ await on gw-1 'mqraft service move hello --to gw-1'
 fails on gw-1 'runuser -u pi -- cat /etc/mqraft/cluster.key' 2>/dev/null
 fails publish secret 2>/dev/null
 on gw-1 "$(block recipes/mosquitto.md mosquitto_passwd)" >>"$site/added.log"
+on gw-1 'mqraft service move mosquitto --to gw-1' >>"$site/added.log"
 await publish secret
 echo "ok: a script, nginx and Mosquitto run side by side, each after at most three commands"
 

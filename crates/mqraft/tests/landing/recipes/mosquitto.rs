@@ -11,11 +11,12 @@ const LOGIN: &str = "-u device -P secret";
 
 pub(crate) fn site(broker_machines: &'static [usize]) -> Site {
     let site = Site::new("mosquitto", &["mosquitto.conf"], broker_machines);
-    let passwords = site.must(
+    // On one machine only: they follow the service.
+    let dir = "gw-1/lib/mqraft-services/mosquitto";
+    site.must(
         0,
-        "mosquitto_passwd -c -b passwd device secret >&2; cat passwd",
+        &format!("mkdir {dir}; mosquitto_passwd -c -b {dir}/passwords device secret"),
     );
-    site.configure("mosquitto.passwd", &passwords);
     site
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Site {
     recipe: &'static str,
     /// The machines with a broker for the cluster. Without any, the nodes have direct paths.
     broker_machines: &'static [usize],
-    /// Those of `contrib/systemd/address.conf` if the recipe has an address, as `setpriv` takes them.
+    /// Those that a section with an address gets, as `setpriv` takes them.
     capabilities: &'static str,
     /// The logs of nodes that were replaced.
     old_logs: String,
