@@ -33,16 +33,17 @@ follow() {
   on gw-2 "apt() { systemctl enable --now \"\$2\"; }; $lines" >>"$site/added.log"
 }
 
-init="mqraft init --broker mqtt://$broker --tiebreaker broker --failover 15s --service hello --set 'command=exec sleep 1001'"
+tutorial="mqraft init --broker mqtt://$broker --tiebreaker broker --failover 15s --service hello --set 'command=exec sleep 1001'"
 for id in gw-1 gw-2; do cp "$package" "$site/$id/root/mqraft.deb"; done
 on_both 'dpkg -i mqraft.deb' &>"$site/dpkg.log"
-on gw-1 "$init; systemctl enable --now mqraft" &>"$site/init.log"
+on gw-1 "$tutorial; systemctl enable --now mqraft" &>"$site/init.log"
 cp "$site/gw-1/etc/mqraft/cluster.key" "$site/gw-2/root"
-on gw-2 "$init --cluster-key-file cluster.key --join; systemctl enable --now mqraft" &>>"$site/init.log"
+on gw-2 "$tutorial --cluster-key-file cluster.key --join; systemctl enable --now mqraft" &>>"$site/init.log"
 await is_ok
 
 # The user's own script. It reports to a stand-in for a serial port.
-on_both 'useradd --create-home --groups dialout pi; chmod 700 /home/pi; install -m 660 -g dialout /dev/null /dev/ttyUSB0
+on_both 'useradd --create-home --groups dialout pi; chmod 700 /home/pi
+  echo "f /dev/ttyUSB0 0660 root dialout" >/etc/tmpfiles.d/port.conf; systemd-tmpfiles --create port.conf
   runuser -u pi -- python3 -m venv --without-pip /home/pi/meter/venv
   printf "%s\n" "import os, sys, time" "print(sys.prefix, os.getenv(\"RATE\"), file=open(\"/dev/ttyUSB0\", \"a\"), flush=True)" \
     "time.sleep(9999)" >/home/pi/meter/meter.py'

@@ -1,9 +1,7 @@
 //! A change of its section, as the `mqraft run` of a node takes it. `config::notice` is the node's side.
 
-use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::time::Duration;
 
 use raft_over_mqtt::{Candidate, Kv};
@@ -11,17 +9,13 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe;
 
 use super::config::Notice;
-use super::settings::Settings;
-use crate::exit::Failure;
+use super::settings::{Reviser, Settings};
 
 /// How long the standbys wait for this machine's next `mqraft run`, on a fast link.
 const RETURN: Duration = Duration::from_secs(10);
 
 /// On a slow link they wait for so many commits: a session, the records, the resources and the queue take turns.
 const RETURN_COMMITS: u32 = 15;
-
-/// Makes the settings for the new arguments of a section.
-pub(crate) type Reviser = Arc<dyn Fn(&[OsString]) -> Result<Settings, Failure> + Send + Sync>;
 
 /// The node's notices.
 pub(super) struct Revisions {

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_over_mqtt::{Candidacy, Claim, SyncedDir};
@@ -27,6 +28,9 @@ pub(super) const STOP_UNCONFIRMED: u8 = 125;
 
 /// The time for `mqraft __stop` to start and to report.
 const STAGE_MARGIN: Duration = Duration::from_secs(2);
+
+/// Makes the settings for the new arguments of a section.
+pub(crate) type Reviser = Arc<dyn Fn(&[OsString]) -> Result<Settings, Failure> + Send + Sync>;
 
 /// The program, its claim and its deadlines.
 #[derive(Clone)]
@@ -62,7 +66,7 @@ pub(crate) struct Settings {
     /// A node has started this process, for a section of its configuration.
     pub(crate) is_child_of_node: bool,
     /// Set if that node can change the settings.
-    pub(crate) revise: Option<super::revision::Reviser>,
+    pub(crate) revise: Option<Reviser>,
 }
 
 impl Settings {

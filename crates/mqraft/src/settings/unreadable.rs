@@ -91,6 +91,12 @@ mod tests {
     }
 
     #[test]
+    fn any_line_end_will_do() {
+        let layer = Layer::from_toml("# a node\rid = 'a'\r\n[service.a]\rcommand = 'x'\n").unwrap();
+        assert_eq!(layer.services[0].entries[0].line, 4);
+    }
+
+    #[test]
     fn a_mistake_outside_the_sections_is_one_of_the_file() {
         let why = Layer::from_toml("[service.a]\ncommand = 'x\n[tags]\na = 'b").unwrap_err();
         assert!(why.starts_with("line 4: "), "{why}");

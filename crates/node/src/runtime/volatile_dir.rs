@@ -43,7 +43,10 @@ fn is_in_memory(path: &Path, layers: usize) -> bool {
         _ if layers == 0 => false,
         None => false,
         Some(TMPFS | RAMFS) => true,
-        Some(OVERLAY) => upper_layer(path).is_some_and(|upper| is_in_memory(&upper, layers - 1)),
+        Some(OVERLAY) => match upper_layer(path).filter(|upper| upper.exists()) {
+            Some(upper) => is_in_memory(&upper, layers - 1),
+            None => has_figures_of_tmpfs(path),
+        },
         Some(_) => fs::metadata(path).is_ok_and(|file| {
             let device = file.dev() as rustix::fs::Dev;
             let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -51,6 +54,12 @@ fn is_in_memory(path: &Path, layers: usize) -> bool {
             is_device_in_memory(&device, layers)
         }),
     }
+}
+
+/// The upper layer of a root may be out of sight since the boot, but the overlay reports its figures. A tmpfs of the
+/// default size has exactly as many inodes as blocks, and a file system on a disk has not.
+fn has_figures_of_tmpfs(path: &Path) -> bool {
+    rustix::fs::statvfs(path).is_ok_and(|it| it.f_blocks > 0 && it.f_blocks == it.f_files)
 }
 
 /// Whether a block device, given by its directory in `/sys`, lies in memory.

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
-use super::launcher;
+use super::launcher::{self, Request};
 use super::notice::{self, Notice};
 use crate::arguments;
 use crate::log::SERVICE_VARIABLE;
@@ -136,7 +136,7 @@ async fn follow(
 /// Fails if this machine lacks what the service needs. A process of its own sees that as the child would.
 pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), String> {
     if service.is_delegated {
-        return launcher::examine(service, setup).await;
+        return launcher::examine(request(service, setup, None)).await;
     }
     let mut run = command(service, setup, None, Some("--examine".to_owned()));
     let output = timeout(
@@ -168,6 +168,17 @@ async fn await_turn(setup: &Setup, pause: Duration) {
     sleep(pause).await;
     let _turn = setup.starting.lock().await;
     sleep(BETWEEN_STARTS).await;
+}
+
+fn request(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> Request {
+    Request {
+        service: service.name.clone(),
+        examines: false,
+        id: setup.node.id.clone(),
+        failover: setup.node.failover.map(|span| span.to_string()),
+        log: setup.log.clone().or(std::env::var("RUST_LOG").ok()),
+        node_socket: socket.map(NodeSocket::to_variable),
+    }
 }
 
 fn command(
@@ -232,7 +243,7 @@ impl Running {
         socket: Option<&NodeSocket>,
     ) -> io::Result<Running> {
         if service.is_delegated && service.barred.is_none() {
-            return launcher::start(service, setup, socket)
+            return launcher::connect(&request(service, setup, socket))
                 .await
                 .map(Running::Delegated);
         }

@@ -20,10 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-use super::child::Setup;
-use super::definition::Definition;
 use super::notice;
-use crate::node_socket::NodeSocket;
 use crate::settings::{Layer, places};
 
 /// Only the node's user may connect.
@@ -55,22 +52,16 @@ pub(super) fn serves(node: &Layer) -> bool {
 }
 
 /// Has the service started. It runs until the stream is shut down, and the stream ends once the service has.
-pub(super) async fn start(
-    service: &Definition,
-    setup: &Setup,
-    socket: Option<&NodeSocket>,
-) -> io::Result<UnixStream> {
-    connect(&Request {
-        node_socket: socket.map(NodeSocket::to_variable),
-        ..request(service, setup)
-    })
-    .await
+pub(super) async fn connect(request: &Request) -> io::Result<UnixStream> {
+    let mut launcher = UnixStream::connect(SOCKET).await?;
+    notice::send(&mut launcher, request).await?;
+    Ok(launcher)
 }
 
 /// Fails if this machine lacks what the service needs.
-pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), String> {
+pub(super) async fn examine(request: Request) -> Result<(), String> {
     let ask = async {
-        let (mut answer, request) = (Vec::new(), request(service, setup));
+        let mut answer = Vec::new();
         let mut launcher = connect(&Request {
             examines: true,
             ..request
@@ -83,21 +74,4 @@ pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), S
         format!("mqraft-service.socket has not answered ({error}): see `journalctl -u 'mqraft-service*'`")
     })?;
     lack.map_or(Ok(()), Err)
-}
-
-fn request(service: &Definition, setup: &Setup) -> Request {
-    Request {
-        service: service.name.clone(),
-        examines: false,
-        id: setup.node.id.clone(),
-        failover: setup.node.failover.map(|span| span.to_string()),
-        log: setup.log.clone().or(std::env::var("RUST_LOG").ok()),
-        node_socket: None,
-    }
-}
-
-async fn connect(request: &Request) -> io::Result<UnixStream> {
-    let mut launcher = UnixStream::connect(SOCKET).await?;
-    notice::send(&mut launcher, request).await?;
-    Ok(launcher)
 }

@@ -250,10 +250,17 @@ fn a_directory_that_will_vanish_is_named() {
 #[cfg(target_os = "linux")]
 #[test]
 fn an_overlay_on_memory_is_named() {
+    expect_overlay_to_be_named("true");
+    // The boot may leave the upper layer out of sight.
+    expect_overlay_to_be_named("umount memory");
+}
+
+#[cfg(target_os = "linux")]
+fn expect_overlay_to_be_named(after_mount: &str) {
     let bench = bench_or_skip!();
-    let mount = "mkdir -p card memory root && mount -t tmpfs tmpfs memory && mkdir memory/upper memory/work &&
+    let mount = &format!("mkdir -p card memory root && mount -t tmpfs tmpfs memory && mkdir memory/upper memory/work &&
         mount -t overlay overlay -o lowerdir=card,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work root &&
-        exec \"$@\"";
+        {after_mount} && exec \"$@\"");
     let on_overlay = |program: &std::ffi::OsStr| {
         let mut command = std::process::Command::new("unshare");
         command

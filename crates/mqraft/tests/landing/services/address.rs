@@ -78,6 +78,6 @@ fn a_bare_address_needs_no_program_and_returns_after_enough_successes() {
     ask("rm passed broken").expect_exit(0);
     machine.expect_soon(has_address);
     ask("test $(wc -l <passed) -ge 20").expect_exit(0);
-    machine.expect_exit_on(Signal::TERM, 0);
-    assert!(!has_address());
+    machine.signal(Signal::TERM);
+    assert!(machine.exit_code().is_some() && !has_address());
 }

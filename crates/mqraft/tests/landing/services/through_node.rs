@@ -178,7 +178,8 @@ fn the_node_answers_only_a_process_that_knows_the_secret() {
     let socket = variables
         .split('\0')
         .find_map(|it| it.strip_prefix("_MQRAFT_NODE_SOCKET="));
-    let (name, secret) = socket.and_then(|it| it.split_once(' ')).expect("a socket");
+    let parts: Vec<&str> = socket.expect("a socket").split(' ').collect();
+    let (name, secret) = (parts[0], parts[1]);
     for (sent, is_answered) in [("x".repeat(secret.len()), false), (secret.to_owned(), true)] {
         let mut stream =
             UnixStream::connect_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
