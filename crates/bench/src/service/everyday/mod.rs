@@ -65,6 +65,8 @@ pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>) -> ExitCode {
     let next = || plans.lock().expect("not poisoned").pop();
     std::thread::scope(|scope| {
         for _ in 0..LANES {
+            // Setting a pair up takes more processor time than all the rest.
+            std::thread::sleep(Duration::from_secs(2));
             scope.spawn(|| {
                 while let Some(plan) = next() {
                     let run = measure(dir, plan);

@@ -78,6 +78,10 @@ impl Pair {
             assert!(pair.await_whole(), "no pair:\n{}", pair.logs());
             // A cluster without keys has nothing to lose, and gives way more readily.
             pair.site.ask("put door open", |_| true);
+            if pair.site.active_for(Duration::ZERO).machine != ACTIVE {
+                let order = format!("service move hello --to {}", node(ACTIVE));
+                pair.site.ask(&order, |_| true);
+            }
             pair.site.lead_at(leader);
             assert!(pair.await_whole(), "no pair:\n{}", pair.logs());
         }
@@ -201,7 +205,7 @@ impl Pair {
             if Instant::now() > end {
                 return false;
             }
-            self.pass(Duration::from_secs(1));
+            self.pass(Duration::from_secs(2));
         }
         true
     }
