@@ -55,6 +55,24 @@ impl Description {
         })
     }
 
+    /// Of several types, generated clients take the first whose required fields an answer has, and drop its other fields.
+    fn first_fit<'a>(&'a self, schema: &'a Value, answer: &Value) -> &'a Value {
+        let is_there = |name: &Value| name.as_str().and_then(|name| answer.get(name)).is_some();
+        let fits = |one: &&Value| {
+            self.resolve(one)["required"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .all(is_there)
+        };
+        schema["anyOf"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(fits)
+            .unwrap_or(schema)
+    }
+
     #[track_caller]
     fn check(&self, operation: &Value, reply: &http::Reply) {
         let responses = &operation["responses"];
@@ -68,8 +86,10 @@ impl Description {
         };
         let answer = serde_json::from_str(answer).expect("JSON");
         assert!(reply.head.contains(kind), "{reply:?}");
+        let content = &response["content"][kind];
+        let schema = content.get("x-data").unwrap_or(&content["schema"]);
         assert!(
-            self.allows(&response["content"][kind]["schema"], &answer),
+            self.allows(self.first_fit(schema, &answer), &answer),
             "{reply:?}"
         );
         if let Some(error) = answer["error"].as_str() {
@@ -105,6 +125,17 @@ fn the_description_fits_the_server() {
     );
     let requests = &post["requestBody"]["content"]["application/json"]["schema"];
 
+    // Generators make a class of each name, and follow only references to whole schemas.
+    let schemas = description.0["components"]["schemas"]
+        .as_object()
+        .expect("schemas");
+    assert!(
+        schemas
+            .keys()
+            .all(|name| name.starts_with(char::is_uppercase))
+    );
+    assert!(!description.0.to_string().contains("/properties/"));
+
     // The server names its operations, and the fields of each, when it meets an unknown one.
     let message = |request| {
         over_http(port, &request)["message"]
@@ -119,6 +150,7 @@ fn the_description_fits_the_server() {
             .expect("fields");
         let op = fields["op"]["const"].as_str().expect("a name");
         described.push(op);
+        assert_eq!(requests["discriminator"]["mapping"][op], request["$ref"]);
         let refusal = message(json!({ "op": op, "unknown": 1 }));
         let taken = refusal.split('`').skip(3).step_by(2).chain(["op", "id"]);
         let fields = fields.keys().map(String::as_str);
