@@ -2,6 +2,7 @@
 
 import { ask } from "./ask.js";
 import { ago, clock, find, list, make, write } from "./dom.js";
+import { drawOrders } from "./orders.js";
 import { request } from "./server.js";
 
 /** After this long a move counts as late; and for this long its outcome is shown. */
@@ -43,7 +44,7 @@ function drawService(service, view) {
   const state = unknown ? "unknown" : service.state;
   const level = unknown ? "unknown" : service.fault ? "down" : service.problems.length > 0 ? "degraded" : service.works ? "ok" : "unknown";
   const tile = make("article", { class: "card service", "data-level": level },
-    make("div", { class: "title" }, make("h2", {}, name), make("p", { class: "badge" }, state)));
+    make("div", { class: "title" }, make("h2", {}, name), make("p", { class: "badge" }, service.is_paused ? `${state}, paused` : state)));
   if (unknown) {
     tile.append(make("p", {}, `Where it runs is unknown: ${unknown}.`));
     if (machine) tile.append(make("p", { class: "quiet" }, `Last seen on ${machine}.`));
@@ -51,8 +52,8 @@ function drawService(service, view) {
   }
   const place = make("div", { class: "place" }, make("p", { class: "machine" }, machine === null ? "runs nowhere" : `on ${machine}`));
   if (service.operator && state !== "stopped" && state !== "blocked") {
-    const button = make("button", { type: "button", "aria-label": `Move ${name}`, disabled: !service.standbys.some(canTake) }, "Move");
-    if (button.disabled) button.title = "No standby can take it.";
+    const button = make("button", { type: "button", "aria-label": `Move ${name}`, disabled: service.is_paused || !service.standbys.some(canTake) }, "Move");
+    if (button.disabled) button.title = service.is_paused ? "Resume it first." : "No standby can take it.";
     button.onclick = () => askToMove(service, view);
     place.append(button);
   }
@@ -64,8 +65,10 @@ function drawService(service, view) {
   const problems = service.problems.slice(service.works || state === "stopped" ? 0 : 1);
   for (const problem of problems) tile.append(make("p", { class: "why" }, `It ${problem}`));
   for (const note of fileNotes(service)) tile.append(make("p", { class: "advice" }, note));
-  if (ADVICE[state]) tile.append(make("p", { class: "advice" }, ADVICE[state]));
+  const advice = service.is_paused && machine !== null ? "After the maintenance: mqraft service resume" : ADVICE[state];
+  if (advice) tile.append(make("p", { class: "advice" }, advice));
   tile.append(drawFacts(service));
+  if (service.operator) tile.append(drawOrders(service) ?? "");
   return tile;
 }
 

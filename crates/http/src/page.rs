@@ -9,7 +9,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const IMAGE: &str = "image/svg+xml";
 
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/style.css", CSS, include_str!("../page/style.css")),
     ("/icon.svg", IMAGE, include_str!("../page/icon.svg")),
@@ -17,6 +17,7 @@ const FILES: [(&str, &str, &str); 11] = [
     ("/cluster.js", SCRIPT, include_str!("../page/cluster.js")),
     ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
     ("/keys.js", SCRIPT, include_str!("../page/keys.js")),
+    ("/orders.js", SCRIPT, include_str!("../page/orders.js")),
     ("/page.js", SCRIPT, include_str!("../page/page.js")),
     ("/server.js", SCRIPT, include_str!("../page/server.js")),
     ("/services.js", SCRIPT, include_str!("../page/services.js")),

@@ -88,6 +88,7 @@ pub use crate::service::files::{
     ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
     SyncedDir,
 };
+pub use crate::service::maintenance::GivenMaintenance;
 pub use crate::service::operator::Services;
 pub use crate::service::order::GivenOrder;
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
@@ -99,7 +100,7 @@ pub use ::service::{
     StandbyState,
 };
 pub use ::service::{CheckRules, Finding, Pulse, Tally, short_line};
-pub use ::service::{Order, OrderReport, Outcome};
+pub use ::service::{Maintenance, Order, OrderReport, Outcome};
 pub use brokers::connection::Mqtt;
 pub use brokers::topic_watch::{Heard, TopicWatch};
 pub use bytes::Bytes;

@@ -22,6 +22,7 @@
 //! - `files`: whose files count at a takeover, and the formats of the copy;
 //! - `record`, `view`: the keys that candidates and operators write and read;
 //! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
+//! - `maintenance`: the orders to restart, pause and resume;
 //! - `status`, `fault`, `verdict`: a service as operators see it.
 
 mod back_off;
@@ -33,6 +34,7 @@ mod health;
 mod interface;
 mod lifespan;
 mod machine;
+mod maintenance;
 mod order;
 mod placement;
 mod record;
@@ -48,6 +50,7 @@ pub use definition::Definition;
 pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};
 pub use interface::{Grant, Input, Output, Repeat, Rules};
 pub use machine::Machine;
+pub use maintenance::Maintenance;
 pub use order::{FollowUp, Order, OrderReport, Outcome};
 pub use placement::{Candidacy, DEMOTION, Decision, Obstacle, Placement, Seat};
 pub use record::{

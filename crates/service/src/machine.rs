@@ -35,7 +35,7 @@ impl Machine {
     /// A machine without a session. With `rules` it supervises a program.
     pub fn new(candidacy: Candidacy, rules: Option<Rules>) -> Machine {
         Machine {
-            placement: Placement::new(candidacy),
+            placement: Placement::new(candidacy).supervised(rules.is_some()),
             supervisor: rules.map(Supervisor::new),
             is_kept: false,
         }

@@ -7,6 +7,7 @@ use replica::{DRAINS, LeaseId, SERVICES};
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
+use crate::maintenance::MaintenanceRecord;
 
 /// The priority of a candidate that names none.
 pub const DEFAULT_PRIORITY: u32 = 100;
@@ -27,6 +28,10 @@ pub enum ServiceKey<'a> {
     Excludes,
     /// The [`ServiceOrder`].
     Order,
+    /// Exists while the service is [paused](crate::Maintenance::Pause).
+    Pause,
+    /// The last order to [restart](crate::Maintenance::Restart).
+    Restart,
     /// The [`StartRecord`] of the latest holder.
     Start,
 }
@@ -50,6 +55,8 @@ impl<'a> ServiceKey<'a> {
             ServiceKey::Custody => "files".to_owned(),
             ServiceKey::Excludes => "files-exclude".to_owned(),
             ServiceKey::Order => "order".to_owned(),
+            ServiceKey::Pause => "pause".to_owned(),
+            ServiceKey::Restart => "restart".to_owned(),
             ServiceKey::Start => "start".to_owned(),
         };
         format!("{SERVICES}{service}/{rest}").into()
@@ -65,6 +72,8 @@ impl<'a> ServiceKey<'a> {
             Some(("machine", machine)) => Some(ServiceKey::Machine(machine)),
             None if rest == "files" => Some(ServiceKey::Custody),
             None if rest == "order" => Some(ServiceKey::Order),
+            None if rest == "pause" => Some(ServiceKey::Pause),
+            None if rest == "restart" => Some(ServiceKey::Restart),
             None if rest == "start" => Some(ServiceKey::Start),
             _ => None,
         }
@@ -199,6 +208,9 @@ pub struct CandidateRecord {
     /// The crashes that it knows of. `None` from an earlier version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) streaks: Option<Streaks>,
+    /// `None` from an earlier version, which cannot be restarted, paused or drilled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) maintenance: Option<MaintenanceRecord>,
 }
 
 impl Default for CandidateRecord {
@@ -223,6 +235,7 @@ impl Default for CandidateRecord {
             files_fault: None,
             files: None,
             streaks: None,
+            maintenance: None,
         }
     }
 }

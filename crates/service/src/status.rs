@@ -25,6 +25,9 @@ pub struct ServiceStatus {
     /// The program has no check, and ends with exit code 0 again and again. That is taken for its work.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    /// An operator has paused it. If its program has ended meanwhile, the state is [`ServiceState::Stopped`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
     /// The cause of [`ServiceState::Failing`] or [`ServiceState::Blocked`].
     pub why: Option<String>,
     /// The machine that holds the claim.
@@ -177,6 +180,7 @@ impl ServiceView {
             problems: Vec::new(),
             survives: 0,
             is_job: holder.is_some_and(|holder| holder.record.is_job),
+            is_paused: self.is_paused,
             state,
             why: match state {
                 ServiceState::Failing => holder.and_then(|holder| holder.record.why.clone()),
@@ -215,6 +219,7 @@ impl ServiceView {
         };
         match record.health {
             _ if record.leaving.is_some() => ServiceState::Stopping,
+            _ if record.maintenance.is_some_and(|it| it.is_idle) => ServiceState::Stopped,
             Some(Health::Healthy) => ServiceState::Healthy,
             // Between two crashes it runs for a moment.
             _ if record.fitness == Fitness::Failed => ServiceState::Failing,

@@ -22,6 +22,7 @@ impl ServiceView {
         status
             .problems
             .extend(status.fault().or_else(|| self.unsettled(status)));
+        status.problems.extend(self.pause_in_words());
         if let Some(why) = status
             .files_fault
             .as_ref()
@@ -77,6 +78,21 @@ impl ServiceView {
         }
     }
 
+    /// The problem of a service that is paused: nothing would mend a failure.
+    fn pause_in_words(&self) -> Option<String> {
+        let holder = self.queue.first().filter(|_| self.is_paused)?;
+        let machine = &holder.record.machine;
+        Some(match holder.record.maintenance {
+            Some(record) if record.is_idle => {
+                format!("is paused: its program has ended on {machine}")
+            }
+            Some(_) => "is paused: a failure neither restarts nor moves it".to_owned(),
+            None => format!(
+                "is paused: {machine} has an earlier mqraft, and supervises it all the same"
+            ),
+        })
+    }
+
     /// The problem of a program that has no fault, and has yet to show that it works.
     fn unsettled(&self, status: &ServiceStatus) -> Option<String> {
         let CandidateRecord {
@@ -89,6 +105,7 @@ impl ServiceView {
             return Some(format!("is starting on {machine}: {why}"));
         }
         match (status.state, why) {
+            (ServiceState::Stopped, _) => None,
             (state @ (ServiceState::Starting | ServiceState::Stopping), _) => {
                 Some(format!("is {state} on {machine}"))
             }

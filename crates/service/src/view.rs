@@ -6,6 +6,7 @@ use bytes::Bytes;
 use replica::{DRAINS, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, SERVICES, Store};
 
 use super::files::Custody;
+use super::maintenance::Restart;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, ServiceKey, ServiceOrder, StartRecord};
 
 /// A copy of the keys below some prefixes, kept current from lists and watches.
@@ -114,6 +115,9 @@ pub struct ServiceView {
     pub(super) drained: BTreeSet<String>,
     pub(super) order: ServiceOrder,
     pub(super) order_revision: u64,
+    pub(super) is_paused: bool,
+    /// The last order to restart, and its revision.
+    pub(super) restart: Option<(Restart, u64)>,
     pub(super) start: Option<StartRecord>,
     pub(super) custody: Option<Custody>,
     pub(super) custody_revision: u64,
@@ -189,6 +193,11 @@ impl ServiceView {
             Some(ServiceKey::Order) => {
                 self.order = serde_json::from_slice(value).unwrap_or_default();
                 self.order_revision = pair.modified;
+            }
+            Some(ServiceKey::Pause) => self.is_paused = true,
+            Some(ServiceKey::Restart) => {
+                let restart = serde_json::from_slice(value).ok();
+                self.restart = restart.map(|restart| (restart, pair.modified));
             }
             Some(ServiceKey::Start) => self.start = serde_json::from_slice(value).ok(),
             Some(ServiceKey::Custody) => {

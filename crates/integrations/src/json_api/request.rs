@@ -12,7 +12,7 @@ use replica::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
-use service::Order;
+use service::{Maintenance, Order};
 
 use super::access::WriteAccess;
 use super::answer::{Answer, ApiError};
@@ -118,7 +118,25 @@ const OPERATIONS: &[(&str, Parser)] = &[
         let service = form::<ServiceForm>(fields)?.allowed(access)?;
         Ok(Question::Call(Call::AcceptCopy(service)))
     }),
+    ("restart", |fields, access| {
+        maintain(fields, access, Maintenance::Restart)
+    }),
+    ("pause", |fields, access| {
+        maintain(fields, access, Maintenance::Pause)
+    }),
+    ("resume", |fields, access| {
+        maintain(fields, access, Maintenance::Resume)
+    }),
 ];
+
+fn maintain(
+    fields: Fields,
+    access: &WriteAccess,
+    order: Maintenance,
+) -> Result<Question, ApiError> {
+    let service = form::<ServiceForm>(fields)?.allowed(access)?;
+    Ok(Question::Call(Call::Maintain(service, order)))
+}
 
 fn order(order: Order) -> Result<Question, ApiError> {
     Ok(Question::Call(Call::Order(order)))
@@ -187,6 +205,8 @@ pub enum Call {
     Order(Order),
     /// Lets this service start on a copy of its files that is too old.
     AcceptCopy(String),
+    /// Restarts, pauses or resumes this service.
+    Maintain(String, Maintenance),
 }
 
 /// A place in a lock or an election that belongs to a named owner.

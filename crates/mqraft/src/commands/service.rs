@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use raft_over_mqtt::{
-    FilesBehind, GivenOrder, Kv, Order, OrderReport, Outcome, ServiceState, ServiceStatus, Standby,
+    FilesBehind, GivenOrder, Kv, Maintenance, Order, OrderReport, Outcome, ServiceState,
+    ServiceStatus, Standby,
 };
 use serde_json::{Value, json};
 
+use super::service_maintenance::maintain;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
@@ -49,6 +51,27 @@ pub(crate) enum ServiceCommand {
     },
     /// Starts a stopped or blocked service, and declares the machines on which it has failed repaired.
     Start {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Ends the program in order and starts it again on the same machine.
+    Restart {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Leaves the program alone until `resume`: a failure neither restarts nor moves it.
+    Pause {
+        /// The service.
+        name: String,
+        #[command(flatten)]
+        giving: Giving,
+    },
+    /// Ends a pause, and starts the program if it has ended.
+    Resume {
         /// The service.
         name: String,
         #[command(flatten)]
@@ -102,6 +125,13 @@ pub(crate) struct Giving {
     connection: ConnectionArgs,
 }
 
+impl Giving {
+    /// The connection, and how long to wait; `None` with `--no-wait`.
+    pub(super) fn into_parts(self) -> (ConnectionArgs, Option<Span>) {
+        (self.connection, (!self.no_wait).then_some(self.wait))
+    }
+}
+
 impl ServiceCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (order, giving) = match self {
@@ -109,6 +139,15 @@ impl ServiceCommand {
             ServiceCommand::List { connection } => return list(context, connection).await,
             #[cfg(unix)]
             ServiceCommand::Files(files) => return files.run(context).await,
+            ServiceCommand::Restart { name, giving } => {
+                return maintain(context, &name, Maintenance::Restart, giving).await;
+            }
+            ServiceCommand::Pause { name, giving } => {
+                return maintain(context, &name, Maintenance::Pause, giving).await;
+            }
+            ServiceCommand::Resume { name, giving } => {
+                return maintain(context, &name, Maintenance::Resume, giving).await;
+            }
             ServiceCommand::AcceptCopy { name, connection } => {
                 return accept_copy(context, &name, connection).await;
             }
@@ -144,8 +183,8 @@ impl ServiceCommand {
             ServiceCommand::Drain { machine, giving } => (Order::Drain(machine), giving),
             ServiceCommand::Undrain { machine, giving } => (Order::Undrain(machine), giving),
         };
-        let wait = (!giving.no_wait).then_some(giving.wait);
-        give(context, order, giving.connection, wait).await
+        let (connection, wait) = giving.into_parts();
+        give(context, order, connection, wait).await
     }
 }
 
@@ -226,11 +265,7 @@ async fn give(
     let mut given = context.kv(connection).await?.order(order).await?;
     if let Some(Span(limit)) = wait {
         let Ok(settled) = tokio::time::timeout(limit, given.settled()).await else {
-            let lead_in = format!("the order stands, but was not carried out within {limit:?}");
-            let message = [lead_in]
-                .into_iter()
-                .chain(given.reports().iter().map(line));
-            return Err(Failure::new(Exit::OutcomeUnknown, joined(message, "; ")));
+            return Err(too_late(limit, given.reports().iter().map(line)));
         };
         settled?;
     }
@@ -247,12 +282,21 @@ async fn give(
     output::answer(context.format, text, || answer_json(&given))
 }
 
+/// The failure of an order that takes longer than `--wait`.
+pub(super) fn too_late(limit: Duration, lines: impl Iterator<Item = String>) -> Failure {
+    let lead_in = format!("the order stands, but was not carried out within {limit:?}");
+    Failure::new(
+        Exit::OutcomeUnknown,
+        joined([lead_in].into_iter().chain(lines), "; "),
+    )
+}
+
 fn joined(parts: impl Iterator<Item = String>, separator: &str) -> String {
     parts.collect::<Vec<_>>().join(separator)
 }
 
 /// The outcome of an order for one service.
-fn line(report: &OrderReport) -> String {
+pub(super) fn line(report: &OrderReport) -> String {
     let OrderReport { service, text, .. } = report;
     let needs_operator = matches!(service.state, ServiceState::Blocked | ServiceState::Down)
         || report.outcome == Outcome::Failed && service.files_behind.is_some();

@@ -42,7 +42,10 @@ fn row(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
     };
     let cells = [
         &service.name,
-        &service.state.to_string(),
+        &match service.is_paused {
+            true => format!("{} (paused)", service.state),
+            false => service.state.to_string(),
+        },
         service.machine.as_deref().unwrap_or("-"),
         &since,
         &match standbys.is_empty() {
@@ -112,6 +115,10 @@ pub(crate) fn ago(then_ms: u64, now_ms: u64) -> String {
 /// The problems of a service with their remedy, as one line.
 pub(crate) fn problem(service: &ServiceStatus) -> Option<String> {
     let remedy = match service.state.is_fault() {
+        _ if service.is_paused && service.machine.is_some() => Some(format!(
+            "after the maintenance, run `mqraft service resume {}`",
+            for_shell(&service.name)
+        )),
         true => Some(remedy(service)),
         false => files_remedy(service).or_else(|| standby_remedy(service)),
     };

@@ -57,6 +57,10 @@ pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
         Call::AcceptCopy(service) => answer
             .with("ordered", true)
             .with("accepted", kv.accept_copy(service).await?),
+        Call::Maintain(service, order) => {
+            kv.maintain(service, *order).await?;
+            answer.with("ordered", true)
+        }
         Call::Order(order) => match kv.store_order(order.clone()).await? {
             Order::Move { to, .. } => answer.with("ordered", true).with("target", to),
             _ => answer.with("ordered", true),

@@ -6,13 +6,15 @@
 //! - `reserver`: the keys by which it reserves its address, unit, container or directory;
 //! - `files`: the directory that follows a service;
 //! - `operator`: reading, moving, stopping and draining;
-//! - `order`: waiting until such an order has been carried out.
+//! - `order`: waiting until such an order has been carried out;
+//! - `maintenance`: restarting, pausing and resuming.
 
 pub(crate) mod candidate;
 mod candidate_task;
 mod feed;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub(crate) mod files;
+pub(crate) mod maintenance;
 pub(crate) mod operator;
 pub(crate) mod order;
 mod reserver;

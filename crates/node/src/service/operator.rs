@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use replica::{Action, Condition, KeyRange, MAX_ACTIONS, Queue, RangeRequest, Target};
 use service::files::{Behind, FileKeys};
-use service::{ServiceKey, ServiceOrder, ServiceStatus, ServiceView, StandbyState};
+use service::{ServiceKey, ServiceKeys, ServiceOrder, ServiceStatus, ServiceView, StandbyState};
 
 use super::feed::Feed;
 use super::replace_record;
@@ -73,12 +73,15 @@ impl Kv {
     /// until the next move or [`Kv::clear_move`].
     ///
     /// # Errors
-    /// [`Error::Refused`] for an unknown service, a stopped one, one whose files are no longer copied, and a machine
+    /// [`Error::Refused`] for an unknown service, a stopped or paused one, one whose files are no longer copied, and a machine
     /// that cannot take it; as [`Kv::propose`].
     pub async fn move_service(&self, name: &str, to: Option<&str>) -> Result<String> {
         let order = self.give_order(name, |order, status| {
             if order.stopped {
                 return Err(format!("service {name:?} is stopped: start it first"));
+            }
+            if status.is_paused {
+                return Err(format!("service {name:?} is paused: resume it first"));
             }
             if to != status.machine.as_deref() {
                 must_be_copied(status)?;
@@ -263,10 +266,15 @@ impl Kv {
         Ok(Feed::open(self, Some(name)).await?.keys.view(name))
     }
 
-    async fn known_service(&self, name: &str) -> Result<ServiceView> {
-        let view = self.service_view(name).await?;
-        if view.exists() {
-            return Ok(view);
+    pub(super) async fn known_service(&self, name: &str) -> Result<ServiceView> {
+        Ok(self.known_keys(name).await?.view(name))
+    }
+
+    pub(super) async fn known_keys(&self, name: &str) -> Result<ServiceKeys> {
+        Queue::check_name(name).map_err(Error::Refused)?;
+        let keys = Feed::open(self, Some(name)).await?.keys;
+        if keys.view(name).exists() {
+            return Ok(keys);
         }
         let services = self.services().await?;
         let known = listed("the services are", services.iter().map(|it| &*it.name));

@@ -15,10 +15,18 @@ const RETRY: Duration = Duration::from_millis(500);
 /// An order that the cluster has stored: [`Kv::order`].
 #[derive(Debug)]
 pub struct GivenOrder {
-    kv: Kv,
     order: Order,
+    following: Following,
+}
+
+/// The progress of an order.
+#[derive(Debug)]
+pub(super) struct Following {
+    kv: Kv,
+    /// The one service that the order concerns.
+    service: Option<String>,
     follow_up: FollowUp,
-    reports: Vec<OrderReport>,
+    pub(super) reports: Vec<OrderReport>,
 }
 
 impl GivenOrder {
@@ -29,7 +37,7 @@ impl GivenOrder {
 
     /// The services that the order concerns, as [`GivenOrder::settled`] last saw them.
     pub fn reports(&self) -> &[OrderReport] {
-        &self.reports
+        &self.following.reports
     }
 
     /// Waits until the order has been carried out, or has failed, for each service that it concerns. It outlasts
@@ -38,6 +46,21 @@ impl GivenOrder {
     /// # Errors
     /// Errors of [`Kv::get`] that are not [transient](crate::Error::is_transient).
     pub async fn settled(&mut self) -> Result<()> {
+        self.following.settled().await
+    }
+}
+
+impl Following {
+    pub(super) fn new(kv: &Kv, service: Option<&str>, follow_up: FollowUp) -> Following {
+        Following {
+            kv: kv.clone(),
+            service: service.map(str::to_owned),
+            follow_up,
+            reports: Vec::new(),
+        }
+    }
+
+    pub(super) async fn settled(&mut self) -> Result<()> {
         loop {
             match self.follow().await {
                 Ok(true) => return Ok(()),
@@ -51,7 +74,7 @@ impl GivenOrder {
     /// Reads the keys, and follows them until they seem to have settled. Only a read proves that: a watch is silent in
     /// an outage.
     async fn follow(&mut self) -> Result<bool> {
-        let mut feed = Feed::open(&self.kv, service_of(&self.order)).await?;
+        let mut feed = Feed::open(&self.kv, self.service.as_deref()).await?;
         if self.judge(&feed) {
             return Ok(true);
         }
@@ -83,12 +106,9 @@ impl Kv {
     pub async fn order(&self, order: Order) -> Result<GivenOrder> {
         let before = Feed::open(self, None).await?.keys;
         let order = self.store_order(order).await?;
-        Ok(GivenOrder {
-            kv: self.clone(),
-            follow_up: FollowUp::new(order.clone(), before),
-            order,
-            reports: Vec::new(),
-        })
+        let follow_up = FollowUp::new(order.clone(), before);
+        let following = Following::new(self, service_of(&order), follow_up);
+        Ok(GivenOrder { order, following })
     }
 
     /// Returns the order as it was stored: a move names its machine.

@@ -148,3 +148,108 @@ fn a_program_that_gives_way_is_not_kept() {
     assert_eq!(machine.step(Input::Gone, UNTIL), [Output::Vacate(TOKEN)]);
     assert!(!machine.resumes());
 }
+
+fn paused() -> ServiceView {
+    ServiceView {
+        is_paused: true,
+        ..ServiceView::default()
+    }
+}
+
+fn stops(outputs: &[Output]) -> bool {
+    matches!(
+        outputs,
+        [Output::Stop {
+            signal: Signal::TERM,
+            ..
+        }]
+    )
+}
+
+#[test]
+fn an_order_restarts_the_program_once_and_is_no_failure() {
+    let (mut machine, now) = (holder(false), Time(0));
+    let order = |token| ServiceView {
+        restart: Some((crate::maintenance::Restart { token }, 20)),
+        ..ServiceView::default()
+    };
+    machine.place(&order(TOKEN - 1), Seat::Holding(TOKEN), now);
+    assert_eq!(
+        machine.step(Input::Tick, now),
+        [],
+        "meant for another claim"
+    );
+
+    machine.place(&order(TOKEN), Seat::Holding(TOKEN), now);
+    assert!(stops(&machine.step(Input::Tick, now)));
+    let restarted = |machine: &Machine| machine.placement.record().maintenance.unwrap().restarted;
+    assert_eq!(machine.placement.record().health, Some(Health::Starting));
+    assert_eq!(restarted(&machine), None);
+    machine.step(Input::Exited(143), now);
+    assert!(spawns(&machine.step(Input::Gone, now)));
+    let record = machine.placement.record();
+    assert_eq!((record.health, record.failures), (Some(Health::Running), 0));
+    assert_eq!(restarted(&machine), Some(20));
+
+    machine.place(&order(TOKEN), Seat::Holding(TOKEN), now);
+    assert_eq!(machine.step(Input::Tick, now), []);
+}
+
+#[test]
+fn a_pause_ignores_checks_until_it_ends() {
+    let (mut machine, now) = (holder(false), Time(0));
+    machine.place(&paused(), Seat::Holding(TOKEN), now);
+    for verdict in [
+        Verdict::Unhealthy("no answer".into()),
+        Verdict::Unfit("no adapter".into()),
+    ] {
+        assert_eq!(machine.step(Input::Checked(verdict), now), []);
+    }
+    assert_eq!(
+        machine.place(&paused(), Seat::Holding(TOKEN), now),
+        Decision::Stay
+    );
+    assert_eq!(machine.placement.record().failures, 0);
+
+    let resumed = machine.place(&ServiceView::default(), Seat::Holding(TOKEN), now);
+    assert_eq!(resumed, Decision::GiveWay(crate::MoveReason::Unfit));
+    assert_eq!(machine.step(Input::Tick, now), [Output::RestartChecks]);
+}
+
+#[test]
+fn a_program_that_ends_in_a_pause_stays_down_under_the_next_claim_too() {
+    let mut machine = holder(false);
+    machine.place(&paused(), Seat::Holding(TOKEN), Time(0));
+    end_repeatedly(&mut machine, 1, 1);
+    let now = Time(60_000_000);
+    assert_eq!(machine.step(Input::Tick, now), []);
+
+    machine.step(Input::Lost, now);
+    machine.placement.begin_session(now);
+    machine.place(&paused(), Seat::Outside, now);
+    machine.placement.start(&paused(), TOKEN + 1, now, 0);
+    let grant = Grant {
+        token: TOKEN + 1,
+        term: 1,
+        until: UNTIL,
+    };
+    assert_eq!(machine.step(Input::Granted(grant), now), []);
+    let record = machine.placement.record();
+    assert_eq!(
+        (record.health, record.failures),
+        (Some(Health::Starting), 0)
+    );
+
+    machine.place(&ServiceView::default(), Seat::Holding(TOKEN + 1), now);
+    assert!(spawns(&machine.step(Input::Tick, now)));
+    assert_eq!(machine.placement.record().health, Some(Health::Running));
+}
+
+#[test]
+fn the_claim_ends_a_paused_program() {
+    let mut machine = holder(false);
+    machine.place(&paused(), Seat::Holding(TOKEN), Time(0));
+    let late = machine.deadline(Time(0)).unwrap();
+    assert!(stops(&machine.step(Input::Tick, late)));
+    assert_eq!(machine.step(Input::Lost, late), [Output::Kill]);
+}

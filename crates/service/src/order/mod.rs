@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use raft::Time;
 
+use super::maintenance::Maintenance;
 use super::record::CandidateRecord;
 use super::status::{ServiceState, ServiceStatus, StandbyState};
 use super::view::{ServiceKeys, ServiceView};
 
+mod maintenance;
 #[cfg(test)]
 mod tests;
 
@@ -66,10 +68,17 @@ pub struct OrderReport {
 /// Follows an order until each service that it concerns has settled.
 #[derive(Clone, Debug)]
 pub struct FollowUp {
-    order: Order,
+    subject: Subject,
     before: ServiceKeys,
     services: BTreeMap<String, Option<Seen>>,
     deadline: Option<Time>,
+}
+
+#[derive(Clone, Debug)]
+enum Subject {
+    Order(Order),
+    /// With the revision at which it was stored.
+    Maintenance(Maintenance, u64),
 }
 
 /// A verdict, the run that it is about, and since when both are the same.
@@ -110,7 +119,7 @@ impl FollowUp {
     /// Follows an order that was given after `before` was read. A move names its machine.
     pub fn new(order: Order, before: ServiceKeys) -> FollowUp {
         let mut follow_up = FollowUp {
-            order,
+            subject: Subject::Order(order),
             before: ServiceKeys::default(),
             services: BTreeMap::new(),
             deadline: None,
@@ -119,6 +128,21 @@ impl FollowUp {
         FollowUp {
             before,
             ..follow_up
+        }
+    }
+
+    /// Follows an order for this service that was stored at this revision, after `before` was read.
+    pub fn of_maintenance(
+        service: &str,
+        order: Maintenance,
+        revision: u64,
+        before: ServiceKeys,
+    ) -> FollowUp {
+        FollowUp {
+            subject: Subject::Maintenance(order, revision),
+            before,
+            services: BTreeMap::from([(service.to_owned(), None)]),
+            deadline: None,
         }
     }
 
@@ -139,7 +163,10 @@ impl FollowUp {
                 before: self.before.view(name),
                 view,
             };
-            let verdict = case.judge(&self.order);
+            let verdict = match &self.subject {
+                Subject::Order(order) => case.judge(order),
+                Subject::Maintenance(order, revision) => case.judge_maintenance(*order, *revision),
+            };
             let holder = case.view.queue.first();
             let run = holder.map(|holder| (holder.token, holder.record.failures));
             let same = seen
@@ -169,7 +196,10 @@ impl FollowUp {
     }
 
     fn add_concerned(&mut self, keys: &ServiceKeys) {
-        let concerned = match &self.order {
+        let Subject::Order(order) = &self.subject else {
+            return;
+        };
+        let concerned = match order {
             Order::Move { service, .. } | Order::Stop(service) | Order::Start(service) => {
                 vec![service.clone()]
             }
@@ -309,6 +339,10 @@ impl Case {
     fn running(&self) -> Verdict {
         let ServiceStatus { state, token, .. } = self.status;
         let machine = self.status.machine.as_deref().unwrap_or_default();
+        if state == ServiceState::Stopped {
+            let text = format!("is paused, and its program has ended on {machine}: resume it");
+            return Verdict::new(Outcome::Failed, text).if_steady();
+        }
         if !state.works() {
             return Verdict::new(Outcome::Pending, format!("is {state} on {machine}"));
         }

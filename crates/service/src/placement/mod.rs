@@ -20,11 +20,13 @@ use super::record::{
     one_line,
 };
 use super::view::{Queued, ServiceView};
+use maintenance::Upkeep;
 use outage::Outage;
 pub use readiness::{DEMOTION, Obstacle};
 use run::Run;
 
 mod changes;
+mod maintenance;
 mod outage;
 mod readiness;
 mod run;
@@ -149,6 +151,7 @@ pub struct Placement {
     files_bar: Option<String>,
     pub(crate) back_off: BackOff,
     crash_loops: CrashLoops,
+    upkeep: Upkeep,
     /// The token of this session's latest entry in the queue.
     token: Option<u64>,
     /// `None` on a standby.
@@ -190,6 +193,7 @@ impl Placement {
     pub fn new(candidacy: Candidacy) -> Placement {
         Placement {
             crash_loops: CrashLoops::new(&candidacy.machine),
+            upkeep: Upkeep::default(),
             token: None,
             candidacy,
             unfit: None,
@@ -352,6 +356,7 @@ impl Placement {
             files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
             files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
+            maintenance: Some(self.upkeep.record),
         }
     }
 
@@ -362,6 +367,7 @@ impl Placement {
 
     /// Decides. After [`Decision::Start`] the caller calls [`Placement::start`].
     pub fn step(&mut self, view: &ServiceView, seat: Seat, now: Time) -> Decision {
+        self.observe_maintenance(view, seat);
         self.observe(view, now);
         self.deadline = match self.run {
             Some(run) if run.health.works() => self.back_off.works_here(run.since, now),
@@ -655,6 +661,9 @@ impl Placement {
     }
 
     fn reason_to_move(&mut self, view: &ServiceView, token: u64, now: Time) -> Option<MoveReason> {
+        if self.is_paused() {
+            return None;
+        }
         let standbys = || view.queue.iter().filter(|queued| queued.token > token);
         if self.is_failing()
             && self.back_off.fitness == Fitness::Failed

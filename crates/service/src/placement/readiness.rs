@@ -82,10 +82,11 @@ impl Placement {
             Some(Obstacle::Certain(why)) if !has_program => Some(why),
             _ => None,
         };
+        let is_left_alone = self.is_paused() && self.run.is_some();
         let reasons = [
             self.rival.as_ref(),
-            obstacle,
-            self.unfit.as_ref(),
+            obstacle.filter(|_| !is_left_alone),
+            self.unfit.as_ref().filter(|_| !is_left_alone),
             self.files_bar.as_ref(),
         ];
         reasons.into_iter().flatten().next().map(String::as_str)

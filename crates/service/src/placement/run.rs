@@ -43,9 +43,9 @@ impl Placement {
         self.run = self.run.map(|_| self.new_run(now));
     }
 
-    /// The program was started again after a failure.
+    /// The program was started again after a failure, or after maintenance.
     pub fn restarted(&mut self, now: Time) {
-        if self.is_failing() {
+        if self.ends_maintenance() || self.is_failing() {
             (self.has_passed_check, self.is_promoted) = (false, false);
             self.run = Some(self.new_run(now));
         }
@@ -139,6 +139,9 @@ impl Placement {
 
     /// Fails a start on trial that takes too long, if a standby is there against which nothing is known.
     pub(super) fn judge_trial(&mut self, view: &ServiceView, now: Time) {
+        if self.is_paused() || self.upkeep.is_down {
+            return;
+        }
         let mut standbys = view.queue.iter().skip(1).map(|queued| &queued.record);
         let has_standby =
             standbys.any(|it| it.fitness == Fitness::Fit && it.failed_token.is_none());
@@ -181,6 +184,7 @@ impl Placement {
 
     fn health_by_evidence(&self) -> Health {
         match self.candidacy.has_check {
+            _ if self.upkeep.is_down => Health::Starting,
             _ if self.candidacy.promotes && !self.is_promoted => Health::Starting,
             _ if self.has_passed_check => Health::Healthy,
             true => Health::Starting,

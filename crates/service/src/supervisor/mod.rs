@@ -41,6 +41,8 @@ pub(crate) struct Supervisor {
     demoting: bool,
     /// The token of the claim under which the program has last ended with exit code 0, if it has not failed since.
     repeats: Option<u64>,
+    /// The program's last run under this claim has ended by itself or failed. In a pause no other follows.
+    has_ended: bool,
     gives_way: Option<u64>,
     ending: Option<Ending>,
     /// A signal has told us to end: the next one kills.
@@ -80,6 +82,7 @@ impl Supervisor {
             promoted: None,
             demoting: false,
             repeats: None,
+            has_ended: false,
             gives_way: None,
             ending: None,
             is_signalled: false,
@@ -99,6 +102,12 @@ impl Supervisor {
             return outputs;
         }
         self.take(input, placement, now, &mut outputs);
+        if placement.take_restart() {
+            self.restart(placement, now, &mut outputs);
+        }
+        if placement.take_ignored_check() && self.program.is_some() && !self.stops_program() {
+            outputs.push(Output::RestartChecks);
+        }
         match &self.program {
             Some(_) => self.hold_to_limits(now, &mut outputs),
             None => self.decide(placement, now, &mut outputs),
@@ -184,6 +193,7 @@ impl Supervisor {
                     self.kill(outputs);
                 }
                 (self.claim, self.gives_way) = (Some(grant), None);
+                self.has_ended = placement.is_idle();
                 self.send_limits(outputs);
             }
             Input::Renewed { until } => {
@@ -198,6 +208,9 @@ impl Supervisor {
                 self.stop(Signal::TERM, self.rules.timing.grace, now, outputs);
             }
             Input::Checked(Verdict::Healthy) => placement.healthy(now),
+            Input::Checked(Verdict::Unhealthy(_)) if placement.is_paused() => {
+                placement.ignores_check(now)
+            }
             Input::Checked(Verdict::Unhealthy(_)) if placement.excuses_check(now) => {
                 outputs.push(Output::RestartChecks)
             }
@@ -232,6 +245,17 @@ impl Supervisor {
             }
             Input::End => self.end(Signal::TERM, now, outputs),
             Input::Tick => {}
+        }
+    }
+
+    fn restart(&mut self, placement: &mut Placement, now: Time, outputs: &mut Vec<Output>) {
+        if self.may_be_kept() && !self.is_ending() {
+            (self.repeats, self.has_ended) = (None, false);
+            if let Some(program) = &self.program {
+                placement.has_lasted(now.since(program.since));
+            }
+            placement.restarts_in_place(now);
+            self.stop(Signal::TERM, self.rules.timing.grace, now, outputs);
         }
     }
 
@@ -274,7 +298,7 @@ impl Supervisor {
         outputs: &mut Vec<Output>,
     ) {
         placement.unhealthy(why, now);
-        self.repeats = None;
+        (self.repeats, self.has_ended) = (None, true);
         if let Some(Program {
             since, stop: None, ..
         }) = self.program
@@ -293,7 +317,11 @@ impl Supervisor {
         if self.rules.repeat == Repeat::UntilItEnds {
             self.ending.get_or_insert(Ending { code });
         }
-        self.repeats = None;
+        (self.repeats, self.has_ended) = (None, true);
+        if placement.is_paused() {
+            placement.has_lasted(now.since(program.since));
+            return placement.rests(now);
+        }
         match program.exited {
             Some(0) if self.rules.repeat == Repeat::Always => {
                 let goes_on = placement.ended_cleanly(now.since(program.since), now);
@@ -452,7 +480,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts the program, unless it has to wait after its last end, or is about to move.
+    /// Starts the program, unless it has to wait after its last end, is paused, or is about to move.
     fn start(
         &mut self,
         grant: Grant,
@@ -461,9 +489,14 @@ impl Supervisor {
         outputs: &mut Vec<Output>,
     ) {
         let limits = self.rules.timing.limits(grant.until);
+        if self.has_ended && placement.is_paused() {
+            self.repeats = None;
+            return placement.rests(now);
+        }
         if now < placement.back_off.restart_at || placement.is_leaving() {
             return;
         }
+        self.has_ended = false;
         placement.restarted(now);
         self.promoted = Some(grant);
         self.program = Some(Program {

@@ -19,6 +19,7 @@ pub(super) struct Program {
     pub(super) exit_code: Option<u8>,
     pub(super) ignores_sigterm: bool,
     pub(super) check: Option<CheckRules>,
+    pub(super) starts: u32,
     stage: Option<Stage>,
     /// The results of the check, and when it is made next.
     checking: Option<(Tally, Time)>,
@@ -65,6 +66,7 @@ impl Program {
                 .check
                 .map(|rules| (Tally::new(rules, now), now + MOMENT));
         }
+        self.starts += u32::from(matches!(order, Output::Spawn { .. }));
         self.stage = Some(match (order, &self.stage) {
             (Output::Spawn { .. }, None) => Stage::Running { since: now },
             (Output::Demote, None) => Stage::Demoting {

@@ -50,12 +50,12 @@ impl Plant {
         }
     }
 
-    fn status(&self) -> ServiceStatus {
+    pub(super) fn status(&self) -> ServiceStatus {
         self.cluster.keys().view(NAME).status(NAME)
     }
 
     /// Repairs all machines, and says so as `mqraft service start` does.
-    fn repair(&mut self) {
+    pub(super) fn repair(&mut self) {
         for machine in &mut self.machines {
             machine.set_broken(None);
             machine.set_unfit(false);

@@ -113,3 +113,31 @@ fn a_page_that_is_opened_without_a_majority_names_the_services_as_unknown() {
     assert_eq!(browser.text(".service h2"), "collector");
     assert_eq!(browser.text(".service .badge"), "unknown");
 }
+
+/// Presses the button of an order, and confirms it.
+fn order(browser: &Browser, op: &str) {
+    let button = format!("[data-order={op}]");
+    testkit::eventually!(|| !browser.text(&button).is_empty());
+    browser.run(&format!(
+        "document.querySelector('{button}').click(); document.querySelector('#ask-yes').click()"
+    ));
+    testkit::eventually!(|| browser.run("return document.querySelector('#ask').open") == false);
+}
+
+#[test]
+fn an_operator_pauses_restarts_and_resumes_a_service() {
+    require_mosquitto!();
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let _node = operators_page(&bench, &browser);
+    let site = offer(&bench, "pump", "site-a", "sleep 600");
+    browser.await_text(".service .badge", "running", PATIENCE);
+    order(&browser, "pause");
+    browser.await_text(".service[data-level=degraded] .badge", "paused", PATIENCE);
+    order(&browser, "restart");
+    site.expect_soon(|| site.log().matches("program started").count() == 2);
+    order(&browser, "resume");
+    browser.await_text(".service[data-level=ok] .badge", "running", PATIENCE);
+}

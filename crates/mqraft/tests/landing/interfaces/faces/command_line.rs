@@ -49,7 +49,8 @@ pub(super) fn face(bench: &Bench) -> Face<'_> {
             "members" => "member list".to_owned(),
             "services" => "service list".to_owned(),
             op @ ("remove" | "accept-copy") => format!("service {op} {name}"),
-            op @ ("move" | "stop" | "start" | "drain" | "undrain") => {
+            op @ ("move" | "stop" | "start" | "drain" | "undrain" | "restart" | "pause"
+            | "resume") => {
                 let to = request["to"].as_str().map(|to| format!("--to {to}"));
                 let clear = if request["clear"] == true {
                     "--clear"

@@ -1,0 +1,93 @@
+//! The orders that leave a service where it is: restart, pause and resume.
+//!
+//! Each has a key of its own. An earlier version takes any change of the [`ServiceOrder`](crate::ServiceOrder) for a
+//! repair, and drops the fields that it does not know, but it ignores unknown keys. A candidate's record says whether it
+//! obeys these orders, so that one which would have no effect is refused.
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::ServiceKey;
+use crate::view::ServiceView;
+
+/// An operator's order that leaves a service on its machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Maintenance {
+    /// Ends the program in order and starts it again, under the same claim.
+    Restart,
+    /// Leaves the program alone: it is not restarted or moved for a failure, a requirement or a priority. It still ends
+    /// with its claim, and then a standby takes over.
+    Pause,
+    /// Ends a pause.
+    Resume,
+}
+
+/// The part of a candidate's record that answers those orders.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MaintenanceRecord {
+    /// mqraft starts the program. One that takes part through the library cannot be restarted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_supervised: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_paused: bool,
+    /// The program has ended, and the pause keeps it from starting.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_idle: bool,
+    /// The revision of the last order to restart that has been carried out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restarted: Option<u64>,
+}
+
+/// The value of the key of a restart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Restart {
+    /// The claim whose program is meant. A later holder has just started its own.
+    pub(super) token: u64,
+}
+
+impl Maintenance {
+    /// The key that stores this order, and its value; `None` to delete it.
+    ///
+    /// # Errors
+    /// Why the order would have no effect, as a clause that follows the service's name.
+    pub fn write(
+        self,
+        view: &ServiceView,
+    ) -> Result<(ServiceKey<'static>, Option<String>), String> {
+        match self {
+            Maintenance::Resume => Ok((ServiceKey::Pause, None)),
+            Maintenance::Pause => view.obeying_holder().map(|_| (ServiceKey::Pause, Some("{}".to_owned()))),
+            Maintenance::Restart => match view.obeying_holder()? {
+                (token, record) if record.is_supervised => {
+                    Ok((ServiceKey::Restart, serde_json::to_string(&Restart { token }).ok()))
+                }
+                _ => Err("takes part through the library, so mqraft cannot restart it: restart its process".to_owned()),
+            },
+        }
+    }
+}
+
+impl ServiceView {
+    /// Whether an operator has paused the service.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// The holder's token and its answers, or why there is no holder that obeys.
+    fn obeying_holder(&self) -> Result<(u64, MaintenanceRecord), String> {
+        if self.order.stopped {
+            return Err("is stopped: start it first".to_owned());
+        }
+        let holder = self
+            .queue
+            .first()
+            .ok_or("runs nowhere: `mqraft status` says why")?;
+        let machine = &holder.record.machine;
+        let record = holder.record.maintenance.ok_or_else(|| {
+            format!("is held by {machine}, whose mqraft does not know this order: upgrade it there")
+        })?;
+        Ok((holder.token, record))
+    }
+}

@@ -1,0 +1,109 @@
+//! How a candidate obeys the orders to restart, pause and resume.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use super::{Placement, Seat};
+use crate::maintenance::MaintenanceRecord;
+use crate::view::ServiceView;
+
+/// One candidate's progress with those orders.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Upkeep {
+    pub(super) record: MaintenanceRecord,
+    /// The program has ended or is ending without a failure, so it counts as starting until its next start.
+    pub(super) is_down: bool,
+    /// The revision of the last order to restart that was meant for this machine.
+    restart: Option<u64>,
+    /// The supervisor has yet to hear of that order.
+    is_restart_due: bool,
+    /// A failed check was ignored, and does not report again by itself.
+    has_ignored_check: bool,
+}
+
+impl Placement {
+    /// mqraft starts and ends the program.
+    pub(crate) fn supervised(mut self, is_supervised: bool) -> Placement {
+        self.upkeep.record.is_supervised = is_supervised;
+        self
+    }
+
+    /// Whether the service was paused when this candidate last heard of it.
+    pub fn is_paused(&self) -> bool {
+        self.upkeep.record.is_paused
+    }
+
+    /// Whether the pause keeps a program that has ended from starting.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.upkeep.record.is_idle
+    }
+
+    pub(super) fn observe_maintenance(&mut self, view: &ServiceView, seat: Seat) {
+        let holder = view.queue.first().filter(|first| first.has_started());
+        let has_moved = holder.is_some_and(|it| it.record.machine != self.candidacy.machine);
+        let upkeep = &mut self.upkeep;
+        upkeep.record.is_paused = view.is_paused;
+        upkeep.record.is_idle &=
+            view.is_paused && !view.order.stopped && (self.run.is_some() || !has_moved);
+        upkeep.is_down &= self.run.is_some() || upkeep.record.is_idle;
+        if let Some((restart, revision)) = view.restart
+            && seat == Seat::Holding(restart.token)
+        {
+            upkeep.is_restart_due |= upkeep.restart.replace(revision) != Some(revision);
+        }
+    }
+
+    /// Returns once for each order to restart that the program has to be ended.
+    pub(crate) fn take_restart(&mut self) -> bool {
+        std::mem::take(&mut self.upkeep.is_restart_due)
+    }
+
+    /// Returns once after a pause that the checks have to begin anew.
+    pub(crate) fn take_ignored_check(&mut self) -> bool {
+        !self.is_paused() && std::mem::take(&mut self.upkeep.has_ignored_check)
+    }
+
+    /// The program is ended in order to be started again at once.
+    pub(crate) fn restarts_in_place(&mut self, now: Time) {
+        self.back_off.clear_restart_delay();
+        self.upkeep.record.is_idle = false;
+        self.go_down(now);
+    }
+
+    /// A run that maintenance ends still shows that the program keeps running, and is no job.
+    pub(crate) fn has_lasted(&mut self, time: Duration) {
+        self.lifespan.has_lasted(time);
+    }
+
+    /// The program has ended during a pause.
+    pub(crate) fn rests(&mut self, now: Time) {
+        if !std::mem::replace(&mut self.upkeep.record.is_idle, true) {
+            self.go_down(now);
+        }
+    }
+
+    /// A check has failed during a pause. The program no longer counts as working, and has not failed either.
+    pub(crate) fn ignores_check(&mut self, now: Time) {
+        (self.has_passed_check, self.upkeep.has_ignored_check) = (false, true);
+        if self.run.is_some_and(|run| run.health.works()) {
+            self.run = Some(self.new_run(now));
+        }
+    }
+
+    /// The program is started. Returns whether it was down for maintenance.
+    pub(super) fn ends_maintenance(&mut self) -> bool {
+        let upkeep = &mut self.upkeep;
+        if !upkeep.is_restart_due {
+            upkeep.record.restarted = upkeep.restart;
+        }
+        std::mem::take(&mut upkeep.is_down)
+    }
+
+    fn go_down(&mut self, now: Time) {
+        if self.run.is_some_and(|run| !run.is_preparing) {
+            self.upkeep.is_down = true;
+            self.run = Some(self.new_run(now));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Restarts and pauses: first each by itself on a sound site, and then among faults and other orders.
+
+use std::time::Duration;
+
+use replica::LeaseId;
+use service::Maintenance;
+
+use super::machine::Machine;
+use super::{NAME, Plant, TROUBLE};
+use crate::check::Checker::Convergence;
+
+/// The grace of a program that ignores SIGTERM, a start, and the delays of the slowest link.
+const CARRIED_OUT: Duration = Duration::from_secs(15);
+
+impl Plant {
+    pub(super) fn try_maintenance(mut self) {
+        let has_old = std::mem::take(&mut self.machines[0].is_old);
+        self.repair();
+        self.try_restart();
+        self.try_pause();
+        self.repair();
+        self.machines[0].is_old = has_old;
+        self.machines[0].boot(self.now);
+        let end = self.now + TROUBLE;
+        while self.now < end {
+            let pause = Duration::from_micros(self.rng.spread(1_000, 60_000_000));
+            self.run_for(pause);
+            match self.rng.below(8) {
+                0 => self.maintain(Maintenance::Restart),
+                1 => self.maintain(Maintenance::Pause),
+                2 => self.maintain(Maintenance::Resume),
+                _ => self.strike(),
+            }
+        }
+        self.maintain(Maintenance::Resume);
+        self.judge();
+    }
+
+    fn maintain(&mut self, order: Maintenance) {
+        let write = order.write(&self.cluster.keys().view(NAME));
+        self.trace(|_| format!("an operator orders {order:?}: {write:?}"));
+        match write {
+            Ok((key, Some(value))) => {
+                _ = self
+                    .cluster
+                    .put(key.of(NAME), value.into(), LeaseId::NONE, self.now)
+            }
+            Ok((key, None)) => self.cluster.delete(&key.of(NAME), self.now),
+            Err(_) => {}
+        }
+    }
+
+    fn holder(&self) -> usize {
+        self.machines
+            .iter()
+            .position(Machine::works)
+            .expect("a sound site works")
+    }
+
+    fn try_restart(&mut self) {
+        let holder = self.holder();
+        let (token, starts) = (self.token, self.machines[holder].program.starts);
+        self.maintain(Maintenance::Restart);
+        self.run_for(CARRIED_OUT);
+        assert!(
+            (self.token, self.machines[holder].program.starts) == (token, starts + 1)
+                && self.status().is_ok(),
+            "{Convergence}: it was not restarted once, in place: {:?}",
+            self.status()
+        );
+    }
+
+    fn try_pause(&mut self) {
+        let holder = self.holder();
+        let (token, starts) = (self.token, self.machines[holder].program.starts);
+        self.maintain(Maintenance::Pause);
+        self.run_for(CARRIED_OUT);
+        let machine = &mut self.machines[holder];
+        machine.program.exit_code = [None, Some(0), Some(1)][self.rng.below(3) as usize];
+        machine.set_broken(Some(Duration::ZERO));
+        machine.set_unfit(self.rng.chance(0.5));
+        self.run_for(4 * CARRIED_OUT);
+        let status = self.status();
+        assert!(
+            (self.token, self.machines[holder].program.starts) == (token, starts)
+                && !status.state.works(),
+            "{Convergence}: the pause does not hold: {status:?}"
+        );
+        let machine = &mut self.machines[holder];
+        match self.rng.below(3) {
+            0 => _ = machine.power_off(),
+            1 => self.maintain(Maintenance::Resume),
+            _ => {
+                machine.set_broken(None);
+                machine.set_unfit(false);
+                self.maintain(Maintenance::Resume);
+            }
+        }
+        self.run_for(2 * CARRIED_OUT);
+        assert!(
+            self.machines.iter().any(Machine::works),
+            "{Convergence}: it does not work after the pause: {:?}",
+            self.status()
+        );
+        self.machines[holder].program.exit_code = None;
+        self.maintain(Maintenance::Resume);
+    }
+}
