@@ -2,6 +2,7 @@
 
 import { ask } from "./ask.js";
 import { ago, clock, find, list, make, write } from "./dom.js";
+import { historyOf, keepHistories } from "./history.js";
 import { drawOrders } from "./orders.js";
 import { request } from "./server.js";
 
@@ -21,8 +22,9 @@ const ADVICE = {
 
 export function drawServices(view) {
   const { services = [], unknown } = view;
+  keepHistories(services);
   const tiles = services.map((service) => ({
-    ...(unknown ? { name: service.name, machine: service.machine, unknown } : service),
+    ...(unknown ? { name: service.name, machine: service.machine, unknown } : { ...service, history_revision: 0 }),
     operator: view.operator,
   }));
   const parent = find("#services");
@@ -32,6 +34,8 @@ export function drawServices(view) {
   services.forEach((service, place) => {
     if (unknown) return;
     const tile = parent.children[place];
+    const history = historyOf(service);
+    if (history.parentNode !== tile) find("dl", tile).after(history);
     const since = find(".since", tile);
     if (since) write(since, `for ${ago(service.since_ms)}, since ${clock(service.since_ms)}`);
     const [level, text] = outcome(service) ?? ["", ""];
@@ -90,9 +94,10 @@ function fileNotes({ name, files_behind: behind, files_warnings: warnings = [], 
 }
 
 function drawFacts({ standbys, target, last_move: move }) {
-  const items = standbys.map(({ machine, state, why }) => make("li", { "data-state": state },
+  const items = standbys.map(({ machine, state, why, last_ran_ms: ran }) => make("li", { "data-state": state },
     make("span", { class: "name" }, machine), " ", make("span", { class: "state" }, state),
-    why ? make("span", { class: "quiet" }, `: ${why}`) : null));
+    why ? make("span", { class: "quiet" }, `: ${why}`) : null,
+    make("span", { class: "ran quiet" }, ran === undefined ? "no run on record" : `last ran it at ${clock(ran)}`)));
   const facts = [["Standbys", items.length ? make("ul", { class: "standbys" }, ...items) : "none"]];
   if (move) {
     const where = move.from === move.to ? `started again on ${move.to}` : `${move.from} → ${move.to}`;

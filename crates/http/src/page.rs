@@ -9,13 +9,14 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const IMAGE: &str = "image/svg+xml";
 
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/style.css", CSS, include_str!("../page/style.css")),
     ("/icon.svg", IMAGE, include_str!("../page/icon.svg")),
     ("/ask.js", SCRIPT, include_str!("../page/ask.js")),
     ("/cluster.js", SCRIPT, include_str!("../page/cluster.js")),
     ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
+    ("/history.js", SCRIPT, include_str!("../page/history.js")),
     ("/keys.js", SCRIPT, include_str!("../page/keys.js")),
     ("/orders.js", SCRIPT, include_str!("../page/orders.js")),
     ("/page.js", SCRIPT, include_str!("../page/page.js")),

@@ -38,8 +38,8 @@ const EVENT_BYTES: usize = 96 << 10;
 const EVENTS: usize = 8;
 
 /// The operations that GET can ask for, with their fields in the query.
-const READS: [&str; 7] = [
-    "get", "list", "watch", "elected", "leader", "members", "services",
+const READS: [&str; 8] = [
+    "get", "list", "watch", "elected", "leader", "members", "services", "history",
 ];
 
 /// The description of `/api`.
@@ -76,7 +76,7 @@ impl Requests {
             (&Method::HEAD, op) if READS.contains(&op) && op != "watch" => from_query(op, head),
             (&Method::POST, "") => read(body).await,
             _ => {
-                let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, elected, leader, members or services; /api/openapi.json describes them";
+                let message = "send a request by POST to /api, or read by GET from /api/get, list, watch, elected, leader, members, services or history; /api/openapi.json describes them";
                 Err(refusal(StatusCode::NOT_FOUND, "not_found", message))
             }
         };

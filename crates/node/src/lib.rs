@@ -88,6 +88,7 @@ pub use crate::service::files::{
     ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
     SyncedDir,
 };
+pub use crate::service::history::HistoryWatch;
 pub use crate::service::maintenance::GivenMaintenance;
 pub use crate::service::operator::Services;
 pub use crate::service::order::GivenOrder;
@@ -100,6 +101,7 @@ pub use ::service::{
     StandbyState,
 };
 pub use ::service::{CheckRules, Finding, Pulse, Tally, short_line};
+pub use ::service::{EventKind, ServiceEvent};
 pub use ::service::{Maintenance, Order, OrderReport, Outcome};
 pub use brokers::connection::Mqtt;
 pub use brokers::topic_watch::{Heard, TopicWatch};
@@ -141,6 +143,8 @@ pub use recipes::session::Session;
 pub use recipes::work::{Assignment, Work};
 pub use replica::Queue;
 pub use replica::reserved;
+#[doc(hidden)]
+pub use replica::utc;
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
     ClusterKey, Comparison, Condition, Failover, FailoverError, Formation, FoundError, HandOver,

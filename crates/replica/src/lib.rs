@@ -88,6 +88,7 @@ pub use topic::{
     OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics, check_other_prefix, name_in,
 };
 pub use trouble::{Trouble, Undecided};
+pub use utc::utc;
 pub use wire::local;
 pub use wire::{
     Answer, Change, Excess, Export, Formation, GatherHint, Holds, LeaseChoice, MAX_KEY,

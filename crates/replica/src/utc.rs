@@ -3,7 +3,7 @@
 use time::UtcDateTime;
 
 /// Seconds since the Unix epoch as `2026-12-17 20:55:03 UTC`. Later years than 9999 are shown as its end.
-pub(crate) fn utc(seconds: u64) -> String {
+pub fn utc(seconds: u64) -> String {
     let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
     let moment = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
     let (hour, minute, second) = moment.as_hms();

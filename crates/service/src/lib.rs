@@ -23,6 +23,7 @@
 //! - `record`, `view`: the keys that candidates and operators write and read;
 //! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
 //! - `maintenance`: the orders to restart, pause and resume;
+//! - `history`: the last events of a service;
 //! - `status`, `fault`, `verdict`: a service as operators see it.
 
 mod back_off;
@@ -31,6 +32,7 @@ mod definition;
 mod fault;
 pub mod files;
 mod health;
+mod history;
 mod interface;
 mod lifespan;
 mod machine;
@@ -48,6 +50,9 @@ mod view;
 
 pub use definition::Definition;
 pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};
+pub use history::{
+    EventKind, HistoryHead, MAX_EVENTS, Note, ServiceEvent, history_of, read_event, read_history,
+};
 pub use interface::{Grant, Input, Output, Repeat, Rules};
 pub use machine::Machine;
 pub use maintenance::Maintenance;
@@ -58,6 +63,7 @@ pub use record::{
     ServiceOrder, StartRecord,
 };
 pub use replica::DRAINS;
+pub use replica::reserved::HISTORY;
 pub use reservation::Reservation;
 pub use signal::Signal;
 pub use status::{Move, ServiceState, ServiceStatus, Standby, StandbyState, count_services};

@@ -70,6 +70,7 @@ impl Machine {
             *until = *until + FOR_GOOD;
         }
         let outputs = supervisor.step(input, &mut self.placement, now);
+        self.placement.follow_own_work(now);
         // The order to give way may arrive after the claim has expired.
         if self.is_kept && outputs.iter().any(|it| matches!(it, Output::Vacate(_))) {
             self.stop_keeping();

@@ -26,6 +26,8 @@ pub enum ServiceKey<'a> {
     Custody,
     /// The [`Excludes`](crate::files::Excludes) of its files. The key begins with that of the custody: one watch has both.
     Excludes,
+    /// The [`HistoryHead`](crate::HistoryHead).
+    History,
     /// The [`ServiceOrder`].
     Order,
     /// Exists while the service is [paused](crate::Maintenance::Pause).
@@ -54,6 +56,7 @@ impl<'a> ServiceKey<'a> {
             ServiceKey::Machine(machine) => format!("machine/{machine}"),
             ServiceKey::Custody => "files".to_owned(),
             ServiceKey::Excludes => "files-exclude".to_owned(),
+            ServiceKey::History => "history".to_owned(),
             ServiceKey::Order => "order".to_owned(),
             ServiceKey::Pause => "pause".to_owned(),
             ServiceKey::Restart => "restart".to_owned(),
@@ -71,6 +74,7 @@ impl<'a> ServiceKey<'a> {
             }
             Some(("machine", machine)) => Some(ServiceKey::Machine(machine)),
             None if rest == "files" => Some(ServiceKey::Custody),
+            None if rest == "history" => Some(ServiceKey::History),
             None if rest == "order" => Some(ServiceKey::Order),
             None if rest == "pause" => Some(ServiceKey::Pause),
             None if rest == "restart" => Some(ServiceKey::Restart),

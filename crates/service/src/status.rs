@@ -42,6 +42,9 @@ pub struct ServiceStatus {
     pub target: Option<String>,
     /// The latest change of holder.
     pub last_move: Option<Move>,
+    /// The revision at which its history last changed; 0 without one.
+    #[serde(skip)]
+    pub history_revision: u64,
     /// Why the copy of its directory is older than it may be.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_fault: Option<String>,
@@ -109,6 +112,9 @@ pub struct Standby {
     pub state: StandbyState,
     /// The cause of its unfitness, or of its latest failure.
     pub why: Option<String>,
+    /// When the program last worked there, in milliseconds since 1970. `None` if the history knows of no such run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_ran_ms: Option<u64>,
 }
 
 /// Whether a standby can take over.
@@ -197,6 +203,7 @@ impl ServiceView {
             files_behind: self.files_behind(),
             files_warnings: self.files_warnings(),
             files_set_aside: self.files_set_aside(),
+            history_revision: self.history_revision,
             target: self.order.target.clone(),
             // A holder of an older version has left no record of how it came.
             last_move: self
@@ -230,7 +237,7 @@ impl ServiceView {
         }
     }
 
-    fn standbys(&self) -> Vec<Standby> {
+    pub(super) fn standbys(&self) -> Vec<Standby> {
         // The record of a process that was killed lasts for a moment beside that of its successor.
         let is_queued = |machine: &str| {
             self.queue
@@ -249,6 +256,7 @@ impl ServiceView {
             priority: self.known_priority(machine).unwrap_or(DEFAULT_PRIORITY),
             state: StandbyState::Offline,
             why: None,
+            last_ran_ms: self.history.last_ran_ms(machine),
         });
         let online = records.into_iter().map(|record| self.standby(record));
         online.chain(offline).collect()
@@ -268,6 +276,7 @@ impl ServiceView {
             priority: record.priority,
             state,
             why: record.obstacle.clone().or(record.why.clone()),
+            last_ran_ms: self.history.last_ran_ms(&record.machine),
         }
     }
 

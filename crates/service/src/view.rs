@@ -6,6 +6,7 @@ use bytes::Bytes;
 use replica::{DRAINS, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, SERVICES, Store};
 
 use super::files::Custody;
+use super::history::HistoryHead;
 use super::maintenance::Restart;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, ServiceKey, ServiceOrder, StartRecord};
 
@@ -115,6 +116,8 @@ pub struct ServiceView {
     pub(super) drained: BTreeSet<String>,
     pub(super) order: ServiceOrder,
     pub(super) order_revision: u64,
+    pub(super) history: HistoryHead,
+    pub(super) history_revision: u64,
     pub(super) is_paused: bool,
     /// The last order to restart, and its revision.
     pub(super) restart: Option<(Restart, u64)>,
@@ -172,6 +175,11 @@ impl ServiceView {
         self.queue.iter().any(|queued| queued.token == token)
     }
 
+    /// Whether a machine waits in the queue behind the holder.
+    pub fn has_successor(&self) -> bool {
+        self.queue.len() > 1
+    }
+
     pub(super) fn is_target(&self, machine: &str) -> bool {
         self.order.target.as_deref() == Some(machine)
     }
@@ -193,6 +201,10 @@ impl ServiceView {
             Some(ServiceKey::Order) => {
                 self.order = serde_json::from_slice(value).unwrap_or_default();
                 self.order_revision = pair.modified;
+            }
+            Some(ServiceKey::History) => {
+                (self.history, self.history_revision) =
+                    (HistoryHead::read(Some(pair)), pair.modified);
             }
             Some(ServiceKey::Pause) => self.is_paused = true,
             Some(ServiceKey::Restart) => {

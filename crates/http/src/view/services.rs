@@ -23,6 +23,7 @@ impl Services {
             let mut tile = json!(service);
             tile["fault"] = service.state.is_fault().into();
             tile["works"] = service.state.works().into();
+            tile["history_revision"] = service.history_revision.into();
             tile
         };
         list.into_iter().map(tile).collect()

@@ -127,6 +127,11 @@ const OPERATIONS: &[(&str, Parser)] = &[
     ("resume", |fields, access| {
         maintain(fields, access, Maintenance::Resume)
     }),
+    ("history", |fields, _| {
+        Ok(Question::Call(Call::History(
+            form::<ServiceForm>(fields)?.name()?,
+        )))
+    }),
 ];
 
 fn maintain(
@@ -207,6 +212,8 @@ pub enum Call {
     AcceptCopy(String),
     /// Restarts, pauses or resumes this service.
     Maintain(String, Maintenance),
+    /// Lists the last events of this service.
+    History(String),
 }
 
 /// A place in a lock or an election that belongs to a named owner.

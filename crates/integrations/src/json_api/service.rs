@@ -20,11 +20,17 @@ pub(super) struct ServiceForm {
 }
 
 impl ServiceForm {
+    /// The service's name, for a read.
+    pub(super) fn name(self) -> Result<String, ApiError> {
+        Queue::check_name(&self.name).map_err(ApiError::refused)?;
+        Ok(self.name)
+    }
+
     /// The service's name, if orders for it are allowed.
     pub(super) fn allowed(self, access: &WriteAccess) -> Result<String, ApiError> {
-        Queue::check_name(&self.name).map_err(ApiError::refused)?;
-        access.check_right(&format!("{SERVICES}{}/", self.name))?;
-        Ok(self.name)
+        let name = self.name()?;
+        access.check_right(&format!("{SERVICES}{name}/"))?;
+        Ok(name)
     }
 }
 

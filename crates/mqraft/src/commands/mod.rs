@@ -19,6 +19,7 @@ pub(crate) mod service;
 mod service_add;
 #[cfg(unix)]
 mod service_files;
+mod service_history;
 mod service_maintenance;
 pub(crate) mod snapshot;
 pub(crate) mod state;

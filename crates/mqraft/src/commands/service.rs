@@ -28,6 +28,7 @@ pub(crate) enum ServiceCommand {
         connection: ConnectionArgs,
     },
     Add(super::service_add::AddArgs),
+    History(super::service_history::HistoryArgs),
     /// Moves a service to another machine: stop, demote, release, start. From then on it runs there whenever that
     /// machine is fit.
     Move {
@@ -86,7 +87,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Forgets a service that no machine offers any more, and the copy of its files.
+    /// Forgets a service that no machine offers any more, its history and the copy of its files.
     Remove {
         /// The service.
         name: String,
@@ -139,6 +140,7 @@ impl ServiceCommand {
             ServiceCommand::List { connection } => return list(context, connection).await,
             #[cfg(unix)]
             ServiceCommand::Files(files) => return files.run(context).await,
+            ServiceCommand::History(history) => return history.run(context).await,
             ServiceCommand::Restart { name, giving } => {
                 return maintain(context, &name, Maintenance::Restart, giving).await;
             }

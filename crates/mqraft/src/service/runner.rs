@@ -397,7 +397,14 @@ impl Runner {
                 };
                 tracing::info!("{verb} {what}, fencing token {}", grant.token);
             }
-            Input::Lost => tracing::warn!("lost {what}"),
+            Input::Lost => {
+                tracing::warn!("lost {what}");
+                self.machine
+                    .lost_claim(&match self.contact.cluster().broker_fault() {
+                        Some(fault) => format!("the broker was away: {fault}"),
+                        None => "the cluster did not renew it".to_owned(),
+                    });
+            }
             _ => {}
         }
         input

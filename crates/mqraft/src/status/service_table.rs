@@ -86,12 +86,23 @@ fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
             .to_owned()
     });
     last_move
+        .chain(last_runs(service, now_ms))
         .chain(job)
         .chain(target)
         .chain(warnings)
         .chain(set_aside)
         .chain(standbys.map(Standby::in_words))
         .collect()
+}
+
+/// When each standby last ran the service. Only a holder that keeps the history can tell.
+fn last_runs(service: &ServiceStatus, now_ms: u64) -> Option<String> {
+    let last_run = |standby: &Standby| match standby.last_ran_ms {
+        Some(ran_ms) => format!("{} last ran it {}", standby.machine, ago(ran_ms, now_ms)),
+        None => format!("{} has no run on record", standby.machine),
+    };
+    let runs: Vec<String> = service.standbys.iter().map(last_run).collect();
+    (service.history_revision > 0 && !runs.is_empty()).then(|| runs.join(", "))
 }
 
 /// Milliseconds since 1970.

@@ -57,6 +57,7 @@ pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
         Call::AcceptCopy(service) => answer
             .with("ordered", true)
             .with("accepted", kv.accept_copy(service).await?),
+        Call::History(service) => answer.with("history", json!(kv.history(service).await?)),
         Call::Maintain(service, order) => {
             kv.maintain(service, *order).await?;
             answer.with("ordered", true)

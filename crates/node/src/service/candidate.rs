@@ -40,6 +40,8 @@ pub(super) struct Shared {
     pub(super) changed: Notify,
     /// Wakes the supervisor of the program.
     pub(super) placed: Notify,
+    /// Wakes the writer of the history.
+    pub(super) noted: Notify,
     pub(super) superseded: watch::Sender<bool>,
     /// The holder's record says that it is leaving, or no claim is held.
     pub(super) has_announced: watch::Sender<bool>,
@@ -150,6 +152,7 @@ impl Candidate {
         let shared = Arc::new(Shared {
             machine: Mutex::new(machine),
             placed: Notify::new(),
+            noted: Notify::new(),
             changed: Notify::new(),
             superseded: watch::Sender::new(false),
             has_announced: watch::Sender::new(true),
@@ -172,6 +175,11 @@ impl Candidate {
         self.update(|placement, _| placement.announce_return(within));
     }
 
+    /// Tells the history why the claim has ended unasked.
+    pub fn lost_claim(&self, why: &str) {
+        self.update(|placement, now| placement.lost_claim(why, now));
+    }
+
     /// Locks the state machine.
     pub fn state(&self) -> MutexGuard<'_, Machine> {
         self.shared.machine()
@@ -184,6 +192,9 @@ impl Candidate {
         let outputs = machine.step(input, clock::now());
         if machine.placement().record() != before {
             self.shared.changed.notify_one();
+        }
+        if machine.placement().notes_due().is_some() {
+            self.shared.noted.notify_one();
         }
         outputs
     }

@@ -2,7 +2,7 @@
 //! the election's queue.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use replica::{Action, KeyEvent, KeyRange, KeyValue, Queue};
@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use super::candidate::{Candidate, Shared};
 use super::feed::Feed;
+use super::history::{self, wall_ms};
 use super::reserver::Reserver;
 use super::{replace_record, to_json};
 use crate::clock;
@@ -27,6 +28,12 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// How many machines that are offline stay listed for a service.
 const MAX_OFFLINE: usize = 8;
+
+/// Without a failover time, a claim is taken to outlast its holder by its time to live and this: a new leader counts anew.
+const ELECTION: Duration = Duration::from_secs(2);
+
+/// How long the last holder waits at its end for the history to say so.
+const LAST_NOTE: Duration = Duration::from_millis(250);
 
 impl Session {
     /// Waits until the candidate has won the service. Safe to cancel.
@@ -44,6 +51,11 @@ impl Session {
             .placement_mut()
             .begin_session(clock::now());
         candidate.shared.was_out_of_reach(self.ttl());
+        let failover = self.kv().failover.map(replica::Failover::time);
+        let vanishing = failover
+            .filter(|time| *time > self.ttl())
+            .unwrap_or(self.ttl() + ELECTION);
+        candidate.state().placement_mut().set_vanishing(vanishing);
         let (won, winning) = oneshot::channel();
         let (dismiss, reason) = watch::channel(None);
         let reserver = Reserver::new(self, candidate.state().placement());
@@ -111,8 +123,10 @@ struct CandidateTask {
 impl CandidateTask {
     async fn run(mut self) {
         let (session, shared) = (self.session.clone(), Arc::clone(&self.shared));
+        let name = self.name.clone();
         let error = tokio::select! {
             Err(error) = self.follow() => error,
+            never = history::keep(session.kv(), &name, &shared) => match never {},
             () = session.ended() => Error::NoSuchLease,
             () = notice_outages(&session, &shared) => Error::NoSuchLease,
         };
@@ -136,6 +150,9 @@ impl CandidateTask {
                     let is_published =
                         self.publish(&view).await && self.record_custody(&view).await;
                     if let Decision::GiveWay(reason) = decision {
+                        if reason == MoveReason::ShutDown {
+                            self.store_last_note(&view).await;
+                        }
                         self.shared.has_announced.send_replace(true);
                         self.dismiss.send_replace(Some(reason));
                     }
@@ -161,6 +178,7 @@ impl CandidateTask {
             self.shared.superseded.send_replace(true);
         }
         self.shared.placed.notify_one();
+        self.shared.noted.notify_one();
         Ok(machine.place(view, self.seat, clock::now()))
     }
 
@@ -213,11 +231,9 @@ impl CandidateTask {
         let (Some(mut place), Some(won)) = (self.place.take(), self.won.take()) else {
             return Err(Error::Unexpected);
         };
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH);
-        let wall_ms = u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
         let mut machine = self.shared.machine();
         let placement = machine.placement_mut();
-        self.start = Some(placement.start(view, place.created, clock::now(), wall_ms));
+        self.start = Some(placement.start(view, place.created, clock::now(), wall_ms()));
         self.seat = Seat::Holding(place.created);
         self.shared.has_announced.send_replace(false);
         // The copy of the queue has shown the entry up to here.
@@ -251,6 +267,16 @@ impl CandidateTask {
         }
         self.start = None;
         true
+    }
+
+    /// Notes end with their process. A successor must not wait for them, and tells of the end by itself.
+    async fn store_last_note(&self, view: &ServiceView) {
+        let has_notes = self.shared.machine().placement().notes_due().is_some();
+        if has_notes && !view.has_successor() {
+            let kv = self.session.kv();
+            let limit = LAST_NOTE.max(3 * kv.commit_time());
+            let _ = tokio::time::timeout(limit, history::store(kv, &self.name, &self.shared)).await;
+        }
     }
 
     /// Records who has the newest files, for a holder that does not. Returns whether nothing is left to write.
@@ -302,6 +328,17 @@ impl CandidateTask {
 
 impl Drop for CandidateTask {
     fn drop(&mut self) {
+        // The task of a claim that has expired may be dropped only after the next session has begun.
+        if !self.session.is_alive() {
+            let token = match self.seat {
+                Seat::Holding(token) => Some(token),
+                Seat::Outside | Seat::Waiting(_) => None,
+            };
+            self.shared
+                .machine()
+                .placement_mut()
+                .lost_contact(token, clock::now());
+        }
         self.shared.has_announced.send_replace(true);
     }
 }

@@ -7,13 +7,15 @@
 //! - `files`: the directory that follows a service;
 //! - `operator`: reading, moving, stopping and draining;
 //! - `order`: waiting until such an order has been carried out;
-//! - `maintenance`: restarting, pausing and resuming.
+//! - `maintenance`: restarting, pausing and resuming;
+//! - `history`: storing and reading the events of a service.
 
 pub(crate) mod candidate;
 mod candidate_task;
 mod feed;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub(crate) mod files;
+pub(crate) mod history;
 pub(crate) mod maintenance;
 pub(crate) mod operator;
 pub(crate) mod order;

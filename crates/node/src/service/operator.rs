@@ -141,7 +141,7 @@ impl Kv {
         self.accept_copy_if(name, |_, _| true).await
     }
 
-    /// Forgets a service that no machine offers any more, and the copy of its files.
+    /// Forgets a service that no machine offers any more, its history and the copy of its files.
     ///
     /// # Errors
     /// [`Error::Refused`] for an unknown service, and for one that still has a candidate; as [`Kv::propose`].
@@ -161,8 +161,8 @@ impl Kv {
             )));
         }
         self.remove_files(name).await?;
-        let keys = KeyRange::Prefix(ServiceKey::prefix(name));
-        self.act([], [Action::Delete(keys)]).await.map(drop)
+        let keys = [ServiceKey::prefix(name), service::history_of(name)].map(KeyRange::Prefix);
+        self.act([], keys.map(Action::Delete)).await.map(drop)
     }
 
     /// Forgets a machine that no longer offers a service, so that it is not missed as a standby.

@@ -33,7 +33,7 @@ use super::situation::Situation;
 use super::summary::{BOOKKEEPING, holds_only_presence_and, retired_for};
 use super::{Action, SplitBrain};
 use crate::name::Name;
-use crate::state::reserved::{DRAINS, RETIRED, SERVICES};
+use crate::state::reserved::{DRAINS, HISTORY, RETIRED, SERVICES};
 use crate::state::{self, KeyRange};
 use crate::trouble::Trouble;
 use crate::wire::{Formation, Hello, Holds, Write, name};
@@ -236,8 +236,9 @@ impl SplitBrain {
             return;
         }
         let leads = node.leads() && node.applied_term == node.term();
-        let records = [SERVICES, DRAINS].map(|prefix| KeyRange::Prefix(prefix.into()));
-        let records = [records, BOOKKEEPING.map(|key| KeyRange::Key(key.into()))].concat();
+        let records = [SERVICES, HISTORY, DRAINS].map(|prefix| KeyRange::Prefix(prefix.into()));
+        let bookkeeping = BOOKKEEPING.map(|key| KeyRange::Key(key.into()));
+        let records = [&records[..], &bookkeeping].concat();
         let is_record = |key: &Bytes| records.iter().any(|range| range.contains(key));
         if !leads || node.is_mixed || !holds_only_presence_and(node.store, is_record) {
             return;

@@ -14,6 +14,9 @@ pub const FILES: &[u8] = b"_/files/";
 /// The prefix of the keys of all services.
 pub const SERVICES: &str = "_/service/";
 
+/// The prefix of the histories of services.
+pub const HISTORY: &str = "_/history/";
+
 /// The prefix of the keys of drained machines.
 pub const DRAINS: &str = "_/drain/";
 

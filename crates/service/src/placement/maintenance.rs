@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft::Time;
 
 use super::{Placement, Seat};
+use crate::history::EventKind;
 use crate::maintenance::MaintenanceRecord;
 use crate::view::ServiceView;
 
@@ -39,7 +40,15 @@ impl Placement {
         self.upkeep.record.is_idle
     }
 
-    pub(super) fn observe_maintenance(&mut self, view: &ServiceView, seat: Seat) {
+    pub(super) fn observe_maintenance(&mut self, view: &ServiceView, seat: Seat, now: Time) {
+        if self.run.is_some() && self.is_paused() != view.is_paused {
+            let kind = if view.is_paused {
+                EventKind::Paused
+            } else {
+                EventKind::Resumed
+            };
+            self.note_own(kind, None, now);
+        }
         let holder = view.queue.first().filter(|first| first.has_started());
         let has_moved = holder.is_some_and(|it| it.record.machine != self.candidacy.machine);
         let upkeep = &mut self.upkeep;
@@ -68,6 +77,7 @@ impl Placement {
     pub(crate) fn restarts_in_place(&mut self, now: Time) {
         self.back_off.clear_restart_delay();
         self.upkeep.record.is_idle = false;
+        self.note_interruption("an operator's order", now);
         self.go_down(now);
     }
 
@@ -79,6 +89,12 @@ impl Placement {
     /// The program has ended during a pause.
     pub(crate) fn rests(&mut self, now: Time) {
         if !std::mem::replace(&mut self.upkeep.record.is_idle, true) {
+            self.note_own(
+                EventKind::Stopped,
+                Some("its program ended during the pause".to_owned()),
+                now,
+            );
+            self.note_interruption("the pause has ended", now);
             self.go_down(now);
         }
     }

@@ -20,16 +20,19 @@ use super::record::{
     one_line,
 };
 use super::view::{Queued, ServiceView};
+use chronicle::Chronicle;
 use maintenance::Upkeep;
 use outage::Outage;
 pub use readiness::{DEMOTION, Obstacle};
 use run::Run;
 
 mod changes;
+mod chronicle;
 mod maintenance;
 mod outage;
 mod readiness;
 mod run;
+mod standbys;
 #[cfg(test)]
 mod tests;
 
@@ -152,6 +155,7 @@ pub struct Placement {
     pub(crate) back_off: BackOff,
     crash_loops: CrashLoops,
     upkeep: Upkeep,
+    chronicle: Chronicle,
     /// The token of this session's latest entry in the queue.
     token: Option<u64>,
     /// `None` on a standby.
@@ -194,6 +198,7 @@ impl Placement {
         Placement {
             crash_loops: CrashLoops::new(&candidacy.machine),
             upkeep: Upkeep::default(),
+            chronicle: Chronicle::default(),
             token: None,
             candidacy,
             unfit: None,
@@ -367,7 +372,7 @@ impl Placement {
 
     /// Decides. After [`Decision::Start`] the caller calls [`Placement::start`].
     pub fn step(&mut self, view: &ServiceView, seat: Seat, now: Time) -> Decision {
-        self.observe_maintenance(view, seat);
+        self.observe_maintenance(view, seat, now);
         self.observe(view, now);
         self.deadline = match self.run {
             Some(run) if run.health.works() => self.back_off.works_here(run.since, now),
@@ -381,7 +386,7 @@ impl Placement {
         self.follow_crashes(view, seat, now);
         let bar = self.bar(view);
         self.forget_lapse(view, bar.is_some());
-        match seat {
+        let decision = match seat {
             Seat::Outside if bar.is_some() => Decision::Stay,
             Seat::Outside => {
                 self.first_since = None;
@@ -399,7 +404,9 @@ impl Placement {
                 }
                 self.leaving.map_or(Decision::Stay, Decision::GiveWay)
             }
-        }
+        };
+        self.follow_events(view, now);
+        decision
     }
 
     /// Begins to hold the claim with this token. Returns the record of the start; `wall_ms` is the time since 1970.
@@ -422,6 +429,7 @@ impl Placement {
         let is_ordered = std::mem::take(&mut self.has_new_order);
         let before = view.start.clone();
         if let Some(before) = before.clone().filter(|_| goes_on) {
+            self.note_kept(token);
             return StartRecord {
                 token,
                 returns_ms: None,
@@ -451,7 +459,7 @@ impl Placement {
         let change = view
             .is_returning(&self.candidacy.machine)
             .then(|| "its configuration has changed".to_owned());
-        StartRecord {
+        let start = StartRecord {
             machine: self.candidacy.machine.clone(),
             token,
             since_ms: wall_ms,
@@ -463,7 +471,9 @@ impl Placement {
                 .or(change),
             keeps_running: self.candidacy.keeps_running,
             returns_ms: None,
-        }
+        };
+        self.note_start(&start, now);
+        start
     }
 
     /// Why this machine may not have the service at all.

@@ -45,6 +45,7 @@ impl Placement {
 
     /// The program was started again after a failure, or after maintenance.
     pub fn restarted(&mut self, now: Time) {
+        self.note_restart(now);
         if self.ends_maintenance() || self.is_failing() {
             (self.has_passed_check, self.is_promoted) = (false, false);
             self.run = Some(self.new_run(now));
@@ -67,6 +68,7 @@ impl Placement {
     pub fn crashed(&mut self, why: &str, now: Time) {
         if let Some((run, start)) = self.fail(now) {
             self.back_off.crashed(why, run, start);
+            self.note_failure(why, now);
         }
     }
 
@@ -74,6 +76,7 @@ impl Placement {
     pub fn unhealthy(&mut self, why: &str, now: Time) {
         if let Some((run, start)) = self.fail(now) {
             self.back_off.unhealthy(why, run, start);
+            self.note_failure(why, now);
         }
     }
 

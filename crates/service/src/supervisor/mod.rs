@@ -352,7 +352,9 @@ impl Supervisor {
     }
 
     fn gone(&mut self, placement: &mut Placement, now: Time) {
+        let mut mishap = "its claim was not renewed in time";
         if self.program.as_ref().is_some_and(|p| p.stop.is_none()) {
+            mishap = "its watchdog was killed";
             self.ended_by_itself(placement, now);
         }
         if self
@@ -363,6 +365,7 @@ impl Supervisor {
         {
             self.repeats = None;
             placement.interrupted(now);
+            placement.note_mishap(mishap, now);
         }
         let code = self.program.take().map(|p| p.exited.unwrap_or(KILLED));
         if let (Repeat::Never, Some(code)) = (self.rules.repeat, code) {

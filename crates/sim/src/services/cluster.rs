@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{KeyEvent, KeyValue, LeaseId};
-use service::{ServiceKey, ServiceKeys};
+use replica::{Action, KeyEvent, KeyRange, KeyValue, LeaseId};
+use service::{HISTORY, HistoryHead, Note, ServiceEvent, ServiceKey, ServiceKeys, read_history};
 
 use super::NAME;
 use super::files::History;
@@ -19,6 +19,7 @@ pub(super) struct Cluster {
     pub(super) revision: u64,
     pub(super) files: History,
     pairs: BTreeMap<Bytes, KeyValue>,
+    events: BTreeMap<Bytes, KeyValue>,
     leases: BTreeMap<LeaseId, Lease>,
 }
 
@@ -38,6 +39,7 @@ impl Cluster {
             revision: 0,
             files: History::default(),
             pairs: BTreeMap::new(),
+            events: BTreeMap::new(),
             leases: BTreeMap::new(),
         }
     }
@@ -61,6 +63,42 @@ impl Cluster {
 
     pub(super) fn custody(&self) -> Option<service::files::Custody> {
         serde_json::from_slice(&self.pairs.get(&ServiceKey::Custody.of(NAME))?.value).ok()
+    }
+
+    /// Stores a machine's notes. No machine watches the events, so they have no revisions here.
+    pub(super) fn append(&mut self, notes: &[Note], now: Time) {
+        let head = HistoryHead::read(self.pairs.get(&ServiceKey::History.of(NAME)));
+        let after = head.before_recent(NAME).unwrap_or_default();
+        let recent: Vec<KeyValue> = self
+            .events
+            .range(after..)
+            .map(|(_, pair)| pair.clone())
+            .collect();
+        for action in head.append(NAME, &recent, notes, now, now.0 / 1_000) {
+            match action {
+                Action::Put { key, value, .. } if key.starts_with(HISTORY.as_bytes()) => {
+                    let (created, modified, version, lease) = (0, 0, 1, LeaseId::NONE);
+                    self.events.insert(
+                        key.clone(),
+                        KeyValue {
+                            key,
+                            value,
+                            created,
+                            modified,
+                            version,
+                            lease,
+                        },
+                    );
+                }
+                Action::Put { key, value, .. } => _ = self.put(key, value, LeaseId::NONE, now),
+                Action::Delete(KeyRange::Key(key)) => _ = self.events.remove(&key),
+                other => panic!("{other:?} in a history"),
+            }
+        }
+    }
+
+    pub(super) fn history(&self) -> Vec<ServiceEvent> {
+        read_history(&self.events.values().cloned().collect::<Vec<_>>())
     }
 
     /// The latest write of a key that exists.

@@ -195,6 +195,9 @@ impl Machine {
         let place_at = place_at.map(|at| at.max(self.busy_until));
         [
             place_at,
+            placement
+                .notes_due()
+                .filter(|_| self.session.is_some() && !self.is_old),
             self.tick_at,
             self.claim_changes_at(),
             self.program.changes_at(),
@@ -220,10 +223,12 @@ impl Machine {
             self.step(Input::Tick, cluster, now);
         }
         self.advance_files(cluster, now);
+        self.store_notes(cluster, now);
         let state = self.state.as_mut().filter(|_| now >= self.busy_until)?;
         let session = self.session.get_or_insert_with(|| {
             let (lease, keys) = cluster.grant();
             state.placement_mut().begin_session(now);
+            state.placement_mut().set_vanishing(FAILOVER);
             self.must_place = true;
             Session {
                 lease,
@@ -237,6 +242,20 @@ impl Machine {
         let is_due = state.placement().deadline().is_some_and(|at| at <= now);
         (std::mem::take(&mut self.must_place) || has_news || is_due)
             .then(|| self.place(cluster, now))?
+    }
+
+    fn store_notes(&mut self, cluster: &mut Cluster, now: Time) {
+        let state = self
+            .state
+            .as_mut()
+            .filter(|_| self.session.is_some() && !self.is_old);
+        if let Some(placement) = state.map(service::Machine::placement_mut)
+            && placement.notes_due().is_some_and(|at| at <= now)
+        {
+            let notes = placement.notes();
+            cluster.append(&notes, now);
+            placement.noted(&notes);
+        }
     }
 
     fn advance_files(&mut self, cluster: &mut Cluster, now: Time) {
@@ -282,7 +301,13 @@ impl Machine {
             .outlasts_claim(self.claim.take()?.token)
         {
             true => Some(Input::Tick),
-            false => Some(Input::Lost),
+            false => {
+                self.state
+                    .as_mut()?
+                    .placement_mut()
+                    .lost_claim("no link", now);
+                Some(Input::Lost)
+            }
         }
     }
 

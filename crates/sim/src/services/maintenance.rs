@@ -1,9 +1,9 @@
-//! Restarts and pauses: first each by itself on a sound site, and then among faults and other orders.
+//! Restarts, pauses and the history: first each by itself on a sound site, and then among faults and other orders.
 
 use std::time::Duration;
 
 use replica::LeaseId;
-use service::Maintenance;
+use service::{EventKind, MAX_EVENTS, Maintenance};
 
 use super::machine::Machine;
 use super::{NAME, Plant, TROUBLE};
@@ -15,8 +15,12 @@ const CARRIED_OUT: Duration = Duration::from_secs(15);
 impl Plant {
     pub(super) fn try_maintenance(mut self) {
         let has_old = std::mem::take(&mut self.machines[0].is_old);
+        self.machines
+            .iter_mut()
+            .for_each(|it| it.candidacy.is_permanent = true);
         self.repair();
         self.try_restart();
+        self.try_history();
         self.try_pause();
         self.repair();
         self.machines[0].is_old = has_old;
@@ -34,6 +38,33 @@ impl Plant {
         }
         self.maintain(Maintenance::Resume);
         self.judge();
+        let events = self.cluster.history().len();
+        assert!(
+            events <= MAX_EVENTS as usize,
+            "{Convergence}: the history has {events} events"
+        );
+    }
+
+    /// The holder vanishes. The history says so, with a time without work that is no shorter than the true one.
+    fn try_history(&mut self) {
+        let (holder, worked) = (self.holder(), self.worked);
+        self.machines[holder].power_off();
+        self.run_for(CARRIED_OUT);
+        let down = CARRIED_OUT - (self.worked - worked);
+        let history = self.cluster.history();
+        let tells = |it: &&service::ServiceEvent| {
+            it.kind == EventKind::Moved
+                && it.text.contains(&format!("gw-{holder} vanished"))
+                && it
+                    .down_ms
+                    .map(Duration::from_millis)
+                    .is_some_and(|told| (down..down + CARRIED_OUT / 3).contains(&told))
+        };
+        assert!(
+            history.iter().filter(tells).count() == 1,
+            "{Convergence}: gw-{holder} vanished, and {down:?} were without work: {history:#?}"
+        );
+        self.repair();
     }
 
     fn maintain(&mut self, order: Maintenance) {

@@ -7,6 +7,7 @@ use raft_over_mqtt::reserved::NODES;
 use raft_over_mqtt::{KeyEvent, KeyRange};
 use serde_json::{Value, json};
 
+use crate::commands::service_history::print_event;
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::output::{self, Format};
@@ -15,7 +16,7 @@ use crate::settings::ConnectionArgs;
 /// How often to ask which node leads, in case a change is not announced.
 const POLL: Duration = Duration::from_millis(500);
 
-/// Prints a line for each new leader, and for each node that comes online or goes offline.
+/// Prints a line for each new leader, each node that comes online or goes offline, and each event of a service.
 #[derive(Args)]
 pub(crate) struct Events {
     #[command(flatten)]
@@ -30,6 +31,7 @@ impl Events {
             .kv()
             .list_and_watch(KeyRange::Prefix(NODES.into()))
             .await?;
+        let mut history = client.kv().watch_history().await?;
         for pair in online {
             print_node(&KeyEvent::Put(pair), true, format)?;
         }
@@ -51,6 +53,10 @@ impl Events {
             }
             tokio::select! {
                 event = nodes.next() => print_node(&event?, false, format)?,
+                event = history.next() => {
+                    let (service, event) = event?;
+                    print_event(&service, &event, format)?;
+                }
                 changed = client.leader_changed(POLL) => changed?,
             }
         }

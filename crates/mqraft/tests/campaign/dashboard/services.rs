@@ -141,3 +141,42 @@ fn an_operator_pauses_restarts_and_resumes_a_service() {
     order(&browser, "resume");
     browser.await_text(".service[data-level=ok] .badge", "running", PATIENCE);
 }
+
+#[test]
+fn the_history_has_a_strip_and_keeps_a_checks_output_as_text() {
+    require_mosquitto!();
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let _node = operators_page(&bench, &browser);
+    let mut first = bench.command(&format!(
+        "run --name pump --id site-a --check-interval 100ms {}",
+        bench.insecure()
+    ));
+    first.args(["--check", "! cat sick 2>/dev/null", "--", "sleep", "600"]);
+    let _first = Process::start(first, &bench);
+    browser.await_text(".service .badge", "healthy", PATIENCE);
+    let _second = offer(&bench, "pump", "site-b", "sleep 600");
+    browser.await_text(".standbys", "no run on record", PATIENCE);
+    browser.await_text(".history summary", "1 event", PATIENCE);
+    browser.run("document.querySelector('.history summary').click()");
+
+    bench.write("sick", "<img src=x>");
+    browser.await_text(".history li", "Moved from site-a to site-b", PATIENCE);
+    browser.await_text(".history li", "<img src=x>", PATIENCE);
+    browser.await_text(".history li", "without work", PATIENCE);
+    let count = |selector: &str| {
+        browser.run(&format!(
+            "return document.querySelectorAll('{selector}').length"
+        ))
+    };
+    assert_eq!(
+        [".lane .ran", ".lane .failure", "main img"].map(count),
+        [2, 1, 0]
+    );
+    assert_eq!(
+        browser.run("return document.documentElement.scrollWidth <= 390"),
+        true
+    );
+}

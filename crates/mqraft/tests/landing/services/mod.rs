@@ -7,6 +7,7 @@ mod check_commands;
 mod checks;
 mod commands;
 mod fence_examples;
+mod history;
 mod maintenance;
 mod node_services;
 mod outages;

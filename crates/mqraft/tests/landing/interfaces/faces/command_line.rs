@@ -48,7 +48,7 @@ pub(super) fn face(bench: &Bench) -> Face<'_> {
             "elected" => format!("election {name}"),
             "members" => "member list".to_owned(),
             "services" => "service list".to_owned(),
-            op @ ("remove" | "accept-copy") => format!("service {op} {name}"),
+            op @ ("remove" | "accept-copy" | "history") => format!("service {op} {name}"),
             op @ ("move" | "stop" | "start" | "drain" | "undrain" | "restart" | "pause"
             | "resume") => {
                 let to = request["to"].as_str().map(|to| format!("--to {to}"));

@@ -177,6 +177,7 @@ fn the_description_fits_the_server() {
         "leader?",
         "members?",
         "services?name=pump",
+        "history?name=pump",
     ];
     assert_eq!(paths.as_object().expect("paths").len(), 2 + queries.len());
     for (path, status) in [("/active/none", 503), ("/active/none?machine=", 400)] {

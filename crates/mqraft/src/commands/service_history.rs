@@ -1,0 +1,83 @@
+//! `mqraft service history`, and the lines of `mqraft events` about services.
+
+use clap::Args;
+use raft_over_mqtt::{ServiceEvent, utc};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::exit::Failure;
+use crate::output::{self, Format, printable};
+use crate::settings::ConnectionArgs;
+
+/// Shows the last hundred starts, moves and failures of a service, each with its cause and the time without work.
+#[derive(Args)]
+pub(crate) struct HistoryArgs {
+    /// The service.
+    name: String,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl HistoryArgs {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let history = context
+            .kv(self.connection)
+            .await?
+            .history(&self.name)
+            .await?;
+        let text = || {
+            if history.is_empty() {
+                return printable(&format!("service {:?} has no events yet", self.name));
+            }
+            let mut rows = vec![
+                ["time", "without work", "event"]
+                    .map(str::to_owned)
+                    .to_vec(),
+            ];
+            rows.extend(history.iter().map(row));
+            output::table(&rows)
+        };
+        output::answer(context.format, text, || json!({ "history": history }))
+    }
+}
+
+fn row(event: &ServiceEvent) -> Vec<String> {
+    let down = event.down_in_words().unwrap_or_else(|| "-".to_owned());
+    vec![utc(event.at_ms / 1_000), down, in_words(event)]
+}
+
+fn in_words(event: &ServiceEvent) -> String {
+    printable(&match event.count {
+        0 | 1 => event.text.clone(),
+        count => format!(
+            "{} ({count} times, last at {})",
+            event.text,
+            utc(event.last_ms / 1_000)
+        ),
+    })
+}
+
+/// Prints one line for an event.
+pub(super) fn print_event(
+    service: &str,
+    event: &ServiceEvent,
+    format: Format,
+) -> Result<(), Failure> {
+    let text = || {
+        let down = event
+            .down_in_words()
+            .map(|down| format!("\t{down} without work"));
+        format!(
+            "service\t{}\t{}{}",
+            printable(service),
+            in_words(event),
+            down.unwrap_or_default()
+        )
+    };
+    let json = || {
+        let mut json = json!(event);
+        (json["event"], json["service"]) = ("service".into(), service.into());
+        json
+    };
+    output::answer(format, text, json)
+}

@@ -1,0 +1,297 @@
+//! The history of a service: its last hundred events, as keys.
+//!
+//! ```text
+//!   holder ── Note ──▶ HistoryHead::append ──▶ _/history/NAME/NUMBER     one key for each event
+//!                                          └─▶ _/service/NAME/history    the next number, and each machine's progress
+//! ```
+//!
+//! A holder notes what happens under its claim (`placement/chronicle.rs`), and stores the notes when it reaches the cluster,
+//! which may be after another machine has taken over. So events are ordered by fencing token, and not by number or clock.
+//! They lie outside the service's prefix, which every candidate and every status reads whole.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raft::Time;
+use replica::reserved::HISTORY;
+use replica::{Action, KeyRange, KeyValue};
+use serde::{Deserialize, Serialize};
+
+use crate::back_off::{LEAST_PROOF, STABLE};
+use crate::record::{MoveReason, ServiceKey};
+pub(crate) use event::millis;
+pub use event::{EventKind, ServiceEvent};
+
+mod event;
+#[cfg(test)]
+mod tests;
+
+/// How many events are kept for a service. The oldest is deleted for a new one.
+pub const MAX_EVENTS: u64 = 100;
+
+/// How many of the newest events a note may be added to.
+const RECENT: u64 = 12;
+
+/// How many machines the head remembers. Beyond it, the one with the oldest claim is forgotten.
+const MAX_MACHINES: usize = 16;
+
+/// An event that a machine has yet to store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Note {
+    /// The token of the claim, and a count. A machine's notes have growing ids, so none is stored twice.
+    pub(crate) id: (u64, u64),
+    pub(crate) machine: String,
+    pub(crate) at: Time,
+    pub(crate) event: ServiceEvent,
+}
+
+/// The value of [`ServiceKey::History`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HistoryHead {
+    /// The number of the next event.
+    next: u64,
+    machines: BTreeMap<String, Progress>,
+}
+
+/// What the notes of one machine have come to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Progress {
+    /// The id of its last note.
+    noted: (u64, u64),
+    /// The number of the event that gets the time without work when the program works.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    awaits_work: Option<u64>,
+    /// The beginning of a run whose end is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    works_since_ms: Option<u64>,
+    /// The end of its last good run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ran_ms: Option<u64>,
+}
+
+/// The prefix of the keys of one service's events.
+pub fn history_of(service: &str) -> Bytes {
+    format!("{HISTORY}{service}/").into()
+}
+
+fn key(service: &str, number: u64) -> Bytes {
+    format!("{HISTORY}{service}/{number:016x}").into()
+}
+
+/// The service, number and event of a key below [`HISTORY`]; `None` if it cannot be read.
+pub fn read_event(pair: &KeyValue) -> Option<(&str, u64, ServiceEvent)> {
+    let rest = std::str::from_utf8(&pair.key).ok()?.strip_prefix(HISTORY)?;
+    let (service, number) = rest.split_once('/')?;
+    let event: ServiceEvent = serde_json::from_slice(&pair.value).ok()?;
+    Some((
+        service,
+        u64::from_str_radix(number, 16).ok()?,
+        event.with_text(),
+    ))
+}
+
+/// The events among the keys of one service, the oldest first.
+pub fn read_history(pairs: &[KeyValue]) -> Vec<ServiceEvent> {
+    let mut events: Vec<_> = pairs.iter().filter_map(read_event).collect();
+    events.sort_by_key(|(_, number, event)| (event.token, *number));
+    events.into_iter().map(|(.., event)| event).collect()
+}
+
+impl HistoryHead {
+    /// Reads a head. One that is missing or damaged begins a new history.
+    pub fn read(pair: Option<&KeyValue>) -> HistoryHead {
+        let head = pair.and_then(|pair| serde_json::from_slice(&pair.value).ok());
+        head.unwrap_or_default()
+    }
+
+    /// [`HistoryHead::append`] needs the service's events after this key; all of them for `None`.
+    pub fn before_recent(&self, service: &str) -> Option<Bytes> {
+        Some(key(service, self.next.checked_sub(RECENT + 1)?))
+    }
+
+    /// When the program was last known to work on this machine, in milliseconds since 1970.
+    pub fn last_ran_ms(&self, machine: &str) -> Option<u64> {
+        let progress = self.machines.get(machine)?;
+        progress.works_since_ms.or(progress.ran_ms)
+    }
+
+    /// The writes that store these notes. They must depend on the head being unchanged. `wall_ms` is `now` since 1970.
+    pub fn append(
+        self,
+        service: &str,
+        recent: &[KeyValue],
+        notes: &[Note],
+        now: Time,
+        wall_ms: u64,
+    ) -> Vec<Action> {
+        let first_new = self.next;
+        let stored = recent
+            .iter()
+            .filter_map(read_event)
+            .filter(|(_, number, _)| *number < first_new);
+        let stored: BTreeMap<_, _> = stored.map(|(_, number, event)| (number, event)).collect();
+        let mut draft = Draft {
+            head: self,
+            events: stored.clone(),
+        };
+        notes.iter().for_each(|note| draft.add(note, now, wall_ms));
+        let Draft { mut head, events } = draft;
+        head.forget_old_machines();
+
+        let delete = |number| Action::Delete(KeyRange::Key(key(service, number)));
+        let too_old = (first_new..head.next).filter_map(|number| number.checked_sub(MAX_EVENTS));
+        let mut actions: Vec<Action> = too_old.map(delete).collect();
+        if first_new == 0 {
+            // An earlier version removes a service without its events.
+            let left = recent
+                .iter()
+                .filter_map(read_event)
+                .map(|(_, number, _)| number);
+            actions.extend(
+                left.filter(|number| *number >= head.next)
+                    .take(MAX_EVENTS as usize)
+                    .map(delete),
+            );
+        }
+        let changed = events
+            .into_iter()
+            .filter(|(number, event)| stored.get(number) != Some(event));
+        actions.extend(changed.map(|(number, event)| {
+            Action::put(key(service, number), to_json(&event.without_text()))
+        }));
+        actions.push(Action::put(ServiceKey::History.of(service), to_json(&head)));
+        actions
+    }
+
+    fn forget_old_machines(&mut self) {
+        let mut ids: Vec<_> = self.machines.values().map(|it| it.noted).collect();
+        ids.sort_unstable();
+        if let Some(too_old) = ids.iter().nth_back(MAX_MACHINES) {
+            self.machines.retain(|_, it| it.noted > *too_old);
+        }
+    }
+}
+
+/// The head and the recent events by number, while notes are added.
+struct Draft {
+    head: HistoryHead,
+    events: BTreeMap<u64, ServiceEvent>,
+}
+
+impl Draft {
+    fn add(&mut self, note: &Note, now: Time, wall_ms: u64) {
+        let mut own = self
+            .head
+            .machines
+            .get(&note.machine)
+            .copied()
+            .unwrap_or_default();
+        if note.id <= own.noted {
+            return;
+        }
+        own.noted = note.id;
+        let mut event = note.event.clone().at(note.at, now, wall_ms);
+        let at_ms = event.at_ms;
+        match event.kind {
+            EventKind::Recovered => {
+                own.works_since_ms.get_or_insert(at_ms);
+                let outage = own
+                    .awaits_work
+                    .take()
+                    .and_then(|number| self.events.get_mut(&number));
+                outage
+                    .into_iter()
+                    .for_each(|outage| outage.add_down_time(&event));
+            }
+            EventKind::Started | EventKind::Moved => {
+                own.end_run(None);
+                self.end_predecessor(&mut event);
+                own.awaits_work = Some(self.insert(event));
+            }
+            EventKind::Failed => {
+                let proved = |since: &u64| {
+                    u128::from(at_ms.saturating_sub(*since)) >= LEAST_PROOF.as_millis()
+                };
+                own.works_since_ms = own.works_since_ms.filter(proved);
+                own.end_run(Some(at_ms));
+                own.awaits_work = Some(self.insert(event));
+            }
+            EventKind::Restarted => own.awaits_work = Some(self.insert(event)),
+            EventKind::Stopped => {
+                own.end_run(Some(at_ms));
+                self.explain_successor(&event);
+                self.insert(event);
+            }
+            _ => _ = self.insert(event),
+        }
+        self.head.machines.insert(note.machine.clone(), own);
+    }
+
+    /// Ends the run of the machine before this start, and takes the cause from it if the new holder has not seen that.
+    fn end_predecessor(&mut self, start: &mut ServiceEvent) {
+        let Some(from) = &start.from else { return };
+        if let Some(progress) = self.head.machines.get_mut(from) {
+            progress.end_run(start.reason.map(|_| start.at_ms));
+        }
+        let earlier = self
+            .events
+            .values()
+            .filter(|it| it.token < start.token && it.places());
+        let last = earlier.max_by_key(|it| it.token);
+        if let Some(end) = last.filter(|it| it.kind == EventKind::Stopped && it.machine == *from)
+            && matches!(start.reason, None | Some(MoveReason::Lost))
+            && end.reason.is_some()
+        {
+            (start.reason, start.cause) = (end.reason, end.cause.clone());
+        }
+    }
+
+    /// A machine that was cut off is back, and corrects the start that took it for vanished.
+    fn explain_successor(&mut self, end: &ServiceEvent) {
+        let later = self
+            .events
+            .values_mut()
+            .filter(|it| it.token > end.token && it.places());
+        if let Some(start) = later.min_by_key(|it| it.token)
+            && start.from.as_ref() == Some(&end.machine)
+            && matches!(start.reason, None | Some(MoveReason::Lost))
+            && end.reason.is_some()
+        {
+            (start.reason, start.cause) = (end.reason, end.cause.clone());
+        }
+    }
+
+    /// Adds an event, or counts it as a repetition. Returns its number.
+    fn insert(&mut self, event: ServiceEvent) -> u64 {
+        let newest_first = self.events.iter_mut().rev();
+        let mut episode = newest_first.take_while(|(_, it)| it.may_repeat());
+        let is_recent =
+            |it: &ServiceEvent| u128::from(event.at_ms.abs_diff(it.last_ms)) < STABLE.as_millis();
+        if let Some((number, first)) = episode.find(|(_, it)| it.is_like(&event) && is_recent(it)) {
+            first.count = first.count.saturating_add(1);
+            (first.last_ms, first.cause) = (event.at_ms, event.cause);
+            return *number;
+        }
+        let number = self.head.next;
+        self.head.next = number.saturating_add(1);
+        self.events.insert(number, event);
+        number
+    }
+}
+
+impl Progress {
+    /// The program no longer works there: since this time, or since one that is not known.
+    fn end_run(&mut self, at_ms: Option<u64>) {
+        if let Some(since_ms) = self.works_since_ms.take() {
+            self.ran_ms = Some(at_ms.unwrap_or(since_ms));
+        }
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value)
+        .expect("only text and numbers")
+        .into()
+}

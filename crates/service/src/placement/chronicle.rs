@@ -1,0 +1,353 @@
+//! The holder's notes for the history: what has happened, why, and for how long the service did no work.
+//!
+//! Times are measured on this machine's monotonic clock, by a standby too, which may have to report them. Nothing here
+//! affects a decision.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::Time;
+
+use super::Placement;
+use super::standbys::StandbyWatch;
+use crate::back_off::STABLE;
+use crate::health::short_line;
+use crate::history::{EventKind, Note, ServiceEvent, millis};
+use crate::record::{MoveReason, StartRecord};
+use crate::view::ServiceView;
+
+/// How many notes wait to be stored. Beyond it the oldest is dropped.
+const MAX_NOTES: usize = 64;
+
+/// How many notes go into one write.
+const BATCH: usize = 12;
+
+/// How long a repeated failure may wait to be stored together with the next ones.
+const REPEATS_WAIT: Duration = Duration::from_secs(60);
+
+/// How many different failures are recognised when they come again.
+const MAX_KNOWN: usize = 8;
+
+/// The longest cause, in characters.
+const MAX_CAUSE: usize = 300;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Chronicle {
+    notes: VecDeque<Note>,
+    serial: u64,
+    due: Option<Time>,
+    /// The failures that were noted as new, and when.
+    known: VecDeque<(ServiceEvent, Time)>,
+    /// The last failure was a repetition, so the program's next start is no news either.
+    is_repeating: bool,
+    /// The token of this machine's latest claim.
+    token: u64,
+    /// That claim is lost or being given up; with the cause if it is lost.
+    has_ended: bool,
+    lost_for: Option<String>,
+    /// Why the program is down, and will be started again without a failure.
+    interruption: Option<&'static str>,
+    /// The claim under which the program was last seen to work, if it still does.
+    works_under: Option<u64>,
+    down: Option<Down>,
+    /// The time without work if the holder turns out to have vanished while this machine had no session.
+    cut: Option<Down>,
+    /// Since when the present session lasts.
+    back_at: Option<Time>,
+    /// For how long a holder may have vanished when its claim ends.
+    vanishing: Duration,
+    standbys: StandbyWatch,
+}
+
+/// The beginning of a time without work.
+#[derive(Clone, Copy, Debug)]
+struct Down {
+    seen_at: Time,
+    /// It may have begun so much earlier.
+    unseen: Duration,
+}
+
+impl Down {
+    fn since(now: Time) -> Down {
+        Down {
+            seen_at: now,
+            unseen: Duration::ZERO,
+        }
+    }
+
+    fn recovery(self, machine: &str, now: Time) -> ServiceEvent {
+        ServiceEvent {
+            down_ms: Some(millis(now.since(self.seen_at).saturating_add(self.unseen))),
+            down_is_bound: !self.unseen.is_zero(),
+            ..ServiceEvent::new(EventKind::Recovered, machine, None)
+        }
+    }
+}
+
+impl Placement {
+    /// Sets for how long a holder may have vanished when its claim ends: the failover time.
+    pub fn set_vanishing(&mut self, time: Duration) {
+        self.chronicle.vanishing = time;
+    }
+
+    /// When to store [`Placement::notes`].
+    pub fn notes_due(&self) -> Option<Time> {
+        self.chronicle.due
+    }
+
+    /// The oldest notes, as many as go into one write.
+    pub fn notes(&self) -> Vec<Note> {
+        self.chronicle.notes.iter().take(BATCH).cloned().collect()
+    }
+
+    /// These notes are stored.
+    pub fn noted(&mut self, stored: &[Note]) {
+        let Chronicle { notes, due, .. } = &mut self.chronicle;
+        notes.retain(|note| stored.last().is_none_or(|last| note.id.1 > last.id.1));
+        due.take_if(|_| notes.is_empty());
+    }
+
+    /// A session has ended, which held the claim with this token or none.
+    pub fn lost_contact(&mut self, token: Option<u64>, now: Time) {
+        if self.leaving.is_some() || token != self.run.map(|_| self.chronicle.token) {
+            return;
+        }
+        let cut = Down {
+            seen_at: now,
+            unseen: self.chronicle.vanishing,
+        };
+        self.chronicle.cut = self.chronicle.recent_cut(now).or(Some(cut));
+        self.chronicle.back_at = None;
+        if !self.upkeep.record.is_supervised && !self.candidacy.keeps_running {
+            self.lost_claim("the cluster did not answer in time", now);
+        }
+    }
+
+    /// The claim has ended unasked, for this reason.
+    pub fn lost_claim(&mut self, why: &str, now: Time) {
+        if self.run.is_some() && !self.chronicle.has_ended {
+            let cause = format!(
+                "{}: {why}",
+                MoveReason::Lost.in_words(&self.candidacy.machine)
+            );
+            self.chronicle.lost_for = Some(cause.clone());
+            self.note_end(MoveReason::Lost, cause, now);
+        }
+    }
+
+    /// The program has ended without a failure of its own, for this reason.
+    pub(crate) fn note_interruption(&mut self, why: &'static str, now: Time) {
+        self.chronicle.interruption = Some(why);
+        self.follow_own_work(now);
+    }
+
+    /// The program was ended for want of a renewal or of its watchdog.
+    pub(crate) fn note_mishap(&mut self, why: &'static str, now: Time) {
+        if !self.is_failing() && self.chronicle.interruption.is_none() {
+            self.note_interruption(why, now);
+        }
+    }
+
+    pub(super) fn note_restart(&mut self, now: Time) {
+        if let Some(why) = self.chronicle.interruption.take() {
+            self.note_own(EventKind::Restarted, Some(why.to_owned()), now);
+        }
+    }
+
+    pub(super) fn note_failure(&mut self, why: &str, now: Time) {
+        self.note_own(EventKind::Failed, Some(why.to_owned()), now);
+        self.follow_own_work(now);
+    }
+
+    /// The claim with this token goes on with a program that was left running.
+    pub(super) fn note_kept(&mut self, token: u64) {
+        let chronicle = &mut self.chronicle;
+        (chronicle.token, chronicle.has_ended) = (token, false);
+        (chronicle.works_under, chronicle.down) = (Some(token), None);
+    }
+
+    pub(super) fn note_start(&mut self, start: &StartRecord, now: Time) {
+        let chronicle = &mut self.chronicle;
+        let is_again = start
+            .from
+            .as_ref()
+            .is_none_or(|from| *from == start.machine);
+        let lost_for = chronicle.lost_for.take().filter(|_| is_again);
+        (chronicle.token, chronicle.has_ended) = (start.token, false);
+        chronicle.standbys = StandbyWatch::after(start.from.clone());
+        if self.is_idle() {
+            return;
+        }
+        self.chronicle.interruption = None;
+        let kind = if is_again {
+            EventKind::Started
+        } else {
+            EventKind::Moved
+        };
+        let event = ServiceEvent {
+            from: start.from.clone(),
+            reason: start.reason,
+            ..ServiceEvent::new(kind, &start.machine, lost_for.or_else(|| cause_of(start)))
+        };
+        self.note(event, now);
+        self.follow_own_work(now);
+    }
+
+    /// Notes what has changed since the last step.
+    pub(super) fn follow_events(&mut self, view: &ServiceView, now: Time) {
+        self.chronicle.back_at.get_or_insert(now);
+        if self.run.is_none() {
+            return self.follow_others_work(view, now);
+        }
+        match self.leaving {
+            _ if self.chronicle.has_ended => {}
+            // The successor tells why.
+            Some(reason) if view.has_successor() && reason != MoveReason::Stopped => {
+                self.chronicle.has_ended = true
+            }
+            Some(reason) => {
+                let why = self.why_unfit().filter(|_| reason == MoveReason::Unfit);
+                let cause = with_why(reason.in_words(&self.candidacy.machine), why);
+                self.note_end(reason, cause, now);
+            }
+            None => {
+                let (events, due) =
+                    self.chronicle
+                        .standbys
+                        .step(view, &self.candidacy.machine, now);
+                events.into_iter().for_each(|event| self.note(event, now));
+                due.into_iter().for_each(|at| self.wake_at(at));
+            }
+        }
+        self.follow_own_work(now);
+    }
+
+    /// Notes when the holder's program stops and begins to work.
+    pub(crate) fn follow_own_work(&mut self, now: Time) {
+        let Some(run) = self.run.filter(|_| self.kept_token.is_none()) else {
+            return;
+        };
+        let chronicle = &mut self.chronicle;
+        let works = run.health.works() && !chronicle.has_ended && chronicle.interruption.is_none();
+        let before =
+            std::mem::replace(&mut chronicle.works_under, works.then_some(chronicle.token));
+        if !works && before.is_some() {
+            chronicle.down = Some(Down::since(now));
+        } else if works && before != chronicle.works_under {
+            let machine = &self.candidacy.machine;
+            let recovery = match chronicle.down.take() {
+                Some(down) => down.recovery(machine, now),
+                None => ServiceEvent::new(EventKind::Recovered, machine, None),
+            };
+            self.note(recovery, now);
+        }
+    }
+
+    fn follow_others_work(&mut self, view: &ServiceView, now: Time) {
+        let chronicle = &mut self.chronicle;
+        // This machine's own entry may outlast an outage, and say that the program works.
+        let other = self
+            .holder
+            .as_ref()
+            .filter(|seen| seen.token != chronicle.token);
+        let working =
+            other.filter(|seen| seen.works_since.is_some() && seen.record.leaving.is_none());
+        let before = std::mem::replace(&mut chronicle.works_under, working.map(|seen| seen.token));
+        chronicle.down = match (before, working) {
+            (_, Some(_)) => None,
+            (None, None) => chronicle.down,
+            (Some(token), None) if view.has_entry(token) => Some(Down::since(now)),
+            (Some(_), None) => chronicle.recent_cut(now).or(Some(Down {
+                seen_at: now,
+                unseen: chronicle.vanishing,
+            })),
+        };
+    }
+
+    fn note_end(&mut self, reason: MoveReason, cause: String, now: Time) {
+        self.chronicle.has_ended = true;
+        let event = ServiceEvent::new(EventKind::Stopped, &self.candidacy.machine, Some(cause));
+        self.note(
+            ServiceEvent {
+                reason: Some(reason),
+                ..event
+            },
+            now,
+        );
+        self.follow_own_work(now);
+    }
+
+    pub(super) fn note_own(&mut self, kind: EventKind, cause: Option<String>, now: Time) {
+        self.note(ServiceEvent::new(kind, &self.candidacy.machine, cause), now);
+    }
+
+    fn note(&mut self, mut event: ServiceEvent, now: Time) {
+        let chronicle = &mut self.chronicle;
+        event.token = chronicle.token;
+        event.cause = event.cause.map(|cause| short_line(&cause, MAX_CAUSE));
+        let is_repetition = chronicle.is_repetition(&event, now);
+        // A service that is not permanent leaves no key behind.
+        if !self.candidacy.is_permanent {
+            return;
+        }
+        let due = if is_repetition {
+            now + REPEATS_WAIT
+        } else {
+            now
+        };
+        chronicle.due = Some(chronicle.due.map_or(due, |earlier| earlier.min(due)));
+        chronicle.serial += 1;
+        if chronicle.notes.len() == MAX_NOTES {
+            chronicle.notes.pop_front();
+        }
+        chronicle.notes.push_back(Note {
+            id: (chronicle.token, chronicle.serial),
+            machine: self.candidacy.machine.clone(),
+            at: now,
+            event,
+        });
+    }
+}
+
+impl Chronicle {
+    /// The last cut, while a claim from before it may not have ended yet: a new leader gives each its whole time again.
+    fn recent_cut(&self, now: Time) -> Option<Down> {
+        self.cut
+            .filter(|_| self.back_at.is_none_or(|at| now < at + self.vanishing))
+    }
+
+    /// Whether this event is one of a failure that was new a short while ago.
+    fn is_repetition(&mut self, event: &ServiceEvent, now: Time) -> bool {
+        if !event.is_of_failure() {
+            return event.kind == EventKind::Recovered && std::mem::take(&mut self.is_repeating);
+        }
+        self.known.retain(|(_, at)| now < *at + STABLE);
+        self.is_repeating = self.known.iter().any(|(known, _)| known.is_like(event))
+            || self.known.len() == MAX_KNOWN;
+        if !self.is_repeating {
+            self.known.push_back((event.clone(), now));
+        }
+        self.is_repeating
+    }
+}
+
+/// Why the claim before this start has ended, as far as the new holder has seen.
+fn cause_of(start: &StartRecord) -> Option<String> {
+    let from = start.from.as_deref()?;
+    let reason = match start.reason {
+        None => format!("it had ended on {from} while no other machine was there to see why"),
+        Some(MoveReason::Lost) => {
+            format!("{from} vanished, by a power cut, a crash or a lost link")
+        }
+        Some(MoveReason::Stopped) => "an operator started it".to_owned(),
+        Some(reason) => reason.in_words(from),
+    };
+    Some(with_why(reason, start.why.as_deref()))
+}
+
+fn with_why(reason: String, why: Option<&str>) -> String {
+    match why {
+        Some(why) => format!("{reason}: {why}"),
+        None => reason,
+    }
+}
