@@ -18,6 +18,13 @@ groups:
           summary: "Service {{ $labels.name }} has no ready standby"
           description: "If its machine fails, it stops. `mqraft service list` shows the standbys."
 
+      - alert: MqraftServiceMoved
+        expr: count by (job, name) (max by (job, name, machine) (max_over_time(mqraft_service_holder[10m]))) > 1
+        labels: { severity: info }
+        annotations:
+          summary: "Service {{ $labels.name }} has moved to another machine"
+          description: "`mqraft service history {{ $labels.name }}` says why, and for how long it did no work."
+
       - alert: MqraftServiceFilesStale
         expr: max by (job, name) (mqraft_service_files_stale) == 1
         for: 5m

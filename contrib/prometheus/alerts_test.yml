@@ -16,6 +16,19 @@ tests:
         eval_time: 75s
         exp_samples: [{ labels: '{alertname="MqraftServiceDown",name="crashes",severity="critical"}', value: 1 }]
 
+  - name: a move alerts once for all nodes, and for ten minutes
+    interval: 15s
+    input_series:
+      - { series: 'mqraft_service_holder{job="mqraft",instance="a",name="moves",machine="a"}', values: "1x4 stale" }
+      - { series: 'mqraft_service_holder{job="mqraft",instance="b",name="moves",machine="b"}', values: "_x5 1x60" }
+      - { series: 'mqraft_service_holder{job="mqraft",instance="a",name="stays",machine="a"}', values: "1x65" }
+      - { series: 'mqraft_service_holder{job="mqraft",instance="b",name="stays",machine="a"}', values: "1x65" }
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{alertname="MqraftServiceMoved",name="moves"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 12m }
+
   - name: a working service without a ready standby
     interval: 15s
     input_series:

@@ -292,6 +292,7 @@ impl RunArgs {
             on_demote: self
                 .on_demote
                 .or(self.kind.is_outside().then(OsString::new)),
+            on_event: self.service.on_event.clone(),
             blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(&self.kind),
             kind: self.kind,
             resources: self.resources,
@@ -342,6 +343,7 @@ impl LockArgs {
             node: layer.id.unwrap_or_else(places::host_name),
             command: self.command,
             on_demote: None,
+            on_event: None,
             kind: KindArgs::default(),
             resources: ResourceArgs::default(),
             stop_time: None,

@@ -11,6 +11,7 @@
 //! - `account`, `env_file`: the user, the directory and the variables of a section;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
+//! - `on_event`: the command that tells an operator;
 //! - `readiness`, `comparison`: whether a start would work here, and whether the other machines would start the same;
 //! - `kind`, `steps`: units, containers and `--on-promote`;
 //! - `resources`, `address`: the directory and the addresses that follow the service.
@@ -35,6 +36,8 @@ mod env_file;
 mod holder;
 #[cfg(target_os = "linux")]
 pub(crate) mod kind;
+#[cfg(target_os = "linux")]
+mod on_event;
 #[cfg(target_os = "linux")]
 mod promotion;
 #[cfg(target_os = "linux")]

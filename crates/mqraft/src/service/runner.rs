@@ -12,6 +12,7 @@ use super::check::{Environment, Monitor};
 use super::claim::{ClaimHandle, Farewell};
 use super::contact::Contact;
 use super::kind;
+use super::on_event::OnEvent;
 use super::promotion::Promotion;
 use super::readiness::{Examiner, must_be_startable};
 use super::resources::{Activity, Resources};
@@ -177,6 +178,7 @@ async fn run_in_cluster(
         revisions: Revisions::listen(&settings),
         attachment,
         delivered: None,
+        on_event: OnEvent::start(&settings),
         settings,
         contact,
         node_ended: None,
@@ -214,6 +216,7 @@ struct Runner {
     terminal: Terminal,
     claim: Option<ClaimHandle>,
     monitor: Monitor,
+    on_event: Option<OnEvent>,
     /// The program's checks go on from run to run, as of the last step.
     checks_go_on: bool,
     /// The variables of the program's checks under the latest claim.
@@ -247,17 +250,31 @@ impl Runner {
             self.stepped_at = raft_over_mqtt::now();
             let outputs = self.machine.step(input);
             self.end_checks_if_due();
+            self.tell_news();
             self.notify_systemd();
             for output in outputs {
                 if let Output::Exit(code) = output {
                     // A machine that only waits for the claim leaves the queue too: those behind it go on.
                     self.farewell.block = None;
                     self.give_up().await;
+                    self.tell_news();
+                    if let Some(on_event) = self.on_event.take() {
+                        on_event.finish().await;
+                    }
                     let ended = self.node_ended.unwrap_or(Ok(()));
                     return ended.map(|()| ExitCode::from(code));
                 }
                 self.carry_out(output).await;
             }
+        }
+    }
+
+    fn tell_news(&self) {
+        if let Some(on_event) = &self.on_event {
+            self.machine
+                .take_news()
+                .into_iter()
+                .for_each(|event| on_event.tell(event));
         }
     }
 

@@ -47,6 +47,7 @@ pub(crate) struct Settings {
     pub(crate) stop_time: Option<Duration>,
     /// Empty where the demotion only ends a unit or a container.
     pub(crate) on_demote: Option<OsString>,
+    pub(crate) on_event: Option<String>,
     /// A failed demotion stops the service on all machines.
     pub(crate) blocks_on_failed_demotion: bool,
     /// So does a unit that may still be at work.

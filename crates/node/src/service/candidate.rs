@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::Time;
-use service::{Candidacy, Input, Machine, Output, Placement};
+use service::{Candidacy, Input, Machine, Output, Placement, ServiceEvent};
 use tokio::sync::{Notify, watch};
 
 use crate::clock;
@@ -178,6 +178,14 @@ impl Candidate {
     /// Tells the history why the claim has ended unasked.
     pub fn lost_claim(&self, why: &str) {
         self.update(|placement, now| placement.lost_claim(why, now));
+    }
+
+    /// The events to tell an operator of, each once.
+    pub fn take_news(&self) -> Vec<ServiceEvent> {
+        let wall_ms = super::history::wall_ms();
+        self.state()
+            .placement_mut()
+            .take_news(clock::now(), wall_ms)
     }
 
     /// Locks the state machine.

@@ -253,3 +253,24 @@ fn the_claim_ends_a_paused_program() {
     assert!(stops(&machine.step(Input::Tick, late)));
     assert_eq!(machine.step(Input::Lost, late), [Output::Kill]);
 }
+
+#[test]
+fn a_program_that_flaps_is_told_once_and_so_is_its_recovery() {
+    let mut machine = holder(false);
+    let ended = end_repeatedly(&mut machine, 1, 6);
+    let restart = machine.deadline(ended).unwrap();
+    assert!(spawns(&machine.step(Input::Tick, restart)));
+    let mut told = |now| {
+        machine.place(&ServiceView::default(), Seat::Holding(TOKEN), now);
+        let news = machine.placement.take_news(now, 0).into_iter();
+        news.map(|event| (event.text, event.down_ms))
+            .collect::<Vec<_>>()
+    };
+    let failure = "failed on gw-1: exit code 1".to_owned();
+    assert_eq!(
+        told(restart),
+        [("started on gw-1".to_owned(), None), (failure, None)]
+    );
+    let recovery = ("works again on gw-1".to_owned(), Some(restart.0 / 1_000));
+    assert_eq!(told(restart + Duration::from_secs(5)), [recovery]);
+}

@@ -9,6 +9,7 @@ use std::time::Duration;
 use raft::Time;
 
 use super::Placement;
+use super::news::News;
 use super::standbys::StandbyWatch;
 use crate::back_off::STABLE;
 use crate::health::short_line;
@@ -57,6 +58,7 @@ pub(super) struct Chronicle {
     /// For how long a holder may have vanished when its claim ends.
     vanishing: Duration,
     standbys: StandbyWatch,
+    news: News,
 }
 
 /// The beginning of a time without work.
@@ -105,6 +107,11 @@ impl Placement {
         let Chronicle { notes, due, .. } = &mut self.chronicle;
         notes.retain(|note| stored.last().is_none_or(|last| note.id.1 > last.id.1));
         due.take_if(|_| notes.is_empty());
+    }
+
+    /// The events to tell an operator of, each once. `wall_ms` is `now` since 1970.
+    pub fn take_news(&mut self, now: Time, wall_ms: u64) -> Vec<ServiceEvent> {
+        self.chronicle.news.take(now, wall_ms)
     }
 
     /// A session has ended, which held the claim with this token or none.
@@ -220,6 +227,9 @@ impl Placement {
             }
         }
         self.follow_own_work(now);
+        if self.chronicle.works_under.is_some() && self.back_off.why.is_none() {
+            self.chronicle.news.is_steady(now);
+        }
     }
 
     /// Notes when the holder's program stops and begins to work.
@@ -286,6 +296,7 @@ impl Placement {
         event.token = chronicle.token;
         event.cause = event.cause.map(|cause| short_line(&cause, MAX_CAUSE));
         let is_repetition = chronicle.is_repetition(&event, now);
+        chronicle.news.add(&event, is_repetition, now);
         // A service that is not permanent leaves no key behind.
         if !self.candidacy.is_permanent {
             return;

@@ -29,6 +29,7 @@ use run::Run;
 mod changes;
 mod chronicle;
 mod maintenance;
+mod news;
 mod outage;
 mod readiness;
 mod run;

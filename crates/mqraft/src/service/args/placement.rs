@@ -38,6 +38,10 @@ pub(crate) struct ServiceArgs {
     /// block with --container, and for a unit that may still be at work]
     #[arg(long, value_name = "WHAT", value_enum)]
     on_demote_failure: Option<OnDemoteFailure>,
+    /// Shell command that runs on the active machine when the service starts, moves, fails or stops, and when a standby is
+    /// lost or back. It gets MQRAFT_EVENT, MQRAFT_EVENT_TEXT and MQRAFT_EVENT_JSON, and never affects the service.
+    #[arg(long, value_name = "CMD")]
+    pub(crate) on_event: Option<String>,
     /// A setting, such as command, in which this machine differs from the others on purpose; may be repeated.
     #[arg(long, value_name = "KEY", value_parser = COMPARED, hide_possible_values = true)]
     pub(crate) may_differ: Vec<String>,

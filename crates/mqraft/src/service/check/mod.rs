@@ -28,7 +28,7 @@ pub(crate) use args::{CheckArgs, Checks};
 pub(crate) use helper::HelperArgs;
 pub(super) use notify::NotifySocket;
 use repeat::Repeated;
-pub(super) use shell::Environment;
+pub(super) use shell::{Environment, Shell};
 use spec::{Spec, Subject};
 
 fn log_verdict(verdict: &Verdict) {

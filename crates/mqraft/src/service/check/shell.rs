@@ -29,7 +29,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 pub(crate) type Environment = Vec<(&'static str, String)>;
 
 /// Dropped, the helper kills what runs of the command, and ends.
-pub(super) struct Shell {
+pub(crate) struct Shell {
     /// As the log names the check.
     name: String,
     subject: Subject,
@@ -54,6 +54,18 @@ impl Shell {
             environment,
             helper: None,
         }
+    }
+
+    /// For a command that is no check. The processes that it leaves stay until this is dropped.
+    pub(crate) fn of_hook(line: String, environment: Environment) -> Shell {
+        Shell::new(String::new(), Subject::Machine, line, environment)
+    }
+
+    /// As [`Shell::attempt`], without a second try and without a log. Returns whether the command has left processes.
+    pub(crate) async fn run_once(&mut self, timeout: Duration) -> Result<bool, String> {
+        let answer = self.ask(timeout).await;
+        let Attempt { result, left } = answer.map_err(|error| format!("cannot run it: {error}"))?;
+        result.map(|()| left.is_some())
     }
 
     /// Runs the command once. The error is the reason for the failure.

@@ -114,3 +114,32 @@ fn a_broker_that_was_away_is_named() {
         true,
     );
 }
+
+#[test]
+fn a_command_is_told_of_moves_and_standbys_and_may_hang() {
+    let bench = bench_or_skip!();
+    let _node = bench.lone_leader();
+    let tells =
+        r#"printf '%s|%s|%s\n' "$MQRAFT_NODE" "$MQRAFT_EVENT" "$MQRAFT_EVENT_TEXT" >> told; false"#;
+    let told = || fs::read_to_string(bench.path("told")).unwrap_or_default();
+    let mut a = site(
+        &bench,
+        "a",
+        &[&CHECKED[..], &["--on-event", "sleep 600"]].concat(),
+    );
+    let b = site(&bench, "b", &["--on-event", tells]);
+
+    bench.write("sick", "$(touch run) `touch run`");
+    eventually!(|| told().contains("b|moved|service pump moved from a to b: it kept failing on a"));
+    told().assert_contains("$(touch run) `touch run`");
+    assert!(!bench.path("run").exists());
+    b.expect_log("--on-event failed for the event moved: exit code 1");
+
+    let mut c = site(&bench, "c", &[]);
+    c.expect_exit_on(Signal::TERM, 0);
+    eventually!(|| told().contains("b|standby-lost|service pump lost a standby: c is offline"));
+    let _c = site(&bench, "c", &[]);
+    eventually!(|| told().contains("b|standby-back|service pump has its standby c back"));
+    a.expect_exit_on(Signal::TERM, 0);
+    assert_eq!(b.log().matches("program started").count(), 1);
+}
