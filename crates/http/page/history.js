@@ -7,7 +7,7 @@ import { request } from "./server.js";
 const SHORTEST = 60_000;
 const LONGEST = 7 * 86_400_000;
 
-const LEVELS = { failed: "error", "standby-lost": "warn", paused: "warn", "standby-back": "good" };
+const LEVELS = { failed: "error", "standby-lost": "warn", paused: "warn", "standby-back": "good", "drill-passed": "good", "drill-failed": "warn" };
 const ORDERLY = ["moved", "stopped", "drained", "failback", "shut-down", "stepped-down"];
 
 /** By service: its elements, which outlast the tile so that they stay open, and what was read. */
@@ -71,7 +71,7 @@ function drawEvent(event) {
     make("span", { class: "what" }, text[0].toUpperCase() + text.slice(1)), make("span", { class: "when" }, facts.join(" · ")));
 }
 
-function duration(ms) {
+export function duration(ms) {
   const seconds = Math.floor(ms / 1000);
   if (seconds < 60) return seconds === 0 ? `${ms} ms` : `${(Math.floor(ms / 100) / 10).toFixed(1)} s`;
   return seconds < 3600 ? `${Math.floor(seconds / 60)} min ${seconds % 60} s` : `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;

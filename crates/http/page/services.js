@@ -2,8 +2,8 @@
 
 import { ask } from "./ask.js";
 import { ago, clock, find, list, make, write } from "./dom.js";
-import { historyOf, keepHistories } from "./history.js";
-import { drawOrders } from "./orders.js";
+import { duration, historyOf, keepHistories } from "./history.js";
+import { canTake, drawOrders } from "./orders.js";
 import { request } from "./server.js";
 
 /** After this long a move counts as late; and for this long its outcome is shown. */
@@ -11,8 +11,6 @@ const PATIENCE = 60_000;
 
 /** The moves that were ordered on this page, by service: { to, at, hasArrived, before: the time of the move before }. */
 const moves = new Map();
-
-const canTake = (standby) => standby.state === "ready" || standby.state === "failed";
 
 const ADVICE = {
   down: "It starts as soon as one of its machines is ready.",
@@ -93,7 +91,7 @@ function fileNotes({ name, files_behind: behind, files_warnings: warnings = [], 
   return [`Only ${behind.machine} has the newest files. ${way}`, ...notes];
 }
 
-function drawFacts({ standbys, target, last_move: move }) {
+function drawFacts({ standbys, target, last_move: move, drill }) {
   const items = standbys.map(({ machine, state, why, last_ran_ms: ran }) => make("li", { "data-state": state },
     make("span", { class: "name" }, machine), " ", make("span", { class: "state" }, state),
     why ? make("span", { class: "quiet" }, `: ${why}`) : null,
@@ -103,8 +101,16 @@ function drawFacts({ standbys, target, last_move: move }) {
     const where = move.from === move.to ? `started again on ${move.to}` : `${move.from} → ${move.to}`;
     facts.push(["Last move", `${where} at ${clock(move.at_ms)}: ${move.text}`]);
   }
+  if (drill) facts.push(["Drill", drawDrill(drill)]);
   if (target) facts.push(["Prefers", `${target}, by an operator's move`]);
   return make("dl", {}, ...facts.flatMap(([name, value]) => [make("dt", {}, name), make("dd", {}, value)]));
+}
+
+function drawDrill({ state, since_ms: since, text, legs, skipped }) {
+  const worked = legs.filter((leg) => leg.failure === null)
+    .map(({ machine, down_ms: down }) => `${machine}: ${down === null ? "worked" : `${duration(down)} without work`}`);
+  return make("div", { class: "drill", "data-state": state }, make("p", {}, `Begun at ${clock(since)}, it ${text}`),
+    ...[...worked, ...skipped.map((why) => `Not tried: ${why}`)].map((line) => make("p", { class: "quiet" }, line)));
 }
 
 function askToMove({ name, machine, standbys, last_move }, view) {

@@ -83,6 +83,7 @@ mod timeout;
 
 pub use crate::integrations::withdraw::remove_from_home_assistant;
 pub use crate::service::candidate::Candidate;
+pub use crate::service::drill::GivenDrill;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use crate::service::files::{
     ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
@@ -101,7 +102,7 @@ pub use ::service::{
     StandbyState,
 };
 pub use ::service::{CheckRules, Finding, Pulse, Tally, short_line};
-pub use ::service::{EventKind, ServiceEvent};
+pub use ::service::{DrillLeg, DrillState, DrillStatus, EventKind, ServiceEvent};
 pub use ::service::{Maintenance, Order, OrderReport, Outcome};
 pub use brokers::connection::Mqtt;
 pub use brokers::topic_watch::{Heard, TopicWatch};

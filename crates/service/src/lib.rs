@@ -23,12 +23,14 @@
 //! - `record`, `view`: the keys that candidates and operators write and read;
 //! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
 //! - `maintenance`: the orders to restart, pause and resume;
+//! - `drill`: trying each standby;
 //! - `history`: the last events of a service;
 //! - `status`, `fault`, `verdict`: a service as operators see it.
 
 mod back_off;
 mod crash_loop;
 mod definition;
+mod drill;
 mod fault;
 pub mod files;
 mod health;
@@ -49,6 +51,7 @@ mod verdict;
 mod view;
 
 pub use definition::Definition;
+pub use drill::{DrillLeg, DrillRecord, DrillState, DrillStatus};
 pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};
 pub use history::{
     EventKind, HistoryHead, MAX_EVENTS, Note, ServiceEvent, history_of, read_event, read_history,

@@ -76,9 +76,12 @@ impl ServiceView {
     }
 
     /// The holder's token and its answers, or why there is no holder that obeys.
-    fn obeying_holder(&self) -> Result<(u64, MaintenanceRecord), String> {
+    pub(super) fn obeying_holder(&self) -> Result<(u64, MaintenanceRecord), String> {
         if self.order.stopped {
             return Err("is stopped: start it first".to_owned());
+        }
+        if self.drilling().is_some() {
+            return Err("is in a drill: wait for its end".to_owned());
         }
         let holder = self
             .queue

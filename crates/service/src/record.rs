@@ -24,6 +24,8 @@ pub enum ServiceKey<'a> {
     Machine(&'a str),
     /// The [`Custody`](crate::files::Custody) of its files.
     Custody,
+    /// The [`DrillRecord`](crate::DrillRecord) of the last drill.
+    Drill,
     /// The [`Excludes`](crate::files::Excludes) of its files. The key begins with that of the custody: one watch has both.
     Excludes,
     /// The [`HistoryHead`](crate::HistoryHead).
@@ -55,6 +57,7 @@ impl<'a> ServiceKey<'a> {
             ServiceKey::Candidate(lease) => format!("candidate/{:016x}", lease.0),
             ServiceKey::Machine(machine) => format!("machine/{machine}"),
             ServiceKey::Custody => "files".to_owned(),
+            ServiceKey::Drill => "drill".to_owned(),
             ServiceKey::Excludes => "files-exclude".to_owned(),
             ServiceKey::History => "history".to_owned(),
             ServiceKey::Order => "order".to_owned(),
@@ -73,6 +76,7 @@ impl<'a> ServiceKey<'a> {
                 Some(ServiceKey::Candidate(LeaseId(lease)))
             }
             Some(("machine", machine)) => Some(ServiceKey::Machine(machine)),
+            None if rest == "drill" => Some(ServiceKey::Drill),
             None if rest == "files" => Some(ServiceKey::Custody),
             None if rest == "history" => Some(ServiceKey::History),
             None if rest == "order" => Some(ServiceKey::Order),

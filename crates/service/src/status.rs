@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::drill::DrillStatus;
 use super::files::{FilesBehind, FilesSetAside};
 use super::placement::rank;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
@@ -42,6 +43,9 @@ pub struct ServiceStatus {
     pub target: Option<String>,
     /// The latest change of holder.
     pub last_move: Option<Move>,
+    /// The drill that is under way, or the last one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drill: Option<DrillStatus>,
     /// The revision at which its history last changed; 0 without one.
     #[serde(skip)]
     pub history_revision: u64,
@@ -203,6 +207,7 @@ impl ServiceView {
             files_behind: self.files_behind(),
             files_warnings: self.files_warnings(),
             files_set_aside: self.files_set_aside(),
+            drill: self.drill_status(),
             history_revision: self.history_revision,
             target: self.order.target.clone(),
             // A holder of an older version has left no record of how it came.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use replica::{DRAINS, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, SERVICES, Store};
 
+use super::drill::DrillRecord;
 use super::files::Custody;
 use super::history::HistoryHead;
 use super::maintenance::Restart;
@@ -116,6 +117,8 @@ pub struct ServiceView {
     pub(super) drained: BTreeSet<String>,
     pub(super) order: ServiceOrder,
     pub(super) order_revision: u64,
+    pub(super) drill: Option<DrillRecord>,
+    pub(super) drill_revision: u64,
     pub(super) history: HistoryHead,
     pub(super) history_revision: u64,
     pub(super) is_paused: bool,
@@ -180,8 +183,10 @@ impl ServiceView {
         self.queue.len() > 1
     }
 
+    /// Whether a drill, or else an operator's move, wants the service on this machine.
     pub(super) fn is_target(&self, machine: &str) -> bool {
-        self.order.target.as_deref() == Some(machine)
+        let drilled = self.drilling().map(|(_, next)| next);
+        drilled.or(self.order.target.as_deref()) == Some(machine)
     }
 
     fn read(&mut self, key: Option<ServiceKey<'_>>, pair: &KeyValue) {
@@ -201,6 +206,10 @@ impl ServiceView {
             Some(ServiceKey::Order) => {
                 self.order = serde_json::from_slice(value).unwrap_or_default();
                 self.order_revision = pair.modified;
+            }
+            Some(ServiceKey::Drill) => {
+                self.drill = serde_json::from_slice(value).ok();
+                self.drill_revision = pair.modified;
             }
             Some(ServiceKey::History) => {
                 (self.history, self.history_revision) =

@@ -132,6 +132,10 @@ const OPERATIONS: &[(&str, Parser)] = &[
             form::<ServiceForm>(fields)?.name()?,
         )))
     }),
+    ("drill", |fields, access| {
+        let service = form::<ServiceForm>(fields)?.allowed(access)?;
+        Ok(Question::Call(Call::Drill(service)))
+    }),
 ];
 
 fn maintain(
@@ -214,6 +218,8 @@ pub enum Call {
     Maintain(String, Maintenance),
     /// Lists the last events of this service.
     History(String),
+    /// Begins a drill of this service.
+    Drill(String),
 }
 
 /// A place in a lock or an election that belongs to a named owner.

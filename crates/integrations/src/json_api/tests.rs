@@ -262,7 +262,7 @@ fn the_largest_value_fits_a_request_whatever_its_bytes() {
 #[test]
 fn an_answer_carries_the_id_of_its_request() {
     let answer = read(r#"{"op":"drop","id":"7"}"#).unwrap_err();
-    let expected = r#"{"error":"bad_request","id":"7","message":"\"op\" must be one of: get, list, put, delete, cas, txn, watch, lock, unlock, campaign, resign, elected, leader, members, transfer, leases, revoke, services, move, stop, start, remove, drain, undrain, accept-copy, restart, pause, resume, history"}"#;
+    let expected = r#"{"error":"bad_request","id":"7","message":"\"op\" must be one of: get, list, put, delete, cas, txn, watch, lock, unlock, campaign, resign, elected, leader, members, transfer, leases, revoke, services, move, stop, start, remove, drain, undrain, accept-copy, restart, pause, resume, history, drill"}"#;
     assert_eq!(text(answer), expected);
     let answer = Answer::leader("gw-1", 3, Some(0.0)).to(Some("8"));
     assert_eq!(

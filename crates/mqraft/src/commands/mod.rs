@@ -17,6 +17,7 @@ mod question;
 pub(crate) mod run;
 pub(crate) mod service;
 mod service_add;
+mod service_drill;
 #[cfg(unix)]
 mod service_files;
 mod service_history;

@@ -78,6 +78,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         giving: Giving,
     },
+    Drill(super::service_drill::DrillArgs),
     #[cfg(unix)]
     Files(super::service_files::FilesArgs),
     /// Lets a service start on the stored copy of its files, although one machine has newer ones.
@@ -140,6 +141,7 @@ impl ServiceCommand {
             ServiceCommand::List { connection } => return list(context, connection).await,
             #[cfg(unix)]
             ServiceCommand::Files(files) => return files.run(context).await,
+            ServiceCommand::Drill(drill) => return drill.run(context).await,
             ServiceCommand::History(history) => return history.run(context).await,
             ServiceCommand::Restart { name, giving } => {
                 return maintain(context, &name, Maintenance::Restart, giving).await;

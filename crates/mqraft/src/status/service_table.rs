@@ -81,12 +81,20 @@ fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
         .iter()
         .map(|text| format!("warning: {text}"));
     let set_aside = service.files_set_aside.iter().map(|it| format!("{} has set aside files that the copy lacked, in {} (folders: {}): take what you need, and delete them", it.machine, it.path, it.count));
+    let drill = service.drill.iter().map(|it| {
+        format!(
+            "the drill that began {} {}",
+            ago(it.since_ms, now_ms),
+            it.text
+        )
+    });
     let job = service.is_job.then(|| {
         "ends with exit code 0 and is repeated: only a check can show that it does its work"
             .to_owned()
     });
     last_move
         .chain(last_runs(service, now_ms))
+        .chain(drill)
         .chain(job)
         .chain(target)
         .chain(warnings)

@@ -57,6 +57,10 @@ pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
         Call::AcceptCopy(service) => answer
             .with("ordered", true)
             .with("accepted", kv.accept_copy(service).await?),
+        Call::Drill(service) => {
+            kv.drill(service).await?;
+            answer.with("ordered", true)
+        }
         Call::History(service) => answer.with("history", json!(kv.history(service).await?)),
         Call::Maintain(service, order) => {
             kv.maintain(service, *order).await?;

@@ -147,8 +147,9 @@ impl CandidateTask {
                 Decision::Join => self.join(&view).await?,
                 Decision::Leave => self.leave().await?,
                 Decision::Stay | Decision::GiveWay(_) => {
-                    let is_published =
-                        self.publish(&view).await && self.record_custody(&view).await;
+                    let is_published = self.publish(&view).await
+                        && self.record_custody(&view).await
+                        && self.record_drill().await;
                     if let Decision::GiveWay(reason) = decision {
                         if reason == MoveReason::ShutDown {
                             self.store_last_note(&view).await;
@@ -277,6 +278,17 @@ impl CandidateTask {
             let limit = LAST_NOTE.max(3 * kv.commit_time());
             let _ = tokio::time::timeout(limit, history::store(kv, &self.name, &self.shared)).await;
         }
+    }
+
+    /// Advances a drill. Returns whether nothing is left to write.
+    async fn record_drill(&self) -> bool {
+        let Some((record, revision)) = self.shared.machine().placement().drill_write() else {
+            return true;
+        };
+        let key = ServiceKey::Drill.of(&self.name);
+        replace_record(self.session.kv(), key, revision, &record)
+            .await
+            .is_ok()
     }
 
     /// Records who has the newest files, for a holder that does not. Returns whether nothing is left to write.

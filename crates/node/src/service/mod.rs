@@ -8,10 +8,12 @@
 //! - `operator`: reading, moving, stopping and draining;
 //! - `order`: waiting until such an order has been carried out;
 //! - `maintenance`: restarting, pausing and resuming;
+//! - `drill`: trying each standby;
 //! - `history`: storing and reading the events of a service.
 
 pub(crate) mod candidate;
 mod candidate_task;
+pub(crate) mod drill;
 mod feed;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub(crate) mod files;

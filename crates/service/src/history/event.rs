@@ -69,6 +69,10 @@ pub enum EventKind {
     StandbyLost,
     /// A standby is ready again.
     StandbyBack,
+    /// A drill has passed.
+    DrillPassed,
+    /// A drill has failed.
+    DrillFailed,
     /// A kind of a later version.
     #[default]
     #[serde(other)]
@@ -114,6 +118,8 @@ impl ServiceEvent {
             EventKind::Recovered => format!("works again on {machine}"),
             EventKind::StandbyLost => "lost a standby".to_owned(),
             EventKind::StandbyBack => format!("has its standby {machine} back"),
+            EventKind::DrillPassed => "passed a drill".to_owned(),
+            EventKind::DrillFailed => "failed a drill".to_owned(),
             EventKind::Other => format!("had an event on {machine}"),
             kind => format!("{kind} on {machine}"),
         };

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::back_off::{LEAST_PROOF, STABLE};
 use crate::record::{MoveReason, ServiceKey};
-pub(crate) use event::millis;
 pub use event::{EventKind, ServiceEvent};
+pub(crate) use event::{down_in_words, millis};
 
 mod event;
 #[cfg(test)]

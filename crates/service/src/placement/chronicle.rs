@@ -51,6 +51,8 @@ pub(super) struct Chronicle {
     /// The claim under which the program was last seen to work, if it still does.
     works_under: Option<u64>,
     down: Option<Down>,
+    /// The time without work before the program first worked under this claim.
+    first_down_ms: Option<u64>,
     /// The time without work if the holder turns out to have vanished while this machine had no session.
     cut: Option<Down>,
     /// Since when the present session lasts.
@@ -155,6 +157,10 @@ impl Placement {
         }
     }
 
+    pub(super) fn first_down_ms(&self) -> Option<u64> {
+        self.chronicle.first_down_ms
+    }
+
     pub(super) fn note_restart(&mut self, now: Time) {
         if let Some(why) = self.chronicle.interruption.take() {
             self.note_own(EventKind::Restarted, Some(why.to_owned()), now);
@@ -181,6 +187,7 @@ impl Placement {
             .is_none_or(|from| *from == start.machine);
         let lost_for = chronicle.lost_for.take().filter(|_| is_again);
         (chronicle.token, chronicle.has_ended) = (start.token, false);
+        chronicle.first_down_ms = None;
         chronicle.standbys = StandbyWatch::after(start.from.clone());
         if self.is_idle() {
             return;
@@ -249,6 +256,7 @@ impl Placement {
                 Some(down) => down.recovery(machine, now),
                 None => ServiceEvent::new(EventKind::Recovered, machine, None),
             };
+            chronicle.first_down_ms = chronicle.first_down_ms.or(recovery.down_ms);
             self.note(recovery, now);
         }
     }
@@ -343,7 +351,7 @@ impl Chronicle {
 }
 
 /// Why the claim before this start has ended, as far as the new holder has seen.
-fn cause_of(start: &StartRecord) -> Option<String> {
+pub(super) fn cause_of(start: &StartRecord) -> Option<String> {
     let from = start.from.as_deref()?;
     let reason = match start.reason {
         None => format!("it had ended on {from} while no other machine was there to see why"),

@@ -21,6 +21,7 @@ use super::record::{
 };
 use super::view::{Queued, ServiceView};
 use chronicle::Chronicle;
+use drill::Drilling;
 use maintenance::Upkeep;
 use outage::Outage;
 pub use readiness::{DEMOTION, Obstacle};
@@ -28,6 +29,7 @@ use run::Run;
 
 mod changes;
 mod chronicle;
+mod drill;
 mod maintenance;
 mod news;
 mod outage;
@@ -157,6 +159,7 @@ pub struct Placement {
     crash_loops: CrashLoops,
     upkeep: Upkeep,
     chronicle: Chronicle,
+    drilling: Drilling,
     /// The token of this session's latest entry in the queue.
     token: Option<u64>,
     /// `None` on a standby.
@@ -200,6 +203,7 @@ impl Placement {
             crash_loops: CrashLoops::new(&candidacy.machine),
             upkeep: Upkeep::default(),
             chronicle: Chronicle::default(),
+            drilling: Drilling::default(),
             token: None,
             candidacy,
             unfit: None,
@@ -385,6 +389,7 @@ impl Placement {
             }
         };
         self.follow_crashes(view, seat, now);
+        self.follow_drill(view, now);
         let bar = self.bar(view);
         self.forget_lapse(view, bar.is_some());
         let decision = match seat {
@@ -466,14 +471,18 @@ impl Placement {
             since_ms: wall_ms,
             from: from.or(before.map(|before| before.machine)),
             reason,
-            why: seen
-                .filter(|_| has_cause)
-                .and_then(|seen| seen.why.clone())
-                .or(change),
+            why: match reason == Some(MoveReason::Moved) && view.drilling().is_some() {
+                true => Some("a drill".to_owned()),
+                false => seen
+                    .filter(|_| has_cause)
+                    .and_then(|seen| seen.why.clone())
+                    .or(change),
+            },
             keeps_running: self.candidacy.keeps_running,
             returns_ms: None,
         };
         self.note_start(&start, now);
+        self.drill_starts(&start, now);
         start
     }
 
@@ -684,6 +693,9 @@ impl Placement {
         }
         if view.is_target(&self.candidacy.machine) {
             return None;
+        }
+        if view.drilling().is_some() {
+            return self.drill_moves(view, token).then_some(MoveReason::Moved);
         }
         let due = standbys().filter_map(|other| self.move_due(view, other));
         let (at, reason) = due.min_by_key(|(at, _)| *at)?;

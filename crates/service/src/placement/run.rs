@@ -67,7 +67,10 @@ impl Placement {
     /// The program has ended by itself, with an error.
     pub fn crashed(&mut self, why: &str, now: Time) {
         if let Some((run, start)) = self.fail(now) {
-            self.back_off.crashed(why, run, start);
+            match self.drilling.is_tried {
+                true => self.back_off.unhealthy(why, run, start),
+                false => self.back_off.crashed(why, run, start),
+            }
             self.note_failure(why, now);
         }
     }

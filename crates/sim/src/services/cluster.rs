@@ -101,6 +101,24 @@ impl Cluster {
         read_history(&self.events.values().cloned().collect::<Vec<_>>())
     }
 
+    /// Writes a record unless its key has changed since this revision.
+    pub(super) fn replace(
+        &mut self,
+        key: ServiceKey<'_>,
+        revision: u64,
+        value: &impl serde::Serialize,
+        now: Time,
+    ) {
+        if self
+            .pairs
+            .get(&key.of(NAME))
+            .map_or(0, |pair| pair.modified)
+            == revision
+        {
+            self.put_json(key, value, LeaseId::NONE, now);
+        }
+    }
+
     /// The latest write of a key that exists.
     pub(super) fn latest(&self, key: &Bytes) -> KeyEvent {
         KeyEvent::Put(self.pairs[key].clone())

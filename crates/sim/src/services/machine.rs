@@ -402,6 +402,9 @@ impl Machine {
                 cluster.put_json(ServiceKey::Machine(machine), priority, LeaseId::NONE, now);
             }
         }
+        if let Some((record, revision)) = placement.drill_write() {
+            cluster.replace(ServiceKey::Drill, revision, &record, now);
+        }
         match decision {
             Decision::Join => {
                 session.entry = format!("_/election/{NAME}/{}", cluster.revision).into();

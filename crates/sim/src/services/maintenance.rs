@@ -1,9 +1,9 @@
-//! Restarts, pauses and the history: first each by itself on a sound site, and then among faults and other orders.
+//! Restarts, pauses, drills and the history: first each by itself on a sound site, and then among faults and other orders.
 
 use std::time::Duration;
 
 use replica::LeaseId;
-use service::{EventKind, MAX_EVENTS, Maintenance};
+use service::{DrillState, EventKind, MAX_EVENTS, Maintenance, ServiceKey};
 
 use super::machine::Machine;
 use super::{NAME, Plant, TROUBLE};
@@ -11,6 +11,9 @@ use crate::check::Checker::Convergence;
 
 /// The grace of a program that ignores SIGTERM, a start, and the delays of the slowest link.
 const CARRIED_OUT: Duration = Duration::from_secs(15);
+
+/// Longer than a drill of five machines.
+const DRILLED: Duration = Duration::from_secs(120);
 
 impl Plant {
     pub(super) fn try_maintenance(mut self) {
@@ -21,6 +24,7 @@ impl Plant {
         self.repair();
         self.try_restart();
         self.try_history();
+        self.try_drill();
         self.try_pause();
         self.repair();
         self.machines[0].is_old = has_old;
@@ -33,10 +37,24 @@ impl Plant {
                 0 => self.maintain(Maintenance::Restart),
                 1 => self.maintain(Maintenance::Pause),
                 2 => self.maintain(Maintenance::Resume),
+                3 => self.drill(),
                 _ => self.strike(),
             }
         }
         self.maintain(Maintenance::Resume);
+        self.run_for(DRILLED);
+        let status = self.status();
+        let is_stuck = status
+            .drill
+            .as_ref()
+            .is_some_and(|it| it.state == DrillState::Running)
+            && status.machine.is_some();
+        if is_stuck {
+            // An earlier version has come by the service, and only an order ends the drill.
+            assert!(has_old, "{Convergence}: the drill does not end: {status:?}");
+            self.cluster
+                .put_json(ServiceKey::Order, &self.order, LeaseId::NONE, self.now);
+        }
         self.judge();
         let events = self.cluster.history().len();
         assert!(
@@ -79,6 +97,48 @@ impl Plant {
             Ok((key, None)) => self.cluster.delete(&key.of(NAME), self.now),
             Err(_) => {}
         }
+    }
+
+    fn drill(&mut self) {
+        let planned = self.cluster.keys().view(NAME).plan_drill(0);
+        self.trace(|_| format!("an operator orders a drill: {planned:?}"));
+        if let Ok((record, revision)) = planned {
+            self.cluster
+                .replace(ServiceKey::Drill, revision, &record, self.now);
+        }
+    }
+
+    /// A drill ends at home, and passes exactly if the program works on all machines.
+    fn try_drill(&mut self) {
+        let home = self.holder();
+        let any = self.rng.below(self.machines.len() as u64) as usize;
+        let broken = Some(any).filter(|at| *at != home && self.rng.chance(0.7));
+        if let Some(at) = broken {
+            self.machines[at].set_broken(Some(Duration::from_millis(self.rng.below(2_000))));
+        }
+        self.drill();
+        self.run_for(DRILLED);
+        let status = self.status();
+        let drill = status.drill.as_ref().expect("a sound site can be drilled");
+        let failed: Vec<_> = drill
+            .legs
+            .iter()
+            .filter(|leg| leg.failure.is_some())
+            .map(|leg| leg.machine.clone())
+            .collect();
+        let is_right = match broken {
+            Some(at) => drill.state == DrillState::Failed && failed == [format!("gw-{at}")],
+            None => {
+                drill.state == DrillState::Passed
+                    && drill.legs.len() == self.machines.len()
+                    && status.standbys.iter().all(|it| it.last_ran_ms.is_some())
+            }
+        };
+        assert!(
+            is_right && self.machines[home].works(),
+            "{Convergence}: the drill from gw-{home} is wrong, with {broken:?} broken: {status:#?}"
+        );
+        self.repair();
     }
 
     fn holder(&self) -> usize {

@@ -180,3 +180,20 @@ fn the_history_has_a_strip_and_keeps_a_checks_output_as_text() {
         true
     );
 }
+
+#[test]
+fn an_operator_drills_a_service() {
+    require_mosquitto!();
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let _node = operators_page(&bench, &browser);
+    let _first = offer(&bench, "pump", "site-a", "sleep 600");
+    browser.await_text(".service .badge", "running", PATIENCE);
+    let _second = offer(&bench, "pump", "site-b", "sleep 600");
+    order(&browser, "drill");
+    browser.await_text(".drill", "has passed", PATIENCE);
+    browser.await_text(".drill", "site-b: ", PATIENCE);
+    assert_eq!(browser.text(".service .machine"), "on site-a");
+}

@@ -125,7 +125,7 @@ fn a_holder_that_obeys_no_order_is_named() {
     bench
         .ask_ok("service list")
         .assert_stdout_has(r"old\u{1b}[2J  unknown");
-    for order in ["restart", "pause"] {
+    for order in ["restart", "pause", "drill"] {
         let refused = bench.ask(&format!("service {order} pump"));
         refused.expect_failure(1, "whose mqraft does not know this order");
     }

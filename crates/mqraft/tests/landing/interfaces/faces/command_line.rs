@@ -50,7 +50,7 @@ pub(super) fn face(bench: &Bench) -> Face<'_> {
             "services" => "service list".to_owned(),
             op @ ("remove" | "accept-copy" | "history") => format!("service {op} {name}"),
             op @ ("move" | "stop" | "start" | "drain" | "undrain" | "restart" | "pause"
-            | "resume") => {
+            | "resume" | "drill") => {
                 let to = request["to"].as_str().map(|to| format!("--to {to}"));
                 let clear = if request["clear"] == true {
                     "--clear"

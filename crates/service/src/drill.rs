@@ -1,0 +1,203 @@
+//! A drill: a service visits each standby and returns, to show that a failover works.
+//!
+//! ```text
+//!   home ──▶ standby 1 ──▶ standby 2 ──▶ home
+//!                └──────── a failure ──────▲
+//! ```
+//!
+//! The route is a key, and the holders advance it (`placement/drill.rs`). So the service comes home even if the operator's
+//! command is interrupted, and the operator's standing order stays as it is. Any new order ends a drill.
+
+use serde::{Deserialize, Serialize};
+
+use crate::history::down_in_words;
+use crate::status::Standby;
+use crate::view::ServiceView;
+
+/// The value of [`ServiceKey::Drill`](crate::ServiceKey::Drill).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DrillRecord {
+    pub(super) home: String,
+    /// The claim under which the drill began.
+    pub(super) token: u64,
+    /// The revision of the operator's order at that time.
+    order_revision: u64,
+    since_ms: u64,
+    /// The machines that are still to run the service. The last one is the home.
+    pub(super) ahead: Vec<String>,
+    pub(super) legs: Vec<DrillLeg>,
+    skipped: Vec<String>,
+}
+
+/// The result of a drill on one machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DrillLeg {
+    /// The machine.
+    pub machine: String,
+    /// The time from the stop on the machine before until the program worked here.
+    pub down_ms: Option<u64>,
+    /// Why it did not work here.
+    pub failure: Option<String>,
+}
+
+/// The last drill of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct DrillStatus {
+    /// How far it has come.
+    pub state: DrillState,
+    /// When it began, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// The machine on which it began and ends.
+    pub home: String,
+    /// The results so far, the way home included.
+    pub legs: Vec<DrillLeg>,
+    /// The standbys that could not be tried, each as a clause with the reason.
+    pub skipped: Vec<String>,
+    /// Its state and the cause of a failure, as a clause that follows "the drill".
+    pub text: String,
+}
+
+/// How far a drill has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum DrillState {
+    /// The service is on its way.
+    Running,
+    /// The program has worked on each standby that was tried, and works at home again.
+    Passed,
+    /// It has not.
+    Failed,
+    /// Another order has ended the drill.
+    Interrupted,
+}
+
+impl DrillLeg {
+    /// The result as a clause that follows the service's name.
+    pub fn in_words(&self) -> String {
+        let machine = &self.machine;
+        match (&self.failure, self.down_ms) {
+            (Some(why), _) => format!("did not work on {machine}: {why}"),
+            (None, Some(ms)) => format!(
+                "worked on {machine} after {} without work",
+                down_in_words(ms, false)
+            ),
+            (None, None) => format!("worked on {machine}"),
+        }
+    }
+}
+
+impl DrillRecord {
+    /// The record after the next machine has had its turn. A failure leaves only the way home.
+    pub(super) fn after(&self, down_ms: Option<u64>, failure: Option<String>) -> DrillRecord {
+        let mut next = self.clone();
+        let mut ahead = std::mem::take(&mut next.ahead).into_iter();
+        let machine = ahead.next().unwrap_or_default();
+        next.ahead = ahead
+            .filter(|it| failure.is_none() || *it == self.home)
+            .collect();
+        next.legs.push(DrillLeg {
+            machine,
+            down_ms,
+            failure,
+        });
+        next
+    }
+}
+
+impl ServiceView {
+    /// The record that begins a drill, and the revision of the one that it replaces. `wall_ms` is the time since 1970.
+    ///
+    /// # Errors
+    /// Why there can be no drill now, as a clause that follows the service's name.
+    pub fn plan_drill(&self, wall_ms: u64) -> Result<(DrillRecord, u64), String> {
+        let (token, _) = self.obeying_holder()?;
+        let status = self.status("");
+        let home = status.machine.unwrap_or_default();
+        let mut records = self
+            .queue
+            .iter()
+            .map(|it| &it.record)
+            .chain(self.candidates.values());
+        if let Some(old) = records.find(|it| it.maintenance.is_none()) {
+            return Err(format!(
+                "has the standby {}, whose mqraft knows no drill: upgrade it there",
+                old.machine
+            ));
+        }
+        if self.is_paused {
+            return Err("is paused: resume it first".to_owned());
+        }
+        if !status.state.works() {
+            return Err(format!(
+                "is {} on {home}: a drill begins with a service that works",
+                status.state
+            ));
+        }
+        if let Some(why) = status.files_fault {
+            return Err(format!("has files that are no longer copied: {why}"));
+        }
+        let standbys = status.standbys.iter().filter(|it| it.machine != home);
+        let (tried, skipped): (Vec<_>, Vec<_>) = standbys.partition(|it| it.can_take_over());
+        let skipped: Vec<String> = skipped.into_iter().map(Standby::in_words).collect();
+        if tried.is_empty() {
+            let causes: String = skipped.iter().map(|it| format!("; {it}")).collect();
+            return Err(format!("has no standby that could take it{causes}"));
+        }
+        let record = DrillRecord {
+            ahead: tried
+                .iter()
+                .map(|it| it.machine.clone())
+                .chain([home.clone()])
+                .collect(),
+            home,
+            token,
+            order_revision: self.order_revision,
+            since_ms: wall_ms,
+            legs: Vec::new(),
+            skipped,
+        };
+        Ok((record, self.drill_revision))
+    }
+
+    /// The drill that is under way, and the machine whose turn it is.
+    pub(super) fn drilling(&self) -> Option<(&DrillRecord, &str)> {
+        let drill = self
+            .drill
+            .as_ref()
+            .filter(|it| it.order_revision == self.order_revision && !self.is_paused)?;
+        Some((drill, drill.ahead.first()?))
+    }
+
+    pub(super) fn drill_status(&self) -> Option<DrillStatus> {
+        let drill = self.drill.as_ref()?;
+        let failure = drill.legs.iter().find(|leg| leg.failure.is_some());
+        let (state, text) = match (self.drilling(), failure) {
+            (Some((_, next)), _) if next == drill.home => {
+                (DrillState::Running, format!("is returning to {next}"))
+            }
+            (Some((_, next)), _) => (DrillState::Running, format!("is trying {next}")),
+            (None, Some(leg)) => (
+                DrillState::Failed,
+                format!("has failed: the service {}", leg.in_words()),
+            ),
+            (None, None) if drill.ahead.is_empty() => (DrillState::Passed, "has passed".to_owned()),
+            (None, None) => (
+                DrillState::Interrupted,
+                "was ended by another order".to_owned(),
+            ),
+        };
+        Some(DrillStatus {
+            state,
+            since_ms: drill.since_ms,
+            home: drill.home.clone(),
+            legs: drill.legs.clone(),
+            skipped: drill.skipped.clone(),
+            text,
+        })
+    }
+}
