@@ -11,8 +11,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::history::down_in_words;
-use crate::status::Standby;
-use crate::view::ServiceView;
 
 /// The value of [`ServiceKey::Drill`](crate::ServiceKey::Drill).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,12 +20,12 @@ pub struct DrillRecord {
     /// The claim under which the drill began.
     pub(super) token: u64,
     /// The revision of the operator's order at that time.
-    order_revision: u64,
-    since_ms: u64,
+    pub(super) order_revision: u64,
+    pub(super) since_ms: u64,
     /// The machines that are still to run the service. The last one is the home.
     pub(super) ahead: Vec<String>,
     pub(super) legs: Vec<DrillLeg>,
-    skipped: Vec<String>,
+    pub(super) skipped: Vec<String>,
 }
 
 /// The result of a drill on one machine.
@@ -107,97 +105,32 @@ impl DrillRecord {
         });
         next
     }
-}
 
-impl ServiceView {
-    /// The record that begins a drill, and the revision of the one that it replaces. `wall_ms` is the time since 1970.
-    ///
-    /// # Errors
-    /// Why there can be no drill now, as a clause that follows the service's name.
-    pub fn plan_drill(&self, wall_ms: u64) -> Result<(DrillRecord, u64), String> {
-        let (token, _) = self.obeying_holder()?;
-        let status = self.status("");
-        let home = status.machine.unwrap_or_default();
-        let mut records = self
-            .queue
-            .iter()
-            .map(|it| &it.record)
-            .chain(self.candidates.values());
-        if let Some(old) = records.find(|it| it.maintenance.is_none()) {
-            return Err(format!(
-                "has the standby {}, whose mqraft knows no drill: upgrade it there",
-                old.machine
-            ));
-        }
-        if self.is_paused {
-            return Err("is paused: resume it first".to_owned());
-        }
-        if !status.state.works() {
-            return Err(format!(
-                "is {} on {home}: a drill begins with a service that works",
-                status.state
-            ));
-        }
-        if let Some(why) = status.files_fault {
-            return Err(format!("has files that are no longer copied: {why}"));
-        }
-        let standbys = status.standbys.iter().filter(|it| it.machine != home);
-        let (tried, skipped): (Vec<_>, Vec<_>) = standbys.partition(|it| it.can_take_over());
-        let skipped: Vec<String> = skipped.into_iter().map(Standby::in_words).collect();
-        if tried.is_empty() {
-            let causes: String = skipped.iter().map(|it| format!("; {it}")).collect();
-            return Err(format!("has no standby that could take it{causes}"));
-        }
-        let record = DrillRecord {
-            ahead: tried
-                .iter()
-                .map(|it| it.machine.clone())
-                .chain([home.clone()])
-                .collect(),
-            home,
-            token,
-            order_revision: self.order_revision,
-            since_ms: wall_ms,
-            legs: Vec::new(),
-            skipped,
-        };
-        Ok((record, self.drill_revision))
-    }
-
-    /// The drill that is under way, and the machine whose turn it is.
-    pub(super) fn drilling(&self) -> Option<(&DrillRecord, &str)> {
-        let drill = self
-            .drill
-            .as_ref()
-            .filter(|it| it.order_revision == self.order_revision && !self.is_paused)?;
-        Some((drill, drill.ahead.first()?))
-    }
-
-    pub(super) fn drill_status(&self) -> Option<DrillStatus> {
-        let drill = self.drill.as_ref()?;
-        let failure = drill.legs.iter().find(|leg| leg.failure.is_some());
-        let (state, text) = match (self.drilling(), failure) {
-            (Some((_, next)), _) if next == drill.home => {
+    /// The drill as operators see it. `next` is the machine whose turn it is, while it is under way.
+    pub(super) fn status(&self, next: Option<&str>) -> DrillStatus {
+        let failure = self.legs.iter().find(|leg| leg.failure.is_some());
+        let (state, text) = match (next, failure) {
+            (Some(next), _) if next == self.home => {
                 (DrillState::Running, format!("is returning to {next}"))
             }
-            (Some((_, next)), _) => (DrillState::Running, format!("is trying {next}")),
+            (Some(next), _) => (DrillState::Running, format!("is trying {next}")),
             (None, Some(leg)) => (
                 DrillState::Failed,
                 format!("has failed: the service {}", leg.in_words()),
             ),
-            (None, None) if drill.ahead.is_empty() => (DrillState::Passed, "has passed".to_owned()),
+            (None, None) if self.ahead.is_empty() => (DrillState::Passed, "has passed".to_owned()),
             (None, None) => (
                 DrillState::Interrupted,
                 "was ended by another order".to_owned(),
             ),
         };
-        Some(DrillStatus {
+        DrillStatus {
             state,
-            since_ms: drill.since_ms,
-            home: drill.home.clone(),
-            legs: drill.legs.clone(),
-            skipped: drill.skipped.clone(),
+            since_ms: self.since_ms,
+            home: self.home.clone(),
+            legs: self.legs.clone(),
+            skipped: self.skipped.clone(),
             text,
-        })
+        }
     }
 }

@@ -40,6 +40,10 @@ impl Standby {
         }
     }
 
+    pub(crate) fn is_ready(&self) -> bool {
+        self.state == StandbyState::Ready
+    }
+
     /// Whether it gets the claim when no better machine is there.
     pub fn can_take_over(&self) -> bool {
         matches!(self.state, StandbyState::Ready | StandbyState::Failed)

@@ -23,7 +23,7 @@
 //! - `record`, `view`: the keys that candidates and operators write and read;
 //! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
 //! - `maintenance`: the orders to restart, pause and resume;
-//! - `drill`: trying each standby;
+//! - `drill`, `drill_plan`: trying each standby;
 //! - `history`: the last events of a service;
 //! - `status`, `fault`, `verdict`: a service as operators see it.
 
@@ -31,6 +31,7 @@ mod back_off;
 mod crash_loop;
 mod definition;
 mod drill;
+mod drill_plan;
 mod fault;
 pub mod files;
 mod health;

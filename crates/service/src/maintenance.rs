@@ -4,9 +4,7 @@
 //! repair, and drops the fields that it does not know, but it ignores unknown keys. A candidate's record says whether it
 //! obeys these orders, so that one which would have no effect is refused.
 
-use serde::{Deserialize, Serialize};
-
-use crate::record::ServiceKey;
+use crate::record::{MaintenanceRecord, Restart, ServiceKey};
 use crate::view::ServiceView;
 
 /// An operator's order that leaves a service on its machine.
@@ -20,31 +18,6 @@ pub enum Maintenance {
     Pause,
     /// Ends a pause.
     Resume,
-}
-
-/// The part of a candidate's record that answers those orders.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct MaintenanceRecord {
-    /// mqraft starts the program. One that takes part through the library cannot be restarted.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_supervised: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_paused: bool,
-    /// The program has ended, and the pause keeps it from starting.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_idle: bool,
-    /// The revision of the last order to restart that has been carried out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) restarted: Option<u64>,
-}
-
-/// The value of the key of a restart.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Restart {
-    /// The claim whose program is meant. A later holder has just started its own.
-    pub(super) token: u64,
 }
 
 impl Maintenance {
@@ -70,11 +43,6 @@ impl Maintenance {
 }
 
 impl ServiceView {
-    /// Whether an operator has paused the service.
-    pub fn is_paused(&self) -> bool {
-        self.is_paused
-    }
-
     /// The holder's token and its answers, or why there is no holder that obeys.
     pub(super) fn obeying_holder(&self) -> Result<(u64, MaintenanceRecord), String> {
         if self.order.stopped {

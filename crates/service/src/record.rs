@@ -7,7 +7,6 @@ use replica::{DRAINS, LeaseId, SERVICES};
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
-use crate::maintenance::MaintenanceRecord;
 
 /// The priority of a candidate that names none.
 pub const DEFAULT_PRIORITY: u32 = 100;
@@ -264,6 +263,31 @@ pub struct FilesRecord {
     /// The folder with the directories that were set aside, and their number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside: Option<(String, usize)>,
+}
+
+/// The part of a [`CandidateRecord`] that answers the orders to restart, pause and resume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MaintenanceRecord {
+    /// mqraft starts the program. One that takes part through the library cannot be restarted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_supervised: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_paused: bool,
+    /// The program has ended, and the pause keeps it from starting.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_idle: bool,
+    /// The revision of the last order to restart that has been carried out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restarted: Option<u64>,
+}
+
+/// The value of [`ServiceKey::Restart`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Restart {
+    /// The claim whose program is meant. A later holder has just started its own.
+    pub(super) token: u64,
 }
 
 /// The streak of each machine, by its name.

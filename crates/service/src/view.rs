@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use replica::{DRAINS, KeyEvent, KeyRange, KeyValue, LeaseId, Queue, SERVICES, Store};
 
-use super::drill::DrillRecord;
+use super::drill::{DrillRecord, DrillStatus};
 use super::files::Custody;
 use super::history::HistoryHead;
-use super::maintenance::Restart;
-use super::record::{CandidateRecord, DEFAULT_PRIORITY, ServiceKey, ServiceOrder, StartRecord};
+use super::record::{
+    CandidateRecord, DEFAULT_PRIORITY, Restart, ServiceKey, ServiceOrder, StartRecord,
+};
 
 /// A copy of the keys below some prefixes, kept current from lists and watches.
 #[derive(Clone, Debug, Default)]
@@ -181,6 +182,20 @@ impl ServiceView {
     /// Whether a machine waits in the queue behind the holder.
     pub fn has_successor(&self) -> bool {
         self.queue.len() > 1
+    }
+
+    /// The drill that is under way, and the machine whose turn it is.
+    pub(super) fn drilling(&self) -> Option<(&DrillRecord, &str)> {
+        let drill = self
+            .drill
+            .as_ref()
+            .filter(|it| it.order_revision == self.order_revision && !self.is_paused)?;
+        Some((drill, drill.ahead.first()?))
+    }
+
+    pub(super) fn drill_status(&self) -> Option<DrillStatus> {
+        let next = self.drilling().map(|(_, next)| next);
+        Some(self.drill.as_ref()?.status(next))
     }
 
     /// Whether a drill, or else an operator's move, wants the service on this machine.

@@ -22,6 +22,7 @@ mod service_drill;
 mod service_files;
 mod service_history;
 mod service_maintenance;
+mod service_order;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -7,7 +7,7 @@ use raft_over_mqtt::{DrillState, DrillStatus, GivenDrill};
 use serde_json::json;
 
 use super::question::ask;
-use super::service::{Giving, too_late};
+use super::service_order::{Giving, too_late};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, printable};

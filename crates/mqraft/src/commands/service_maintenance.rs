@@ -3,7 +3,7 @@
 use raft_over_mqtt::{Maintenance, Outcome};
 use serde_json::json;
 
-use super::service::{Giving, line, too_late};
+use super::service_order::{Giving, line, too_late};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};

@@ -182,7 +182,7 @@ impl Candidate {
 
     /// The events to tell an operator of, each once.
     pub fn take_news(&self) -> Vec<ServiceEvent> {
-        let wall_ms = super::history::wall_ms();
+        let wall_ms = super::wall_ms();
         self.state()
             .placement_mut()
             .take_news(clock::now(), wall_ms)

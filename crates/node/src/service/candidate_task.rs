@@ -14,9 +14,8 @@ use tokio::task::JoinSet;
 
 use super::candidate::{Candidate, Shared};
 use super::feed::Feed;
-use super::history::{self, wall_ms};
 use super::reserver::Reserver;
-use super::{replace_record, to_json};
+use super::{history, replace_record, to_json, wall_ms};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;

@@ -5,8 +5,7 @@ use std::time::Duration;
 use service::{DrillStatus, ServiceKey};
 
 use super::feed::Feed;
-use super::history::wall_ms;
-use super::replace_record;
+use super::{replace_record, wall_ms};
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 

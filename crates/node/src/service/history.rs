@@ -1,7 +1,7 @@
 //! The history of services: storing a candidate's notes, reading the events, and following them.
 
 use std::convert::Infallible;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use replica::{Condition, KeyEvent, KeyRange, RangeRequest, Target, Value};
 use service::{
@@ -9,6 +9,7 @@ use service::{
 };
 
 use super::candidate::Shared;
+use super::wall_ms;
 use crate::clock;
 use crate::error::Result;
 use crate::state::kv::{Kv, Watch};
@@ -110,10 +111,4 @@ pub(super) async fn store(kv: &Kv, name: &str, shared: &Shared) -> Result<()> {
         shared.machine().placement_mut().noted(&notes);
     }
     Ok(())
-}
-
-/// Milliseconds since 1970.
-pub(super) fn wall_ms() -> u64 {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

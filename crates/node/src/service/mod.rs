@@ -23,6 +23,8 @@ pub(crate) mod operator;
 pub(crate) mod order;
 mod reserver;
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use bytes::Bytes;
 use replica::{Action, Condition, Target};
 
@@ -46,4 +48,10 @@ async fn replace_record(
 fn to_json(record: &impl serde::Serialize) -> Bytes {
     let json = serde_json::to_vec(record);
     json.expect("records hold only text and numbers").into()
+}
+
+/// Milliseconds since 1970.
+fn wall_ms() -> u64 {
+    let wall = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

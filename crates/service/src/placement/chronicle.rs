@@ -168,7 +168,10 @@ impl Placement {
     }
 
     pub(super) fn note_failure(&mut self, why: &str, now: Time) {
-        self.note_own(EventKind::Failed, Some(why.to_owned()), now);
+        // A crash may cross the decision to give way, and is no cause of it.
+        if !self.chronicle.has_ended {
+            self.note_own(EventKind::Failed, Some(why.to_owned()), now);
+        }
         self.follow_own_work(now);
     }
 

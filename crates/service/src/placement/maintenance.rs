@@ -6,7 +6,7 @@ use raft::Time;
 
 use super::{Placement, Seat};
 use crate::history::EventKind;
-use crate::maintenance::MaintenanceRecord;
+use crate::record::MaintenanceRecord;
 use crate::view::ServiceView;
 
 /// One candidate's progress with those orders.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use raft::Time;
 
 use crate::history::{EventKind, ServiceEvent};
-use crate::status::StandbyState;
 use crate::view::ServiceView;
 
 /// How long a change must last to be an event. A machine seems offline between two sessions.
@@ -48,7 +47,7 @@ impl StandbyWatch {
         let before = std::mem::take(&mut self.machines);
         let (mut events, mut dues) = (Vec::new(), Vec::new());
         for standby in view.standbys() {
-            let (machine, is_ready) = (&standby.machine, standby.state == StandbyState::Ready);
+            let (machine, is_ready) = (&standby.machine, standby.is_ready());
             if machine == holder || self.machines.contains_key(machine) {
                 continue;
             }
