@@ -216,10 +216,14 @@ impl Placement {
         if self.run.is_none() {
             return self.follow_others_work(view, now);
         }
+        let successor = view.queue.get(1);
         match self.leaving {
             _ if self.chronicle.has_ended => {}
-            // The successor tells why.
-            Some(reason) if view.has_successor() && reason != MoveReason::Stopped => {
+            // The successor tells why, unless it has an earlier version.
+            Some(reason)
+                if successor.is_some_and(|it| it.record.maintenance.is_some())
+                    && reason != MoveReason::Stopped =>
+            {
                 self.chronicle.has_ended = true
             }
             Some(reason) => {
