@@ -203,7 +203,9 @@ impl Placement {
         };
         let event = ServiceEvent {
             from: start.from.clone(),
-            reason: start.reason,
+            reason: start
+                .reason
+                .or(start.why.as_ref().map(|_| MoveReason::ShutDown)),
             ..ServiceEvent::new(kind, &start.machine, lost_for.or_else(|| cause_of(start)))
         };
         self.note(event, now);
@@ -361,6 +363,8 @@ impl Chronicle {
 pub(super) fn cause_of(start: &StartRecord) -> Option<String> {
     let from = start.from.as_deref()?;
     let reason = match start.reason {
+        // The machine's last candidate has told this one why it ended.
+        None if start.why.is_some() => return start.why.clone(),
         None => format!("it had ended on {from} while no other machine was there to see why"),
         Some(MoveReason::Lost) => {
             format!("{from} vanished, by a power cut, a crash or a lost link")
