@@ -317,6 +317,14 @@ pub enum Trouble {
         /// The node that goes on.
         goes_on: Name,
     },
+    /// The two nodes of a pair have different histories, and the one that has lost rejoins by itself.
+    #[error(
+        "{other} and this node have different histories: the one that has lost keeps its state in a snapshot, and joins the other by itself"
+    )]
+    Rejoins {
+        /// The other node.
+        other: Name,
+    },
     /// The other node of a pair has another tiebreaker, or none.
     #[error(
         "the pair has no tiebreaker: {other} was not started with {}, as this node was. Give both the same",

@@ -484,7 +484,9 @@ impl ClusterLog {
                 Level::ERROR
             }
             Trouble::Yields { .. } => Level::ERROR,
-            Trouble::TakesIn { .. } | Trouble::GivesWay { .. } => Level::WARN,
+            Trouble::TakesIn { .. } | Trouble::GivesWay { .. } | Trouble::Rejoins { .. } => {
+                Level::WARN
+            }
             _ if is_conflict(trouble) => Level::ERROR,
             _ => Level::WARN,
         };
@@ -514,6 +516,7 @@ fn is_conflict(trouble: &Trouble) -> bool {
             | Trouble::Fork { .. }
             | Trouble::Split
             | Trouble::Diverged { .. }
+            | Trouble::Rejoins { .. }
             | Trouble::TakesIn { .. }
             | Trouble::GivesWay { .. }
             | Trouble::Superseded { .. }

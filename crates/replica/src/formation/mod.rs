@@ -507,6 +507,7 @@ impl Lobby {
             | Trouble::OtherTakeOverTime { .. }
             | Trouble::Split
             | Trouble::Diverged { .. }
+            | Trouble::Rejoins { .. }
             | Trouble::OtherTiebreaker { .. }
             | Trouble::NoFlags { .. }
             | Trouble::OldDisk

@@ -27,6 +27,22 @@ impl SplitBrain {
     }
 }
 
+/// Whether the loser of two histories is going to rejoin, so that no operator has to be called.
+pub(super) fn heals_by_itself(fork: &ForeignClusterState, node: &Situation<'_>) -> bool {
+    let report = &fork.report;
+    match fork.rank.by_operator() {
+        // The first hello has no floor of tokens.
+        None => node.rejoins && node.pair_skipped_tokens.is_some(),
+        Some(Ordering::Equal) => false,
+        Some(Ordering::Less) => has_won(fork, node),
+        Some(Ordering::Greater) => {
+            let is_older = |pairings| pairings < node.pairings();
+            let has_no_peer = report.members == 1 && node.member_count() > 1;
+            node.rejoins || has_no_peer || report.pairings.is_some_and(is_older)
+        }
+    }
+}
+
 fn has_won(state: &ForeignClusterState, node: &Situation<'_>) -> bool {
     let report = &state.report;
     let has_no_peer = node.member_count() == 1 && report.members > 1;

@@ -29,6 +29,7 @@ use bytes::Bytes;
 use raft::Time;
 
 use super::rank::Rank;
+use super::rejoin::heals_by_itself;
 use super::situation::Situation;
 use super::summary::{BOOKKEEPING, holds_only_presence_and, retired_for};
 use super::{Action, SplitBrain};
@@ -183,6 +184,7 @@ impl SplitBrain {
         if let Some((.., state)) = others.find(|(name, _, state)| **name == other && state.is_fork)
         {
             let goes_on = match state.rank.by_operator() {
+                _ if heals_by_itself(state, node) => return Trouble::Rejoins { other },
                 None => return Trouble::Fork { other },
                 Some(Ordering::Equal) => return Trouble::Split,
                 Some(Ordering::Greater) => node.name.clone(),
