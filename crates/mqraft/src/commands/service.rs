@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use raft_over_mqtt::{
     FilesBehind, GivenOrder, Kv, Maintenance, Order, Outcome, ServiceStatus, Standby,
 };
