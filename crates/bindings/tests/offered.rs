@@ -23,6 +23,9 @@ builder.rs    metric              metric
 builder.rs    failover            failover
 builder.rs    tiebreaker          tiebreaker
 builder.rs    fence               fence
+builder.rs    take_over_after     takeOverAfter
+builder.rs    direct              direct
+builder.rs    direct_addresses    - for `mqraft`, which knows the floating addresses of its services
 builder.rs    election_timeout    electionTimeout
 builder.rs    heartbeat_interval  heartbeatInterval
 builder.rs    hand_over           handOver
@@ -51,6 +54,7 @@ node.rs       set_metric          setMetric
 node.rs       set_keys            - a restart takes a new key from its file; the other nodes go on meanwhile
 node.rs       leader_metric       leaderMetric
 node.rs       presence_manager    nodes
+node.rs       set_config_trouble  - for `mqraft`, whose node has a configuration file
 node.rs       status              status
 node.rs       watch_status        change
 node.rs       rejections          - for operators: `mqraft node -o json` has it
@@ -158,6 +162,10 @@ service/candidate.rs state        - as `of`
 service/candidate.rs set_trouble  - as `of`
 service/candidate.rs step         - as `of`
 service/candidate.rs tick_due     - as `of`
+service/candidate.rs reconfigure  - for `mqraft config reload`; a program makes a new candidate
+service/candidate.rs announce_return - as `reconfigure`
+service/candidate.rs lost_claim   - for `mqraft run`, whose watchdog may end a claim
+service/candidate.rs take_news    - for `--on-event` of `mqraft run`
 service/operator.rs  services     request
 service/operator.rs  service      request
 service/operator.rs  list         request
@@ -222,6 +230,7 @@ connection.rs alpn                alpn
 connection.rs proxy               proxy
 connection.rs trust_broker        trustBroker
 connection.rs url                 - the caller has it
+connection.rs only_brokers        - for `mqraft doctor`
 presence.rs   active_nodes        nodes
 presence.rs   active_nodes_count  nodes
 presence.rs   agreed              - nodes tells who is there; `mqraft nodes` what was agreed

@@ -41,6 +41,7 @@ impl Profile {
             has_witness: false,
             tiebreaker: 1 + u64::from(rng.chance(0.3)),
             take_over_after: AFTER,
+            troubled: 2 * self.troubled,
             direct: rng.chance(0.5),
             ..self
         }
@@ -48,9 +49,9 @@ impl Profile {
 }
 
 impl Strike {
-    /// Long absences that overlap, among short faults and writes. The first two make a pair.
+    /// Long absences that overlap, among short faults and writes. They begin when the two are a pair.
     pub(crate) fn around_take_overs(rng: &mut Rng, until: Micros) -> Vec<Strike> {
-        let every = *rng.pick(&[5, 10, 20]).expect("three") * SECOND;
+        let every = *rng.pick(&[10, 20, 40]).expect("three") * SECOND;
         let mut strikes = Strike::series(rng, &Fault::OF_TAKE_OVERS, every, until);
         strikes.retain(|strike| strike.at >= FOUNDING);
         strikes

@@ -13,6 +13,7 @@ fn pair(bench: &Bench, failover: &str) -> [Process; 2] {
         "program.sh",
         "echo start $1 >> runs; trap 'echo end $1 >> runs; exit' TERM; sleep 600 & wait",
     );
+    bench.write("runs", "");
     let start = |id: &str| {
         let flags = format!(
             "--tiebreaker broker --failover {failover} {}",

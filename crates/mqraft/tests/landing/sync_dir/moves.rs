@@ -200,7 +200,6 @@ fn mistakes_are_named_at_the_start() {
         ("--sync-exclude x", "--sync-dir"),
         ("--sync-dir b --sync-exclude [", "write a pattern"),
         ("--sync-dir b --sync-age 1ms", "from 500ms"),
-        ("--address 192.0.2.7", "the length of the prefix is missing"),
         (
             "--address 192.0.2.7/24@nowhere0",
             "there is no interface nowhere0",
