@@ -181,7 +181,7 @@ impl Timing {
         let spare = ttl.saturating_sub(stopping) * (renewals - 1) / renewals;
         let outage = whole_ms(spare / OUTAGE_FACTOR);
         format!(
-            "the claim lasts {ttl:?} and is renewed every {:?}; the program has {grace:?} to end in a move, and {urgent_grace:?} after a failure; it survives an outage of the broker of about {outage:?}",
+            "the claim lasts {ttl:?} and is renewed every {:?}; the program has {grace:?} to end in a move, and {urgent_grace:?} after a failure; without direct paths it survives an outage of the broker of about {outage:?}",
             whole_ms(ttl / renewals)
         )
     }

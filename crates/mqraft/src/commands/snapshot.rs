@@ -355,7 +355,7 @@ fn next_steps(new: &NewCluster, was: &[u8; 32], data_dir: &Path) -> String {
         "{}: a new cluster {cluster} with {id} as its only voter\n\
          \x20 formation           {formation}, from {was}\n\
          \x20 begins at           term {term}, index {index}, revision {revision}\n\
-         Stop every node of the old cluster for good, then start {id} with --data-dir {}.\n\
+         Stop every node of the old cluster for good if it has the same name, then start {id} with --data-dir {}.\n\
          Other nodes start with empty data directories and without --voters; then, unless all run with --auto: mqraft member add NAME",
         data_dir.display(),
         data_dir.display(),

@@ -296,3 +296,32 @@ fn a_node_that_has_yielded_needs_a_new_permit() {
     assert_eq!(plant.sole_runner(), "a");
     assert_whole(&plant);
 }
+
+#[test]
+fn a_machine_that_returns_can_replace_its_peer_as_soon_as_it_has_its_vote() {
+    let mut plant = b_alone();
+    plant.boot("a");
+    let is_ready = |plant: &Plant| {
+        plant
+            .world
+            .node("a")
+            .replica
+            .pair_status()
+            .unwrap()
+            .is_ready
+    };
+    let has_vote = |plant: &Plant| plant.world.node("b").replica.status().voters.len() == 2;
+    for _ in 0..200 {
+        if !has_vote(&plant) {
+            plant.run(SECOND / 20);
+        }
+    }
+    plant.run(SECOND / 20);
+    assert!(is_ready(&plant));
+    plant.kill("b");
+    plant.run(FAILOVER);
+    assert_eq!(
+        (plant.sole_runner(), take_overs(&plant, "a")),
+        ("a".to_owned(), 0)
+    );
+}

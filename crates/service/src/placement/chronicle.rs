@@ -57,6 +57,8 @@ pub(super) struct Chronicle {
     cut: Option<Down>,
     /// Since when the present session lasts.
     back_at: Option<Time>,
+    /// When this process first saw the service.
+    first_at: Option<Time>,
     /// For how long a holder may have vanished when its claim ends.
     vanishing: Duration,
     standbys: StandbyWatch,
@@ -215,6 +217,7 @@ impl Placement {
     /// Notes what has changed since the last step.
     pub(super) fn follow_events(&mut self, view: &ServiceView, now: Time) {
         self.chronicle.back_at.get_or_insert(now);
+        self.chronicle.first_at.get_or_insert(now);
         if self.run.is_none() {
             return self.follow_others_work(view, now);
         }
@@ -284,6 +287,14 @@ impl Placement {
             (_, Some(_)) => None,
             (None, None) => chronicle.down,
             (Some(token), None) if view.has_entry(token) => Some(Down::since(now)),
+            // The holder may have been gone long before this process began.
+            (Some(_), None)
+                if chronicle
+                    .first_at
+                    .is_some_and(|at| now < at + chronicle.vanishing) =>
+            {
+                None
+            }
             (Some(_), None) => chronicle.recent_cut(now).or(Some(Down {
                 seen_at: now,
                 unseen: chronicle.vanishing,

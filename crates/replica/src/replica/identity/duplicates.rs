@@ -230,6 +230,9 @@ impl Replica {
             .raft
             .as_ref()
             .filter(|_| self.lobby.is_auto() && self.duplicates.started_empty)?;
+        if self.set_aside.is_some() {
+            return None; // The node has emptied its directory itself, and the disk has kept the snapshot.
+        }
         let (configuration, name) = (raft.configuration(), &self.endpoint.name);
         let is_namesake = |key| key != raft.me() && configuration.name(key) == Some(name.as_str());
         let is_known = configuration.all_members().any(is_namesake);

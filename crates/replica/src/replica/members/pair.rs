@@ -142,6 +142,7 @@ impl Replica {
         let has_only_direct_paths = !self.live.is_empty() && !self.reaches_broker();
         !fails
             && !has_only_direct_paths
+            && self.is_permitted_for(Duration::ZERO)
             && partner.is_some_and(|partner| self.is_armed_against(partner))
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct TimedTakeOver {
     missed: Option<(Name, Time)>,
     /// A peer that was started with another time, or with none.
     differing: Option<Name>,
+    /// This node and its peer were both voters after the last step.
+    was_paired: bool,
     /// Since when this node cannot work without an answer or a take-over.
     waits_since: Option<Time>,
     reported: Option<Trouble>,
@@ -49,6 +51,7 @@ impl TimedTakeOver {
             hint: None,
             missed: None,
             differing: None,
+            was_paired: false,
             waits_since: None,
             reported: None,
         }
@@ -264,9 +267,15 @@ impl Replica {
         }
         let has_rivals = self.rivals().next().is_some();
         let yields = self.split_brain.senior().is_some();
-        let Some(TimedTakeOver { silence, .. }) = &mut self.timed_take_over else {
+        let is_paired = self.raft.as_ref().and_then(Raft::partner).is_some();
+        let Some(timed) = &mut self.timed_take_over else {
             return;
         };
+        let silence = &mut timed.silence;
+        // A peer that voted alone gave no permit, and this node may have to replace it from now on.
+        if !std::mem::replace(&mut timed.was_paired, is_paired) && is_paired {
+            silence.ask_now();
+        }
         if yields {
             // The other side goes on, and counts on this node's silence like any peer.
             silence.drop_permit();
