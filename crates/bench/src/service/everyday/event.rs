@@ -61,23 +61,15 @@ pub(super) const EVENTS: [(Event, &str); 16] = [
 impl Event {
     /// Whether the event is of the broker or of the standby alone, so that a single machine would not notice it.
     pub(super) fn spares_the_active_machine(self) -> bool {
-        matches!(self, BrokerRestarts(_) | BrokerDies) || self.strikes_the_standby_alone()
-    }
-
-    fn strikes_the_standby_alone(self) -> bool {
         matches!(
             self,
-            StandbyLosesPower | StandbyReboots | StandbyFreezes | StandbyFades
+            BrokerRestarts(_)
+                | BrokerDies
+                | StandbyLosesPower
+                | StandbyReboots
+                | StandbyFreezes
+                | StandbyFades
         )
-    }
-
-    /// The machine that leads the cluster: in the first round the one that is struck, and then each in turn.
-    pub(super) fn leader(self, round: usize) -> usize {
-        let is_struck = self.strikes_the_standby_alone() || self == StandbyDiesWithBroker;
-        match self == StandbyFades || is_struck == round.is_multiple_of(2) {
-            true => STANDBY,
-            false => ACTIVE,
-        }
     }
 
     /// Whether it outlasts the time after which a machine takes over.

@@ -2,7 +2,7 @@
 //!
 //! Each run has a site of its own. It is watched from the event until all that failed is back and the pair is whole, so
 //! what a machine's return costs is counted too. A pair needs an operator if its service does not work again while a
-//! part stays away, or if it does not become whole afterwards.
+//! part stays away, or if it does not become whole afterwards. In every second round the standby leads the cluster.
 
 mod event;
 mod pair;
@@ -93,7 +93,8 @@ fn measure(dir: &Path, plan: Plan) -> Run {
         (true, _) => Supervisor::Mqraft,
         (false, _) => Supervisor::Keepalived,
     };
-    let mut pair = Pair::start(dir, supervisor, event.leader(round));
+    let standby_leads = event == Event::StandbyFades || round % 2 == 1;
+    let mut pair = Pair::start(dir, supervisor, standby_leads);
     // Rounds strike at different moments between two heartbeats.
     pair.pass(Duration::from_millis(4_000 + 370 * round as u64 % 1_000));
     let struck_at = now();

@@ -43,6 +43,8 @@ pub(super) struct Pair {
     plugs: Vec<Process>,
     pub(super) site: Site,
     supervisor: Supervisor,
+    /// By its metric: otherwise the lead follows the service.
+    standby_leads: bool,
     /// The machine that founds the cluster, until it gets a new card.
     founder: Option<usize>,
     /// Machines that their plugs have switched off.
@@ -56,11 +58,12 @@ pub(super) struct Pair {
 
 impl Pair {
     /// Returns when the service works on [`ACTIVE`], and `mqraft` promises to survive the loss of either machine.
-    pub(super) fn start(dir: &Path, supervisor: Supervisor, leader: usize) -> Pair {
+    pub(super) fn start(dir: &Path, supervisor: Supervisor, standby_leads: bool) -> Pair {
         let mut pair = Pair {
             plugs: Vec::new(),
             site: Site::new(dir, 2),
             supervisor,
+            standby_leads,
             founder: Some(ACTIVE),
             unpowered: BTreeSet::new(),
             ended: BTreeMap::new(),
@@ -82,6 +85,7 @@ impl Pair {
                 let order = format!("service move hello --to {}", node(ACTIVE));
                 pair.site.ask(&order, |_| true);
             }
+            let leader = if standby_leads { STANDBY } else { ACTIVE };
             pair.site.lead_at(leader);
             assert!(pair.await_whole(), "no pair:\n{}", pair.logs());
         }
@@ -112,6 +116,9 @@ impl Pair {
             "MQRAFT_TAKE_OVER_AFTER",
             format!("{}s", TAKE_OVER_AFTER.as_secs()),
         );
+        if self.standby_leads {
+            command.env("MQRAFT_METRIC", if machine == STANDBY { "1" } else { "2" });
+        }
         self.site.supervise(machine, command);
     }
 
