@@ -43,6 +43,7 @@ mod retirement;
 mod room;
 mod rotation;
 mod slow;
+mod standby;
 mod steer;
 mod stories;
 mod take_over;

@@ -142,7 +142,7 @@ impl Replica {
         if pair.standby.services != Some(Ordering::Less) || !self.hand_over.is_allowed() {
             return None;
         }
-        let key = raft.partner()?;
+        let key = raft.partner().filter(|_| !self.has_doubtful_claim())?;
         let is_quick = |raft: &Raft| {
             let commit_time = raft.commit_time() + self.disk.wait(self.now);
             TRANSFER_COMMITS * commit_time <= raft.election_timeout()

@@ -41,6 +41,8 @@ pub(crate) struct LeaseClock {
     ending: Option<Ending>,
     /// Leases with claims that are due while no claim may begin: their end would let the next in the queue in.
     postponed: BTreeSet<LeaseId>,
+    /// Leases with claims from before this term that have not been kept alive in it.
+    inherited: BTreeSet<LeaseId>,
 }
 
 /// Leases whose end is proposed: it may be in the log until the command was refused.
@@ -52,6 +54,7 @@ struct Ending {
 impl LeaseClock {
     fn set(&mut self, lease: LeaseId, deadline: Time) {
         self.postponed.remove(&lease);
+        self.inherited.remove(&lease);
         if let Some(before) = self.deadlines.insert(lease, deadline) {
             self.order.remove(&(before, lease));
         }
@@ -122,6 +125,7 @@ impl Replica {
                 let deadline = self.now + Duration::from_millis(held.ttl_ms);
                 self.lease_clock.set(lease, deadline);
             }
+            self.lease_clock.inherited = self.store.claims().map(|claim| claim.lease).collect();
         }
         if let Some(Answer::Granted(grant)) = answer
             && self.store.leases().get(grant.lease).is_some()
@@ -129,6 +133,12 @@ impl Replica {
             self.prolong(grant.lease, grant.ttl_ms);
         }
         self.lease_clock.tidy(self.store.leases());
+    }
+
+    /// Whether a claim may be that of a process which is gone. The next leader would give it its whole time again.
+    pub(crate) fn has_doubtful_claim(&self) -> bool {
+        let mut inherited = self.lease_clock.inherited.iter();
+        inherited.any(|lease| self.store.holds_claim(*lease))
     }
 
     pub(crate) fn stop_counting_leases(&mut self) {
