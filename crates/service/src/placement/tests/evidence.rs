@@ -87,6 +87,8 @@ fn a_start_after_a_loss_gets_its_whole_time() {
     plant.boot("b", checked(100));
     plant.tell("a", Placement::healthy);
     let a = plant.end_session("a");
+    plant.settle();
+    plant.run(SETTLE);
     plant.begin_session("a", a);
     plant.settle();
     plant.run(80 * SECOND);
