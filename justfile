@@ -69,7 +69,7 @@ services faults="500" seed="1" lanes="4":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_SERVICE_FAULTS={{faults}} MQRAFT_SERVICE_SEED={{seed}} MQRAFT_SERVICE_LANES={{lanes}} cargo test -p mqraft --test landing faults::services:: -- --nocapture
 
 # Two machines with a tiebreaker in network namespaces (root), under random faults: without and with a direct path and a take-over time.
-pair faults="300" seed="1" lanes="9" only="":
+pair faults="300" seed="1" lanes="6" only="":
     MQRAFT_REQUIRE_ALL=1 MQRAFT_PAIR_TIMED=1 MQRAFT_PAIR_FAULTS={{faults}} MQRAFT_PAIR_SEED={{seed}} MQRAFT_PAIR_LANES={{lanes}} cargo test -p mqraft --test landing faults::pair::{{only}} -- --nocapture --test-threads 1
 
 # Ten JSON clients while the leader is paused and cut off: no request done twice, no answer that is not so.
