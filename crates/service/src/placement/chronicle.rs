@@ -57,8 +57,8 @@ pub(super) struct Chronicle {
     cut: Option<Down>,
     /// Since when the present session lasts.
     back_at: Option<Time>,
-    /// When this process first saw the service.
-    first_at: Option<Time>,
+    /// When this process first saw the service, and the token of its holder then.
+    first_seen: Option<(Time, Option<u64>)>,
     /// For how long a holder may have vanished when its claim ends.
     vanishing: Duration,
     standbys: StandbyWatch,
@@ -217,7 +217,8 @@ impl Placement {
     /// Notes what has changed since the last step.
     pub(super) fn follow_events(&mut self, view: &ServiceView, now: Time) {
         self.chronicle.back_at.get_or_insert(now);
-        self.chronicle.first_at.get_or_insert(now);
+        let holder = view.queue.first().map(|first| first.token);
+        self.chronicle.first_seen.get_or_insert((now, holder));
         if self.run.is_none() {
             return self.follow_others_work(view, now);
         }
@@ -287,14 +288,7 @@ impl Placement {
             (_, Some(_)) => None,
             (None, None) => chronicle.down,
             (Some(token), None) if view.has_entry(token) => Some(Down::since(now)),
-            // The holder may have been gone long before this process began.
-            (Some(_), None)
-                if chronicle
-                    .first_at
-                    .is_some_and(|at| now < at + chronicle.vanishing) =>
-            {
-                None
-            }
+            (Some(token), None) if chronicle.may_be_long_gone(token, now) => None,
             (Some(_), None) => chronicle.recent_cut(now).or(Some(Down {
                 seen_at: now,
                 unseen: chronicle.vanishing,
@@ -349,6 +343,12 @@ impl Placement {
 }
 
 impl Chronicle {
+    /// Whether the holder of this claim may have vanished before this process began, at a time that nothing bounds.
+    fn may_be_long_gone(&self, token: u64, now: Time) -> bool {
+        self.first_seen
+            .is_some_and(|(at, holder)| holder == Some(token) && now < at + self.vanishing)
+    }
+
     /// The last cut, while a claim from before it may not have ended yet: a new leader gives each its whole time again.
     fn recent_cut(&self, now: Time) -> Option<Down> {
         self.cut
