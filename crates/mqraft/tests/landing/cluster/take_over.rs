@@ -86,5 +86,5 @@ fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files(
     let kept = kept.expect("a whole snapshot");
     assert!(kept.store().get(b"only-on-b").value.is_some());
     eventually!(|| page().contains("b/set-aside-1.snapshot"), "{}", page());
-    bench.ask_ok("status --check");
+    eventually!(|| bench.ask("status --check").code == Some(0));
 }

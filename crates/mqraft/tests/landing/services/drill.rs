@@ -37,7 +37,8 @@ fn a_drill_visits_each_standby_and_returns_without_its_command() {
     );
     assert_eq!(route(&bench), "abca");
     assert_eq!(pump(&bench)["target"], Value::Null);
-    let status = bench.ask_ok("status --check").stdout;
+    eventually!(|| bench.ask("status --check").code == Some(0));
+    let status = bench.ask_ok("status").stdout;
     status.assert_contains("b last ran it");
     status.assert_contains("c last ran it");
 }

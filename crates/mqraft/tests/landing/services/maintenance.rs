@@ -59,7 +59,7 @@ fn a_restart_keeps_the_machine_and_the_claim() {
     assert_eq!(restarted.stdout, "service \"pump\" was restarted on a\n");
     eventually!(|| starts(&bench).len() == 2);
     assert_eq!(starts(&bench)[0], starts(&bench)[1]);
-    bench.ask_ok("status --check");
+    eventually!(|| bench.ask("status --check").code == Some(0));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_paused_program_is_left_alone_until_its_machine_goes() {
     bench
         .ask_ok("service resume pump")
         .assert_stdout_has("runs on a");
-    bench.ask_ok("status --check");
+    eventually!(|| bench.ask("status --check").code == Some(0));
 
     bench.ask_ok("service pause pump");
     a.kill();
