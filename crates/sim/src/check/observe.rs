@@ -300,7 +300,7 @@ impl World {
     /// A node starts. If its last process died as it went on alone, that term may be used again.
     pub(crate) fn observe_start(&mut self, host: usize) {
         let h = &self.hosts[host];
-        let unsent = h.seen.unsent;
+        let unsent = h.seen.unsent.filter(|_| self.is_judged());
         if let Some(entry) = unsent.filter(|entry| !h.disk.holds(entry.index, entry.term)) {
             let at = At::new(self.now, host, &h.name);
             self.judges[h.cluster].learn(at, Fact::Vanished(entry));
