@@ -85,6 +85,8 @@ fn after_a_long_outage_a_service_goes_on_where_it_ran() {
         assert!(!wait_for(Duration::from_secs(2), || runs(&bench)
             .ends_with("start b\n")));
         bench.broker().restart();
+        let starts = |runs: &str| runs.matches("start").count();
+        eventually!(|| starts(&runs(&bench)) > starts(&before));
         await_ready(&bench);
         let logs = testkit::logs_of(&machines);
         assert_eq!(runs(&bench), before + "end a\nstart a\n", "{logs}");
