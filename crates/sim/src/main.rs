@@ -335,9 +335,8 @@ mod tests {
             seconds: 600,
             scenario: Scenario::TakeOver,
         };
-        // Seed 7 ends as a split pair, which docs/internals/proof.md names as open.
         let runs =
-            (8..38).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
+            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
         let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
         for what in ["a node takes over by time", "a state is set aside"] {
             assert!(happened.contains(&what), "never seen: {what}");

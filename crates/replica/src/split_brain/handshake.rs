@@ -332,12 +332,19 @@ impl SplitBrain {
                 self.handshake.floors.term,
             )));
         }
-        if self.lacks_token_floor(node) && node.now >= self.handshake.propose_at {
+        let is_due = self.lacks_token_floor(node) && node.now >= self.handshake.propose_at;
+        if is_due && self.may_raise_floor(node) {
             self.handshake.propose_at = node.now + PROPOSE_AGAIN;
             self.act(Action::Propose(Write::raise_tokens(
                 self.handshake.floors.token,
             )));
         }
+    }
+
+    /// The floor of tokens ranks the two histories of a pair. A node without a permit may have lost to a take-over, so
+    /// it must not draw level by storing the winner's floor. It makes no claims, and needs no higher tokens yet.
+    fn may_raise_floor(&self, node: &Situation<'_>) -> bool {
+        !node.awaits_permit || node.pair_skipped_tokens >= Some(self.handshake.floors.token)
     }
 
     /// Tells foreign nodes, callers and operators what has changed in this step.

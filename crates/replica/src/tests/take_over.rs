@@ -123,6 +123,24 @@ fn writes_that_only_the_peer_had_are_kept_and_the_pair_becomes_whole() {
 }
 
 #[test]
+fn a_take_over_stands_if_its_machine_fails_before_the_peer_has_joined() {
+    let mut plant = b_alone();
+    plant.kill("b");
+    plant.boot("a");
+    plant.run(AFTER + FAILOVER);
+    plant.boot("b");
+    plant.run(3 * SECOND);
+    assert!(plant.trouble("b").contains("different histories"));
+    plant.kill("a");
+    plant.run(AFTER - 5 * SECOND);
+    assert!(plant.running().is_empty() && plant.set_aside.is_empty());
+    plant.boot("a");
+    plant.run(3 * FAILOVER);
+    assert_whole(&plant);
+    assert!(plant.set_aside[0].get(b"only on b").value.is_some());
+}
+
+#[test]
 fn a_node_that_gave_its_vote_away_knows_that_its_files_are_old_without_the_broker() {
     let mut plant = pair();
     plant.stop_program("a");
