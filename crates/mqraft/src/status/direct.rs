@@ -6,19 +6,31 @@ use raft_over_mqtt::{Client, NodeStatus};
 
 /// The line that names them, with its end; nothing for a cluster in which no node may have any.
 pub(crate) fn line(client: &Client, statuses: &[NodeStatus]) -> String {
-    let (mut paths, mut is_in_use) = (BTreeSet::new(), false);
+    let (mut paths, mut without_setting) = (BTreeSet::new(), Vec::new());
     for NodeStatus { node, .. } in statuses {
         let Some(peers) = client.direct_peers(node) else {
+            without_setting.push(node.as_str());
             continue;
         };
-        is_in_use = true;
         let path = |peer: &String| format!("{} to {}", node.min(peer), node.max(peer));
         paths.extend(peers.iter().map(path));
     }
-    let paths = match (is_in_use, paths.is_empty()) {
-        (false, _) => return String::new(),
-        (true, true) => "none".to_owned(),
-        (true, false) => Vec::from_iter(paths).join(", "),
+    if without_setting.len() == statuses.len() {
+        return String::new();
+    }
+    let paths = match paths.is_empty() {
+        true => format!("none{}", remedy(statuses.len(), &without_setting)),
+        false => Vec::from_iter(paths).join(", "),
     };
     crate::output::printable(&format!("direct paths: {paths}")) + "\n\n"
+}
+
+/// The cost and the remedy when so many nodes are online and no two of them are connected.
+fn remedy(nodes: usize, without_setting: &[&str]) -> String {
+    let remedy = match without_setting {
+        [] if nodes == 1 => "start the other machine".to_owned(),
+        [] => "allow the port of --direct between the machines".to_owned(),
+        names => format!("give {} the setting --direct too", names.join(" and ")),
+    };
+    format!(", so services stop while the broker is away: {remedy}")
 }

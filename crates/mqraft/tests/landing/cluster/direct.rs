@@ -276,7 +276,12 @@ fn a_node_without_the_flag_listens_nowhere_and_works_beside_one_with_it() {
     let bench = bench_or_skip!();
     let a = bench.launch_node("a", &format!("--voters a,b {ANY_PORT}"));
     let b = bench.launch_node("b", "--voters a,b");
-    await_page(&bench, &bench.insecure(), &["direct paths: none", "\nok: "]);
+    let page = [
+        "direct paths: none",
+        "give b the setting --direct",
+        "\nok: ",
+    ];
+    await_page(&bench, &bench.insecure(), &page);
     assert_eq!((listeners(&a), listeners(&b)), (2, 0));
     assert!(!bench.path("b/.direct.json").exists());
 }

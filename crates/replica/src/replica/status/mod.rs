@@ -212,7 +212,8 @@ impl Replica {
         let has_other_way = !reached.is_empty() || self.direct.peers.is_some();
         (has_other_way && !lost.is_empty()).then(|| {
             let (count, lost) = (all - lost.len(), lost.join(" and "));
-            let meanwhile = match self.is_in_pair() {
+            let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
+            let meanwhile = match self.is_in_pair() && has_partner {
                 true => ", and the pair survives no loss until it is back",
                 false => "",
             };
