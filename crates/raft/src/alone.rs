@@ -54,6 +54,17 @@ impl Raft {
             && self.configuration().all_voters().eq([self.me])
     }
 
+    /// Whether this leader's disk says that it votes alone, and only an older leader's lease keeps it from committing.
+    pub fn waits_as_sole_voter(&self) -> bool {
+        let State::Leader(leadership) = &self.state else {
+            return false;
+        };
+        self.configuration().all_voters().eq([self.me])
+            && !self.is_storing_sole_vote()
+            && !self.sessions.is_empty()
+            && self.must_let_leases_end(leadership)
+    }
+
     /// The other voters may have led without this node, in terms up to `floor`.
     pub(crate) fn on_take_over(&mut self, floor: Term) {
         if self.configuration().is_member(self.me) && !self.is_witness() {

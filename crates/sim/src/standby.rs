@@ -338,6 +338,11 @@ mod tests {
     }
 
     #[test]
+    fn no_fault_of_the_standby_interrupts_a_service_with_lease_reads() {
+        survives_all("tiebreaker 1\nlease_reads true");
+    }
+
+    #[test]
     fn no_fault_of_the_standby_interrupts_a_service_with_a_fence() {
         survives_all("tiebreaker 2");
     }

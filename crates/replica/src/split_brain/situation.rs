@@ -193,7 +193,7 @@ impl Situation<'_> {
     }
 
     /// A copy of the state after all entries of the log.
-    pub(super) fn logged_state(&self) -> Store {
+    pub(crate) fn logged_state(&self) -> Store {
         let mut store = self.saved_state().unwrap_or_default();
         for entry in self
             .raft

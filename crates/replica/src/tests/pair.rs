@@ -420,6 +420,46 @@ fn a_follower_whose_disk_hangs_leaves_a_silent_leader_its_vote() {
 }
 
 #[test]
+fn with_lease_reads_a_node_that_goes_on_alone_renews_only_claims_that_its_log_keeps() {
+    let renews = |is_revoked: bool| {
+        let mut plant = pair(Tiebreaker::Broker, true);
+        plant.stop_programs();
+        let (to, from) = (Some("a".to_owned()), None);
+        let settings = Some(raft::Settings {
+            lease_ms: 5_000,
+            lease_reads: true,
+            ..raft::Settings::default()
+        });
+        let members = Vec::new();
+        let mut ask = |operation| plant.world.ask("a", operation, 10 * SECOND).unwrap();
+        ask(Operation::Transfer(crate::Transfer { to, from }));
+        ask(Operation::Change(crate::Change { members, settings }, None));
+        let Answer::Granted(granted) = ask(Operation::Write(Write::Grant { ttl_ms: 60_000 }))
+        else {
+            panic!("no lease");
+        };
+        let claim = crate::Action::put_with("_/election/x/holder", "b", Some(granted.lease));
+        let claim = Write::Transaction(crate::Transaction::of(vec![claim]));
+        ask(Operation::Write(claim));
+        plant.run(5 * SECOND);
+        if is_revoked {
+            // The entry reaches b, and a does not learn that.
+            plant.world.deaf_to = vec![("a", "b")];
+            let revoke = Operation::Write(Write::Revoke(granted.lease));
+            plant.world.submit("a", revoke, SECOND);
+            plant.run(SECOND / 20);
+        }
+        plant.kill("a");
+        plant.run(SECOND);
+        let raft = plant.world.node("b").replica.raft();
+        assert!(raft.is_some_and(Raft::waits_as_sole_voter));
+        let renewal = Operation::KeepAlive(granted.lease);
+        plant.world.ask("b", renewal, SECOND / 5).is_ok()
+    };
+    assert_eq!((renews(false), renews(true)), (true, false));
+}
+
+#[test]
 fn only_a_leader_with_a_fence_and_an_epoch_renews_without_its_peer() {
     let renews = |kind, restarts: bool| {
         let mut plant = pair(kind, true);

@@ -4,8 +4,8 @@
 //! the holder's reckoning ends first. Three things keep that true:
 //!
 //! - a keep-alive is answered only after a quorum confirmed this leader, like a read, so that no
-//!   leader that has been replaced promises anything. (The leader of a pair with a fence knows that without asking:
-//!   `members/pair.rs`.)
+//!   leader that has been replaced promises anything. (A sole voter knows that without asking, and so does the leader
+//!   of a pair with a fence: `members/pair.rs`.)
 //! - a new leader gives every lease its whole time again, from when it has applied an entry of its
 //!   own term. Whatever the one before it promised was asked for earlier. (With lease reads the one
 //!   before may answer until then, and no longer.)
@@ -169,6 +169,19 @@ impl Replica {
         }
         self.prolong(lease, grant.ttl_ms);
         Answer::Granted(grant)
+    }
+
+    /// With lease reads, a new leader commits nothing until its predecessor's lease has ended. That wait would stop the
+    /// service of a machine whose standby has failed while it led. A sole voter knows all that will be committed, so it
+    /// renews a claim that its whole log keeps. It gives the claim its whole time again when it begins to count.
+    pub(super) fn renew_before_commit(&self, lease: LeaseId) -> Option<Answer> {
+        let waits = self.raft.as_ref()?.waits_as_sole_voter();
+        if !waits || !self.store.holds_claim(lease) || self.are_claims_frozen() {
+            return None;
+        }
+        let logged = self.situation().logged_state();
+        let grant = logged.grant_of(lease)?;
+        (logged.token_floor() == self.store.token_floor()).then_some(Answer::Granted(grant))
     }
 
     pub(super) fn lease_status(&self, lease: LeaseId) -> Answer {

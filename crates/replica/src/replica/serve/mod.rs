@@ -95,7 +95,10 @@ impl Replica {
                 let answer = self.keep_alive(lease);
                 self.reply(&asked, answer);
             }
-            Operation::KeepAlive(lease) => self.gather(asked, lease),
+            Operation::KeepAlive(lease) => match self.renew_before_commit(lease) {
+                Some(answer) => self.reply(&asked, answer),
+                None => self.gather(asked, lease),
+            },
             read => self.read(asked, Read::Operation(read)),
         }
     }
