@@ -277,6 +277,9 @@ pub(super) struct MaintenanceRecord {
     /// The program has ended, and the pause keeps it from starting.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_idle: bool,
+    /// The program fails its check, and the pause lets it run on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) fails_check: bool,
     /// The revision of the last order to restart that has been carried out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restarted: Option<u64>,

@@ -232,6 +232,7 @@ impl ServiceView {
         match record.health {
             _ if record.leaving.is_some() => ServiceState::Stopping,
             _ if record.maintenance.is_some_and(|it| it.is_idle) => ServiceState::Stopped,
+            _ if record.maintenance.is_some_and(|it| it.fails_check) => ServiceState::Failing,
             Some(Health::Healthy) => ServiceState::Healthy,
             // Between two crashes it runs for a moment.
             _ if record.fitness == Fitness::Failed => ServiceState::Failing,

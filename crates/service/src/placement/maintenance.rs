@@ -6,7 +6,7 @@ use raft::Time;
 
 use super::{Placement, Seat};
 use crate::history::EventKind;
-use crate::record::MaintenanceRecord;
+use crate::record::{Health, MaintenanceRecord};
 use crate::view::ServiceView;
 
 /// One candidate's progress with those orders.
@@ -21,6 +21,8 @@ pub(super) struct Upkeep {
     is_restart_due: bool,
     /// A failed check was ignored, and does not report again by itself.
     has_ignored_check: bool,
+    /// Why the check of the present program last failed during this pause.
+    check_failure: Option<String>,
 }
 
 impl Placement {
@@ -55,6 +57,9 @@ impl Placement {
         upkeep.record.is_paused = view.is_paused;
         upkeep.record.is_idle &=
             view.is_paused && !view.order.stopped && (self.run.is_some() || !has_moved);
+        if !view.is_paused || self.run.is_none() {
+            upkeep.check_failure = None;
+        }
         upkeep.is_down &= self.run.is_some() || upkeep.record.is_idle;
         if let Some((restart, revision)) = view.restart
             && seat == Seat::Holding(restart.token)
@@ -100,16 +105,25 @@ impl Placement {
     }
 
     /// A check has failed during a pause. The program no longer counts as working, and has not failed either.
-    pub(crate) fn ignores_check(&mut self, now: Time) {
+    pub(crate) fn ignores_check(&mut self, why: &str, now: Time) {
+        self.upkeep.check_failure = Some(why.to_owned());
         (self.has_passed_check, self.upkeep.has_ignored_check) = (false, true);
         if self.run.is_some_and(|run| run.health.works()) {
             self.run = Some(self.new_run(now));
         }
     }
 
+    /// Why the program fails its check, while a pause lets it run on.
+    pub(super) fn ignored_failure(&self) -> Option<&str> {
+        let is_unproved = self.run.is_some_and(|run| run.health == Health::Starting);
+        let why = self.upkeep.check_failure.as_deref();
+        why.filter(|_| is_unproved && !self.upkeep.is_down)
+    }
+
     /// The program is started. Returns whether it was down for maintenance.
     pub(super) fn ends_maintenance(&mut self) -> bool {
         let upkeep = &mut self.upkeep;
+        upkeep.check_failure = None;
         if !upkeep.is_restart_due {
             upkeep.record.restarted = upkeep.restart;
         }

@@ -16,8 +16,8 @@ use super::definition::Definition;
 use super::files::{Custody, FilesReport};
 use super::lifespan::{ENDS_EARLY, Lifespan};
 use super::record::{
-    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason, ServiceOrder, StartRecord,
-    one_line,
+    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MaintenanceRecord, MoveReason,
+    ServiceOrder, StartRecord, one_line,
 };
 use super::view::{Queued, ServiceView};
 use chronicle::Chronicle;
@@ -345,7 +345,11 @@ impl Placement {
     pub fn record(&self) -> CandidateRecord {
         let failback = self.candidacy.failback;
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let why = self.why_unfit().or(self.back_off.why.as_deref());
+        let ignored = self.ignored_failure();
+        let why = self
+            .why_unfit()
+            .or(ignored)
+            .or(self.back_off.why.as_deref());
         CandidateRecord {
             machine: self.candidacy.machine.clone(),
             priority: self.candidacy.priority,
@@ -366,7 +370,10 @@ impl Placement {
             files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
             files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
-            maintenance: Some(self.upkeep.record),
+            maintenance: Some(MaintenanceRecord {
+                fails_check: ignored.is_some(),
+                ..self.upkeep.record
+            }),
         }
     }
 

@@ -10,6 +10,7 @@ mod changes;
 mod crash_loops;
 mod evidence;
 mod files;
+mod maintenance;
 mod outage;
 
 const NAME: &str = "s";

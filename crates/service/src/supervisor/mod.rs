@@ -208,8 +208,8 @@ impl Supervisor {
                 self.stop(Signal::TERM, self.rules.timing.grace, now, outputs);
             }
             Input::Checked(Verdict::Healthy) => placement.healthy(now),
-            Input::Checked(Verdict::Unhealthy(_)) if placement.is_paused() => {
-                placement.ignores_check(now)
+            Input::Checked(Verdict::Unhealthy(why)) if placement.is_paused() => {
+                placement.ignores_check(&why, now)
             }
             Input::Checked(Verdict::Unhealthy(_)) if placement.excuses_check(now) => {
                 outputs.push(Output::RestartChecks)

@@ -77,7 +77,7 @@ fn a_paused_program_is_left_alone_until_its_machine_goes() {
         .expect_failure(1, "resume it first");
 
     bench.write("sick", "upgrading");
-    eventually!(|| pump(&bench)["state"] == "starting");
+    eventually!(|| pump(&bench)["state"] == "failing");
     a.assert_not_logged("program ended");
     bench.write("broken-a", "");
     eventually!(|| pump(&bench)["state"] == "stopped");

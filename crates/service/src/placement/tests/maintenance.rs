@@ -1,0 +1,19 @@
+//! Pauses and drills.
+
+use super::*;
+
+#[test]
+fn a_program_that_fails_its_check_in_a_pause_is_failing_until_it_passes() {
+    let mut plant = Plant::default();
+    plant.boot("a", |it| it.has_check = true);
+    plant.tell("a", Placement::healthy);
+    plant.put(ServiceKey::Pause.of(NAME), &0, LeaseId::NONE);
+    plant.settle();
+    plant.tell("a", |it, now| it.ignores_check("no answer", now));
+    assert_eq!(
+        plant.status().fault().as_deref(),
+        Some("is failing on a: no answer")
+    );
+    plant.tell("a", Placement::healthy);
+    assert_eq!(plant.status().state, ServiceState::Healthy);
+}
