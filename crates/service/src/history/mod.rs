@@ -96,7 +96,14 @@ pub fn read_event(pair: &KeyValue) -> Option<(&str, u64, ServiceEvent)> {
 pub fn read_history(pairs: &[KeyValue]) -> Vec<ServiceEvent> {
     let mut events: Vec<_> = pairs.iter().filter_map(read_event).collect();
     events.sort_by_key(|(_, number, event)| (event.token, *number));
-    events.into_iter().map(|(.., event)| event).collect()
+    let mut events: Vec<ServiceEvent> = events.into_iter().map(|(.., event)| event).collect();
+    // A repetition is counted in an earlier event. Yet the last event of a standby has to tell whether it is lost now.
+    for episode in events.chunk_by_mut(|one, next| one.may_repeat() && next.may_repeat()) {
+        if episode.iter().any(|it| it.count > 1 && !it.is_of_failure()) {
+            episode.sort_by_key(|it| it.last_ms);
+        }
+    }
+    events
 }
 
 impl HistoryHead {

@@ -193,3 +193,15 @@ fn the_events_of_a_removed_service_do_not_come_back() {
     stored.note(200, 200, event(EventKind::Started, "a", ""));
     assert_eq!(stored.texts(), ["started on a"]);
 }
+
+#[test]
+fn the_last_event_of_a_standby_tells_its_present_state() {
+    let lost = event(EventKind::StandbyLost, "b", "b is offline");
+    let back = event(EventKind::StandbyBack, "b", "");
+    let mut stored = Stored::default();
+    for (second, change) in (0..).zip([&lost, &back, &lost, &back, &lost]) {
+        stored.note(1, second, change.clone());
+        assert_eq!(stored.events().last().map(|it| it.kind), Some(change.kind));
+    }
+    assert_eq!(stored.events().len(), 2);
+}
