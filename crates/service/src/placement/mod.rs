@@ -462,7 +462,7 @@ impl Placement {
             .map(|seen| &seen.record);
         let reason = seen.map(|seen| seen.leaving.unwrap_or(MoveReason::Lost));
         let is_back = reason == Some(MoveReason::Failback)
-            || reason == Some(MoveReason::Moved) && !is_ordered;
+            || reason == Some(MoveReason::Moved) && (!is_ordered || view.drilling().is_some());
         self.is_on_trial =
             self.candidacy.has_trial && (is_back || self.back_off.failed_token.is_some());
         let has_cause = matches!(reason, Some(MoveReason::Failed | MoveReason::Unfit))

@@ -17,3 +17,15 @@ fn a_program_that_fails_its_check_in_a_pause_is_failing_until_it_passes() {
     plant.tell("a", Placement::healthy);
     assert_eq!(plant.status().state, ServiceState::Healthy);
 }
+
+#[test]
+fn a_drill_is_a_trial_also_after_an_earlier_order() {
+    let mut plant = Plant::of(&["a"]);
+    plant.boot("b", |it| it.has_trial = true);
+    plant.order(false, None);
+    let (drill, _) = plant.keys.view(NAME).plan_drill(0).unwrap();
+    plant.put(ServiceKey::Drill.of(NAME), &drill, LeaseId::NONE);
+    plant.settle();
+    assert_eq!(plant.starts, "ab");
+    assert!(plant.machines["b"].placement.is_on_trial);
+}
