@@ -68,7 +68,7 @@ pub enum DrillState {
     Running,
     /// The program has worked on each standby that was tried, and works at home again.
     Passed,
-    /// It has not.
+    /// The program has not worked on one of the machines.
     Failed,
     /// Another order has ended the drill.
     Interrupted,

@@ -1,4 +1,4 @@
-//! What must hold of a listener whatever it is sent: for the fuzz target, and for a test with seeded inputs.
+//! The invariants of a listener, whatever it is sent: for the fuzz target, and for a test with seeded inputs.
 
 #![cfg_attr(not(fuzzing), expect(unreachable_pub))]
 

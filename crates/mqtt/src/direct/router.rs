@@ -73,11 +73,11 @@ pub struct Peer {
     pub name: String,
     /// Its node id.
     pub id: [u8; 16],
-    /// What tells it from other processes with this id.
+    /// The incarnation, which differs between processes with this id.
     pub process: [u8; 16],
 }
 
-/// What a hub tells its node, in order.
+/// An event of a hub for its node. Events keep their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HubEvent {
     /// A connection with another node is ready, perhaps beside an older one. Earlier messages did not go there.

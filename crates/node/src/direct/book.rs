@@ -21,7 +21,7 @@ const FILE: &str = ".direct.json";
 /// How many nodes are kept. A further one is ignored, and may still connect by itself.
 const MAX_NODES: usize = 32;
 
-/// What a node remembers.
+/// A node's own port, and the addresses of the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Book {
     pub(super) owner: NodeKey,

@@ -177,7 +177,7 @@ pub(crate) struct DirectPaths {
     calls: BTreeMap<Name, (Entry, AbortHandle)>,
     /// The nodes that are connected, by their process.
     peers: BTreeMap<[u8; 16], Peer>,
-    /// They or their addresses have changed since the pure node was last told.
+    /// The peers or their addresses have changed since the pure node was last told.
     are_peers_new: bool,
     reached_broker: bool,
     epoch: u64,

@@ -12,7 +12,7 @@ use crate::record::MoveReason;
 #[serde(default)]
 #[non_exhaustive]
 pub struct ServiceEvent {
-    /// What has happened.
+    /// The kind of event.
     pub kind: EventKind,
     /// The holder; for an event of a standby, the standby.
     pub machine: String,

@@ -7,7 +7,7 @@
 //!
 //! A holder notes what happens under its claim (`placement/chronicle.rs`), and stores the notes when it reaches the cluster,
 //! which may be after another machine has taken over. So events are ordered by fencing token, and not by number or clock.
-//! They lie outside the service's prefix, which every candidate and every status reads whole.
+//! The events lie outside the service's prefix, which every candidate and every status reads whole.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ pub struct HistoryHead {
     machines: BTreeMap<String, Progress>,
 }
 
-/// What the notes of one machine have come to.
+/// The state of one machine's notes and runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Progress {

@@ -69,7 +69,7 @@ pub(super) struct Chronicle {
 #[derive(Clone, Copy, Debug)]
 struct Down {
     seen_at: Time,
-    /// It may have begun so much earlier.
+    /// The time without work may have begun so much earlier.
     unseen: Duration,
 }
 

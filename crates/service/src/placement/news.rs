@@ -1,6 +1,6 @@
 //! The events that an operator is told of at once, by `--on-event`.
 //!
-//! They are the holder's notes without the repetitions of a failure. A recovery is told only once the program has shown
+//! These events are the holder's notes without the repetitions of a failure. A recovery is told only once the program has shown
 //! that it works, with all the time without work since the last event.
 
 use std::collections::VecDeque;

@@ -11,7 +11,7 @@ use super::{Placement, SETTLE};
 use crate::record::CandidateRecord;
 use crate::view::ServiceView;
 
-/// What a candidate remembers of its last outage.
+/// A candidate's memory of its last outage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outage {
     /// The claim that ran out here.
