@@ -613,6 +613,8 @@ impl Placement {
             // The run that ends in a crash does not forgive that crash.
             Some(_) if self.leaving.is_some() => None,
             Some(run) => self.crash_loops.runs(run.started, now),
+            // A holder that only takes new settings is no standby: a pause for earlier crashes would move the service.
+            None if view.is_returning(&self.candidacy.machine) => None,
             None => self.crash_loops.waits(now),
         };
         if let Some(at) = due {

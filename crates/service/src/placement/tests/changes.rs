@@ -37,6 +37,18 @@ fn the_holder_comes_first_once_even_for_a_standby_that_was_replaced_too() {
     assert_eq!(plant.starts, "aab");
 }
 
+/// Each end counts as a crash here, since the holder does not say that it leaves.
+#[test]
+fn earlier_crashes_do_not_keep_the_holder_from_returning() {
+    let mut plant = plant();
+    for _ in 0..3 {
+        end_for_a_change(&mut plant, "a");
+        plant.boot("a", |_| {});
+        plant.run(SETTLE);
+    }
+    assert_eq!(plant.starts, "aaaa");
+}
+
 #[test]
 fn a_holder_that_does_not_return_is_replaced() {
     let mut plant = plant();
