@@ -275,7 +275,9 @@ impl Kept {
         }
         let (old, sender) = self.running.take_if(|(old, _)| Some(&*old) != new)?;
         let Some(new) = new else {
-            return Some("removed from the configuration: stopping it");
+            return Some(
+                "removed from the configuration: stopping it; once no machine has it, `mqraft service remove` takes it out of the status",
+            );
         };
         if old.takes_live(new) {
             let _ = sender.send(Change::Revised(new.clone()));
