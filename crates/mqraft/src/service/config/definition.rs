@@ -179,6 +179,29 @@ fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
+/// Refuses an `env-file` in the `sync-dir` of any section: a variable such as `LD_PRELOAD` is as good as a command.
+pub(super) fn check_env_file(section: &Section, all: &[Section], dir: &Path) -> Result<(), String> {
+    let real = |path: &String| {
+        let path = dir.join(path);
+        path.canonicalize().unwrap_or(path)
+    };
+    let Some(file) = section.texts("env-file").first().map(real) else {
+        return Ok(());
+    };
+    let holds_file = |other: &&Section| {
+        let synced = other.texts("sync-dir").first().map(real);
+        synced.is_some_and(|synced| file.starts_with(synced))
+    };
+    let Some(other) = all.iter().find(holds_file) else {
+        return Ok(());
+    };
+    let why = format!(
+        "`env-file` lies in `sync-dir` of service {:?}, so the cluster could decide what runs here: keep it elsewhere",
+        other.name
+    );
+    Err(at_its_key(section, why))
+}
+
 /// Adds the line to a message about what this machine lacks: of the key that it begins with, or else of the program.
 pub(super) fn at_its_key(section: &Section, why: String) -> String {
     let mut words = why.trim_start_matches(['`', '-']).split(['`', ' ', ':']);
@@ -468,6 +491,18 @@ mod tests {
             let place = format!("line {line}: [service.door]: ");
             assert!(why.starts_with(&place) && why.contains(words), "{why}");
         }
+    }
+
+    #[test]
+    fn variables_may_not_come_from_the_directory_of_another_service() {
+        let check = |file: &str| {
+            let text = format!("[service.a]\nsync-dir = 'd'\n[service.b]\nenv-file = '{file}'");
+            let all = Layer::from_toml(&text).unwrap().services;
+            check_env_file(&all[1], &all, Path::new("/no/such"))
+        };
+        let why = check("d/b.env").unwrap_err();
+        assert!(why.starts_with("line 4: [service.b]: `env-file`"), "{why}");
+        assert_eq!(check("d.env"), Ok(()));
     }
 
     #[test]

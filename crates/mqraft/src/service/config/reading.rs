@@ -26,7 +26,7 @@ impl Setup {
     pub(super) fn define_leniently(&self) -> (Vec<Definition>, Vec<String>) {
         let (mut wanted, mut mistakes) = (Vec::new(), Vec::new());
         for section in &self.node.services {
-            match Definition::of(section, &self.dir, &self.node) {
+            match self.define(section, &self.node.services) {
                 Ok(service) => wanted.push(service),
                 Err(why) => {
                     let why = self.in_file(&why);
@@ -49,7 +49,7 @@ impl Setup {
         let (mut wanted, mut mistakes) = (Vec::new(), Vec::new());
         for section in &file.services {
             let checked = async {
-                let service = Definition::of(section, &self.dir, &self.node)?;
+                let service = self.define(section, &file.services)?;
                 let is_known =
                     |old: &Definition| old.name == service.name && old.needs_the_same(&service);
                 if !running.iter().any(is_known) {
@@ -69,6 +69,13 @@ impl Setup {
         }
         definition::bar_rivals(&mut wanted, running);
         Ok(wanted)
+    }
+
+    /// Checks one of the sections `all` of a file.
+    fn define(&self, section: &Section, all: &[Section]) -> Result<Definition, String> {
+        let service = Definition::of(section, &self.dir, &self.node)?;
+        definition::check_env_file(section, all, &self.dir)?;
+        Ok(service)
     }
 
     fn in_file(&self, why: &str) -> String {
