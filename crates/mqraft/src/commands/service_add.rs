@@ -1,4 +1,4 @@
-//! `mqraft service add`: a section at the end of this machine's configuration. It never goes through the cluster.
+//! `mqraft service add`: a section at the end of this machine's configuration. The section never goes through the cluster.
 
 use std::fs::File;
 use std::io::{Read, Write};

@@ -14,7 +14,7 @@ pub(crate) struct Section {
     pub(crate) name: String,
     pub(crate) line: usize,
     pub(crate) entries: Vec<Entry>,
-    /// Why it is not valid TOML. It then has no entries, and its line is that of the mistake.
+    /// Why the section is not valid TOML. Such a section has no entries, and its line is that of the mistake.
     pub(crate) unreadable: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 //! The keys of a section for its program's user, directory and variables. `crate::service::account` does the work.
 //!
-//! They are no flags for people, who have `runuser`, `cd` and `env` for that.
+//! These keys are no flags for people, who have `runuser`, `cd` and `env` for that.
 
 use std::path::PathBuf;
 
@@ -40,7 +40,7 @@ impl AccountArgs {
         self.reaches_out() || !self.env.is_empty()
     }
 
-    /// Whether it names a user or a place that the node's sandbox may keep from the program.
+    /// Whether the section names a user or a place that the node's sandbox may keep from the program.
     pub(crate) fn reaches_out(&self) -> bool {
         self.user.is_some() || self.directory.is_some() || self.env_file.is_some()
     }

@@ -48,7 +48,7 @@ pub(super) enum Change {
     Replaced,
 }
 
-/// What all children of a node have in common.
+/// The settings that all children of a node share.
 pub(super) struct Setup {
     /// The directory of the configuration file, to which its paths are relative.
     pub(super) dir: PathBuf,

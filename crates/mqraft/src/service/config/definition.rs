@@ -52,18 +52,18 @@ const OWN_SETTING: &str = "failover";
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Definition {
     pub(super) name: String,
-    /// What follows `mqraft run --name NAME`.
+    /// The words after `mqraft run --name NAME`.
     pub(super) arguments: Vec<OsString>,
     /// How long its program and its demotion may take to end.
     pub(super) stopping_time: Duration,
     pub(super) has_own_login: bool,
-    /// It needs more rights than the node has, and root's launcher starts it.
+    /// The service needs more rights than the node has, and root's launcher starts it.
     pub(super) is_delegated: bool,
     /// `None` without `env-file`, and otherwise the time of that file's last change, if this process can see it.
     pub(super) env_file: Option<Option<SystemTime>>,
     /// Its addresses, unit, container and directory.
     pub(super) resources: Vec<String>,
-    /// Why it is only listed: its section has a mistake, or another has one of its resources.
+    /// Why the service is only listed: its section has a mistake, or another has one of its resources.
     pub(super) barred: Option<String>,
 }
 
@@ -143,7 +143,7 @@ impl Definition {
             && self.without(&LIVE_KEYS) == new.without(&LIVE_KEYS)
     }
 
-    /// Whether the two need the same programs and files. Those of an `env-file` may have changed unseen.
+    /// Whether the two need the same programs and files. An `env-file` may have changed unseen.
     pub(super) fn needs_the_same(&self, other: &Definition) -> bool {
         let of_place = ["priority", "failback", "may-differ"];
         self.env_file.is_none() && self.without(&of_place) == other.without(&of_place)

@@ -51,7 +51,7 @@ pub(super) fn serves(node: &Layer) -> bool {
         && places::is_roots_alone(&file)
 }
 
-/// Has the service started. It runs until the stream is shut down, and the stream ends once the service has.
+/// Has the service started. The service runs until the stream is shut down, and the stream ends once the service has.
 pub(super) async fn connect(request: &Request) -> io::Result<UnixStream> {
     let mut launcher = UnixStream::connect(SOCKET).await?;
     notice::send(&mut launcher, request).await?;

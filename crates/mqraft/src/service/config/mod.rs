@@ -166,8 +166,8 @@ impl Services {
         Ok(changes)
     }
 
-    /// The services of the file, and whether its other settings have changed. These must be fit for the next start.
-    /// It is read on another thread: the claims of the running services are renewed on this one.
+    /// The services of the file, and whether its other settings have changed. Those settings must be fit for the next start.
+    /// The file is read on another thread: the claims of the running services are renewed on this one.
     async fn read_aside(&self) -> Result<(Vec<Definition>, bool), Failure> {
         let (setup, running) = (Arc::clone(&self.setup), self.wanted.clone());
         let (path, flags, started_with) = (

@@ -84,7 +84,7 @@ impl Setup {
     }
 }
 
-/// A file in a home directory is there for whoever looks, and missing for the packaged unit.
+/// A file in a home directory is visible to the operator, and missing for the packaged unit.
 fn with_hint(section: &Section, why: String) -> String {
     let is_in_home = why.contains("/home/") || why.contains("/root/");
     match is_in_home && section.texts("user").is_empty() && !rustix::process::geteuid().is_root() {

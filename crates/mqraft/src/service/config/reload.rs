@@ -20,7 +20,7 @@ use crate::exit::{Exit, Failure};
 
 const PREFIX: &str = "mqraft-reload";
 
-/// How long a caller waits. It is less than systemd gives a reload.
+/// How long a caller waits: less than systemd gives a reload.
 const PATIENCE: Duration = Duration::from_secs(80);
 
 /// The longest answer, in bytes.
