@@ -103,8 +103,9 @@ impl AddArgs {
             lines.extend([
                 String::new(),
                 "On each other machine that may run it:".to_owned(),
-                format!("  {next}"),
             ]);
+            // A shell would not read an escaped line break as one.
+            lines.extend(format!("  {next}").split('\n').map(str::to_owned));
             Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
         };
         let json = || json!({ "config": path, "section": section, "reloaded": changes.is_some(), "next": next });
