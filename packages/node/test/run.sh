@@ -18,6 +18,7 @@ if [ "${1:-}" = --install ]; then
   "$here/../../../scripts/install-debian.sh" mosquitto:mosquitto node:nodejs npm:npm openssl:openssl
 fi
 
+"$here/../../../scripts/version.sh" --check
 package=$(node "$here/../pack.js" "$folder")
 nodes=$(cd "$here/../../node-red" && npm pack --silent --pack-destination "$folder")
 cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.js "$folder"
