@@ -76,6 +76,7 @@ impl Status {
                     "verdict": verdict.condition.as_str(),
                     "reason": verdict.reason,
                     "leader": leader,
+                    "mixed_versions": report::mixed_versions(&statuses).is_some(),
                     "survives": (verdict.condition != Condition::Down).then(|| json!({
                         "loss_of": survival.may_fail,
                         "at_once": survival.at_once,

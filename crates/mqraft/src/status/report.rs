@@ -115,6 +115,9 @@ pub(crate) fn page(answers: &Answers<'_>, agreed: Option<&AgreedMembers>) -> Str
         true => WIDTH,
         false => usize::MAX,
     };
+    if let Some(note) = mixed_versions(statuses) {
+        page = page + "\n" + &wrapped(&output::field(note), width);
+    }
     for problem in problems(statuses) {
         page = page + "\n" + &wrapped(&problem, width);
     }
@@ -123,6 +126,25 @@ pub(crate) fn page(answers: &Answers<'_>, agreed: Option<&AgreedMembers>) -> Str
         page = page + "\n" + &wrapped(&answers.survival.line(), width);
     }
     page + "\n" + &wrapped(&verdict.to_string(), width)
+}
+
+/// A line that says which nodes run which version, if they differ. That is usual during an upgrade, so the verdict
+/// does not depend on it.
+pub(crate) fn mixed_versions(statuses: &[NodeStatus]) -> Option<String> {
+    let nodes = statuses.iter();
+    versions_line(nodes.map(|status| (status.node.as_str(), status.version.as_str())))
+}
+
+fn versions_line<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Option<String> {
+    let mut by_version: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (node, version) in nodes {
+        by_version.entry(version).or_default().push(node);
+    }
+    let groups: Vec<String> = by_version
+        .iter()
+        .map(|(version, names)| format!("{version} on {}", names.join(", ")))
+        .collect();
+    (groups.len() > 1).then(|| format!("mixed versions: {}", groups.join("; ")))
 }
 
 /// A metric in a table: a node without one ranks behind all that have one, so it is no number.
@@ -426,6 +448,16 @@ mod tests {
         for (health, verdict) in table {
             assert_eq!(health.verdict().to_string(), verdict);
         }
+    }
+
+    #[test]
+    fn versions_are_named_only_if_they_differ() {
+        assert_eq!(versions_line([("a", "0.2.0"), ("b", "0.2.0")]), None);
+        let mixed = versions_line([("a", "0.2.0"), ("b", "0.1.0"), ("c", "0.2.0")]);
+        assert_eq!(
+            mixed.as_deref(),
+            Some("mixed versions: 0.1.0 on b; 0.2.0 on a, c")
+        );
     }
 
     #[test]
