@@ -3,10 +3,14 @@
 #
 # Builds the release folder, target/release-folder: for each target the program, a wheel and (with glibc) a Debian package;
 # the npm package with the libraries of all targets; the nodes for Node-RED; and SHA256SUMS. The default targets are
-# x86-64 and aarch64 Linux; packages/release/common.sh lists the others.
+# x86-64 and aarch64 Linux; packages/release/common.sh lists the others. For a 32-bit Raspberry Pi OS (armhf), name
+# x86_64-unknown-linux-gnu and armv7-unknown-linux-gnueabihf.
 #
 # Runs on Linux. Needs Rust, Python with venv, Node.js with npm, and for each target `rustup target add` or micromamba.
 # With --no-build, packages/release/compile.sh has run for each target, here or on another machine.
+#
+# The packages name MQRAFT_REPOSITORY as their home and link to it, if it is set. DEBFULLNAME and DEBEMAIL name the
+# maintainer of the Debian packages.
 set -euo pipefail
 if [[ ${1:-} == -h || ${1:-} == --help ]]; then
   exec sed -n '2,/^set /s/^# \{0,1\}//p' "$0"
@@ -31,6 +35,7 @@ for target; do
     fail "add the target $host: its program writes the manual pages of the Debian packages."
 done
 
+scripts/version.sh --check
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 umask 022
 staging=$(mktemp -d)
@@ -52,13 +57,22 @@ pack_deb() {
 
 # `maturin build` would compile the library again: maturin writes the metadata alone.
 pack_wheel() {
-  local wheel=$staging/wheel-$target
+  local wheel=$staging/wheel-$target metadata
   mkdir -p "$wheel/raft_over_mqtt"
   cp packages/python/python/raft_over_mqtt/{*.py,*.pyi,py.typed} "$wheel/raft_over_mqtt"
+  cp -r docs "$wheel/raft_over_mqtt"
   cp "$compiled/libraft_over_mqtt_python.$extension" "$wheel/raft_over_mqtt/_native.abi3.so"
   maturin pep517 write-dist-info --manifest-path packages/python/Cargo.toml --metadata-directory "$wheel"
-  install -D --mode=644 --target-directory "$(echo "$wheel"/*.dist-info)/licenses" LICENSE-*
-  sed -i "/^Tag: /s/[^-]*$/$wheel_platform/" "$wheel"/*.dist-info/WHEEL
+  metadata=$(echo "$wheel"/*.dist-info)
+  install -D --mode=644 --target-directory "$metadata/licenses" LICENSE-*
+  # The README follows the first empty line.
+  sed -i '/^$/Q' "$metadata/METADATA"
+  {
+    [ -z "${MQRAFT_REPOSITORY:-}" ] || echo "Project-URL: Repository, $MQRAFT_REPOSITORY"
+    echo
+    node packages/release/readme.js packages/python/README.md
+  } >>"$metadata/METADATA"
+  sed -i "/^Tag: /s/[^-]*$/$wheel_platform/" "$metadata/WHEEL"
   wheel pack --dest-dir "$folder" "$wheel"
 }
 
@@ -74,7 +88,7 @@ for target; do
   libraries+=("$node_platform=$compiled/libraft_over_mqtt_node.$extension")
 done
 node packages/node/pack.js "$folder" "${libraries[@]}" >/dev/null
-npm pack --loglevel=error --pack-destination "$folder" ./packages/node-red >/dev/null
+node packages/node-red/pack.js "$folder" >/dev/null
 (cd "$folder" && sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .)
 
 rm -rf "$target_dir/release-folder"

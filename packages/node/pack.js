@@ -5,10 +5,9 @@
 // repository's root, this gives the package its own README, and no script that npm would have to run.
 // @ts-check
 
-const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
-const os = require('node:os');
 const path = require('node:path');
+const { pack } = require('../release/npm.js');
 const { builtLibrary, fail } = require('./build.js');
 const { fileName, thisPlatform } = require('./lib/native.js');
 
@@ -31,36 +30,19 @@ function parseLibrary(argument) {
 function manifest(libraries) {
   const source = JSON.parse(fs.readFileSync(path.join(root, 'package.json'), 'utf8'));
   const parts = (/** @type {number} */ at) => [...new Set(libraries.map(({ platform }) => platform.split('-')[at]))];
-  return { ...source, scripts: undefined, files: undefined, os: parts(0), cpu: parts(1) };
+  return { ...source, os: parts(0), cpu: parts(1) };
 }
 
-/** The README, with links that work from the package's top folder. */
-function readme() {
-  const text = fs.readFileSync(path.join(__dirname, 'README.md'), 'utf8');
-  return text.replace(/\]\((?!#|\w+:)([^)]+)\)/g, (_, link) => `](${path.posix.join('packages/node', link)})`);
-}
-
-/** @type {(staging: string, libraries: Library[]) => void} */
-function stage(staging, libraries) {
-  for (const name of ['packages/node/lib', 'packages/node/examples', 'docs', 'LICENSE-APACHE', 'LICENSE-MIT']) {
-    fs.cpSync(path.join(root, name), path.join(staging, name), { recursive: true });
-  }
-  for (const { platform, file } of libraries) {
-    fs.cpSync(file, path.join(staging, 'packages/node/native', fileName(platform)));
-  }
-  fs.writeFileSync(path.join(staging, 'README.md'), readme());
-  fs.writeFileSync(path.join(staging, 'package.json'), `${JSON.stringify(manifest(libraries), null, 2)}\n`);
+/** @type {(libraries: Library[]) => [string, string][]} */
+function files(libraries) {
+  const folders = ['packages/node/lib', 'packages/node/examples', 'docs'];
+  return [
+    ...folders.map((name) => [path.join(root, name), name]),
+    ...libraries.map(({ platform, file }) => [file, path.join('packages/node/native', fileName(platform))]),
+  ];
 }
 
 const [folder, ...given] = process.argv.slice(2);
 if (!folder || folder.startsWith('-')) fail('usage: node packages/node/pack.js FOLDER [PLATFORM=LIBRARY…]');
-fs.mkdirSync(folder, { recursive: true });
 const libraries = given.length > 0 ? given.map(parseLibrary) : [{ platform: thisPlatform(), file: builtLibrary() }];
-const staging = fs.mkdtempSync(path.join(os.tmpdir(), 'raft-over-mqtt-'));
-try {
-  stage(staging, libraries);
-  const pack = ['pack', '--loglevel=error', '--pack-destination', path.resolve(folder)];
-  execFileSync('npm', pack, { cwd: staging, stdio: 'inherit' });
-} finally {
-  fs.rmSync(staging, { recursive: true });
-}
+pack(folder, { source: __dirname, manifest: manifest(libraries), files: files(libraries) });

@@ -25,6 +25,7 @@ tar -xOf node-raft-over-mqtt-*.tgz package/README.md >README
 follow_readme js service.mjs
 test -s node_modules/node-raft-over-mqtt/LICENSE-MIT
 npm install ./node-red-contrib-raft-over-mqtt-*.tgz
+test -s node_modules/node-red-contrib-raft-over-mqtt/LICENSE-MIT
 NODE_PATH=/opt/node_modules node node_modules/node-raft-over-mqtt/packages/node/examples/express.js >express.log &
 await curl --fail --max-time 5 -X PUT -H content-type:text/plain -d 'call back' localhost:8080/reminders/pump
 await grep '"remind":"pump"' express.log

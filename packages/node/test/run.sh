@@ -20,7 +20,7 @@ fi
 
 "$here/../../../scripts/version.sh" --check
 package=$(node "$here/../pack.js" "$folder")
-nodes=$(cd "$here/../../node-red" && npm pack --silent --pack-destination "$folder")
+nodes=$(node "$here/../../node-red/pack.js" "$folder")
 cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.js "$folder"
 cd "$folder"
 npm init -y >/dev/null

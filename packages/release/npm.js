@@ -1,0 +1,35 @@
+// How both npm packages are packed: from a temporary folder, with the licence texts and a README for the registry.
+// @ts-check
+
+const { execFileSync } = require('node:child_process');
+const fs = require('node:fs');
+const os = require('node:os');
+const path = require('node:path');
+const { readme, repository, root } = require('./readme.js');
+
+/**
+ * Packs a package into `folder`, and prints the file's name.
+ * @param {string} folder
+ * @param {object} contents
+ * @param {string} contents.source the folder of its README
+ * @param {object} contents.manifest
+ * @param {[string, string][]} contents.files each file or folder, and its name in the package
+ */
+function pack(folder, { source, manifest, files }) {
+  fs.mkdirSync(folder, { recursive: true });
+  const staging = fs.mkdtempSync(path.join(os.tmpdir(), 'raft-over-mqtt-'));
+  try {
+    for (const [file, name] of files) fs.cpSync(file, path.join(staging, name), { recursive: true });
+    for (const name of ['LICENSE-APACHE', 'LICENSE-MIT']) fs.cpSync(path.join(root, name), path.join(staging, name));
+    fs.writeFileSync(path.join(staging, 'README.md'), readme(path.join(source, 'README.md')));
+    const origin = repository && { type: 'git', url: `git+${repository}.git` };
+    const packed = { ...manifest, repository: origin, scripts: undefined, files: undefined };
+    fs.writeFileSync(path.join(staging, 'package.json'), `${JSON.stringify(packed, null, 2)}\n`);
+    const words = ['pack', '--loglevel=error', '--pack-destination', path.resolve(folder)];
+    execFileSync('npm', words, { cwd: staging, stdio: 'inherit' });
+  } finally {
+    fs.rmSync(staging, { recursive: true });
+  }
+}
+
+module.exports = { pack };
