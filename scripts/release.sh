@@ -46,7 +46,8 @@ mkdir "$folder"
 pack_program() {
   local name=mqraft-$version-$target
   mkdir "$staging/$name"
-  cp -r "$compiled/mqraft" README.md CHANGELOG.md LICENSE-* docs contrib "$staging/$name"
+  cp "$compiled/mqraft" "$staging/$name"
+  cp -r --parents ./*.md LICENSE-* docs contrib examples crates/http/openapi.json packages/*/README.md "$staging/$name"
   tar --create --gzip --owner=0 --group=0 --file "$folder/$name.tar.gz" --directory "$staging" "$name"
 }
 

@@ -4,6 +4,7 @@
 # Builds the Debian package and prints its path. Needs Rust and dpkg-dev; installs cargo-deb if it is missing.
 # MQRAFT_PROFILE names another profile of Cargo than `dist`. With --no-build the program is there already.
 # For a package of another architecture, MQRAFT_PROGRAM names a build of mqraft that runs here.
+# DEBFULLNAME and DEBEMAIL name the maintainer; without DEBEMAIL the package has no address.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 profile=${MQRAFT_PROFILE:-dist}
@@ -29,4 +30,10 @@ done
 "$mqraft" init --dir "$made" --broker mqtt://broker.example:1883 --id gw-1 --data-dir /var/lib/mqraft >/dev/null
 sed "s|$PWD/$made|/etc/mqraft|" "$made/mqraft.toml" >"$made/mqraft.toml.example"
 
+if [ -n "${DEBEMAIL:-}" ]; then
+  maintainer=$DEBEMAIL
+  # Debian's tools also accept a name with an address there.
+  [[ $maintainer == *'<'* ]] || maintainer="${DEBFULLNAME:-The raft-over-mqtt authors} <$DEBEMAIL>"
+  set -- --maintainer "$maintainer" "$@"
+fi
 cargo deb --quiet -p mqraft --profile "$profile" --no-build "$@"

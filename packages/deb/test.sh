@@ -18,6 +18,12 @@ fi
 
 "$here/build.sh" "$@" --fast --output "$folder/new.deb"
 "$here/build.sh" --no-build --fast --deb-version 0.0.1 --output "$folder/old.deb"
+# Not on the machine, since images for containers tell dpkg to leave documentation out.
+dpkg-deb --extract "$folder/new.deb" "$folder/unpacked"
+for file in docs/recovery.md docs/recipes/mosquitto.md LICENSE-APACHE LICENSE-MIT; do
+  cmp "$here/../../$file" "$folder/unpacked/usr/share/doc/mqraft/$file"
+done
+echo "ok: has the manual and the licence texts"
 cp "$here/on-machine.sh" "$here/services.sh" "$folder"
 
 boot() {
