@@ -1,6 +1,7 @@
-# Builds the release folder for all platforms. For a tag, it becomes a draft release; no registry gets anything.
+# Builds the release folder from all platforms that compile. For a tag, it becomes a draft release; no registry gets
+# anything. Only x86-64 Linux is required, since its program writes the manual pages of the Debian packages.
 #
-# NOT RUN: this workflow is checked with actionlint only. Its scripts have run for the targets marked "run".
+# NOT RUN: this workflow is checked with actionlint only. docs/install.md says for which targets its scripts have run.
 name: release
 
 on:
@@ -20,13 +21,13 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - x86_64-unknown-linux-gnu # run
+          - x86_64-unknown-linux-gnu
           - aarch64-unknown-linux-gnu
-          - armv7-unknown-linux-gnueabihf # not run
-          - x86_64-unknown-linux-musl # not run
-          - aarch64-unknown-linux-musl # not run
-          - x86_64-apple-darwin # not run
-          - aarch64-apple-darwin # not run
+          - armv7-unknown-linux-gnueabihf
+          - x86_64-unknown-linux-musl
+          - aarch64-unknown-linux-musl
+          - x86_64-apple-darwin
+          - aarch64-apple-darwin
     runs-on: ${{ endsWith(matrix.target, 'darwin') && 'macos-latest' || 'ubuntu-latest' }}
     env:
       TARGET: ${{ matrix.target }}
@@ -43,9 +44,15 @@ jobs:
 
   pack:
     needs: compile
+    # Also if a target has failed.
+    if: ${{ !cancelled() }}
     runs-on: ubuntu-latest
     permissions:
       contents: write
+    env:
+      MQRAFT_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
+      DEBFULLNAME: ${{ vars.DEBFULLNAME }}
+      DEBEMAIL: ${{ vars.DEBEMAIL }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -65,7 +72,12 @@ jobs:
         with:
           name: release-folder
           path: target/release-folder
-      - if: github.ref_type == 'tag'
-        run: gh release create "$GITHUB_REF_NAME" --draft --notes-file CHANGELOG.md target/release-folder/*
+      - name: Draft the release
+        if: github.ref_type == 'tag'
+        run: |
+          version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+          [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "The tag has to be v$version."; exit 1; }
+          node packages/release/readme.js CHANGELOG.md | awk -v version="$version" '/^## / { wanted = $2 == version } wanted' >notes.txt
+          gh release create "$GITHUB_REF_NAME" --draft --notes-file notes.txt target/release-folder/*
         env:
           GH_TOKEN: ${{ github.token }}
