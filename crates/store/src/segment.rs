@@ -2,7 +2,7 @@
 //!
 //! The file gets its full length in zeros that are really written and synced before its first frame,
 //! because a sync that only overwrites is the cheapest one a file system has
-//! (docs/internals/bench/redb-vs-fdatasync.txt), and because those zeros are what the judgement in
+//! (docs/internals/disk.md), and because those zeros are what the judgement in
 //! [`crate::frame`] rests on. It gets its name only after that, so a segment by name is whole.
 
 use crc32c::{crc32c, crc32c_append};
@@ -86,7 +86,7 @@ impl<F: DiskFile> Preparation<F> {
     /// Zeros the next share.
     pub(crate) fn step(&mut self) -> Result<(), DiskError> {
         // Small writes: the page cache then takes pages, not large folios, of which every later
-        // append would have to write back more (docs/internals/bench/redb-vs-fdatasync.txt, C).
+        // append would have to write back more (docs/internals/disk.md).
         const PIECE: usize = 16 << 10;
         let name = files::SEGMENT_TMP;
         let until = self.size.min(self.zeroed + STEP);
