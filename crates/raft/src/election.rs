@@ -482,6 +482,17 @@ impl Raft {
         self.send_when_durable(from, Body::PreVote(reply));
         if granted {
             self.defer_to_rival(from, request);
+        } else if term >= self.term() {
+            self.end_first_wait();
+        }
+    }
+
+    /// A voter with a shorter log has found no leader. It may be unable to win, so on a slow link this node does not
+    /// wait out the long time that it gives a leader at its start.
+    fn end_first_wait(&mut self) {
+        if !self.slow_commit_time().is_zero() && self.election.started_at.take().is_some() {
+            let soon = self.now + self.ranked_delay();
+            self.election.campaign_at = self.election.campaign_at.min(soon);
         }
     }
 
