@@ -28,7 +28,9 @@ Settings: flags override the environment, which overrides --config FILE and the 
   --data-dir DIR is MQRAFT_DATA_DIR=DIR in the environment and data-dir = \"DIR\" in the file, and
   so on for every setting. Lists are comma-separated in the environment. Secrets come from files
   (--cluster-key-file, --password-file) or from MQRAFT_CLUSTER_KEY and MQRAFT_PASSWORD.
-  Client commands without a broker read the file that `mqraft init` wrote.";
+  Client commands without a broker read the file that `mqraft init` wrote.
+
+The Debian package has the manual in /usr/share/doc/mqraft/docs.";
 
 /// Exactly one active node, and one agreed state, over the MQTT broker you already have.
 #[derive(Parser)]

@@ -18,8 +18,9 @@
 macro_rules! settings_table {
     ($derive:ident) => { $derive! {
         BROKER {
-            /// Broker URL: mqtt://HOST, mqtts://, ws:// or wss://, with :PORT if it is not the usual one.
-            /// Repeatable: all brokers are used at once, so that one may fail. direct://HOST:PORT names a node's --direct
+            /// URL of the broker, such as mqtt://broker.example:1883. The scheme is mqtt, mqtts, ws or wss, and the
+            /// port is optional. If you repeat the flag, all brokers are used at once, so that one may fail.
+            /// direct://HOST:PORT connects to a node's --direct port instead
             broker: Vec<String> { value: "URL", split: $crate::input::urls };
             /// User name for the broker
             username: String { value: "NAME" } option username;
@@ -53,8 +54,8 @@ macro_rules! settings_table {
             } option cluster_key_file;
             /// Runs without a cluster key; only with a broker on this machine
             insecure: bool {} option insecure;
-            /// Runs without a cluster key if the broker authenticates its clients, as by certificates: any client
-            /// that may publish below the cluster's topics is a member. Needs TLS
+            /// Runs without a cluster key, for a broker that authenticates its clients, for example by
+            /// certificates. Any client that may publish to the cluster's topics is then a member. Needs TLS
             trust_broker: bool { conflicts: &["--cluster-key-file", "--insecure"] } option trust_broker;
             /// How long to wait for an answer
             timeout: Time { value: "TIME", default: "10s" }
@@ -65,13 +66,13 @@ macro_rules! settings_table {
         IDENTITY {
             /// Name of the node, unique in the cluster
             id: String { value: "ID", default: "the host name" } option id;
-            /// The voters that form a new cluster, the same list on each; the first start needs all of them. A node
-            /// that is not in the list joins as an observer
+            /// Names of the voting nodes of a new cluster, such as gw-1,gw-2,gw-3. Give every node the same list.
+            /// All of them must be online for the first start. A node that is not in the list joins as an observer
             voters: Vec<String> { value: "A,B,C", split: $crate::input::words }
                 option voters => |node, names| node.voters(names);
-            /// Forms a new cluster from the first N nodes started with the same N, in place of --voters. Safe only
-            /// while fewer than 2N nodes are ever started with --expect, a node that lost its data directory counted
-            /// twice: 2N nodes that cannot all reach each other may form two clusters. Prefer --voters
+            /// Forms a new cluster from the first N nodes that are started with the same N. Prefer --voters: if 2N
+            /// nodes are ever started with --expect and cannot all reach each other, they may form two clusters. A
+            /// node that has lost its data directory counts twice
             expect: u32 { value: "N", conflicts: &["--voters"] }
                 option expect_voters => |node, count| node.expect_voters(count);
             /// Joins the existing cluster or forms one, without a list: the node with the smallest name forms it,
@@ -85,27 +86,32 @@ macro_rules! settings_table {
             /// Data directory, for this node alone
             data_dir: PathBuf { value: "DIR", default: "/var/lib/mqraft for root, else ~/.local/state/mqraft" }
                 option data_dir => |node, dir| node.data_dir(dir);
-            /// Leader preference: the voter with the lowest metric is preferred, and voters without a metric come last
+            /// Preference for becoming leader: the voter with the lowest metric is preferred, and voters without a
+            /// metric come last
             metric: f64 { value: "N", default: "none" } option metric => |node, metric| node.metric(metric);
-            /// How long a service may be down after its machine vanishes, 1s to 15m; give all machines the same. Other
-            /// times follow from it unless they are set. A longer one survives longer outages and causes less traffic
+            /// How long a service may be down after its machine fails, from 1s to 15m. Give all machines the same
+            /// time. The other timeouts are derived from it unless you set them. A longer time tolerates longer
+            /// outages and causes less traffic
             failover: Time { value: "TIME", default: "none" } option failover => |node, time| node.failover(time.0);
-            /// Listens here for the other nodes, such as 0.0.0.0:7374; port 0 picks one. Nodes that reach each other
-            /// then go on while the broker is away. Only holders of the cluster key get in
+            /// Address on which to listen for the other nodes, such as 0.0.0.0:7374. Port 0 picks a free port.
+            /// Nodes that reach each other directly keep working while the broker is down. Only peers that have the
+            /// cluster key are accepted
             direct: String { value: "ADDRESS:PORT", default: "off" }
                 option direct => |node, address| node.direct(address);
-            /// With `broker`, two machines fail over without a third: their one broker decides which goes on. It must
-            /// be a single process on another machine; a clustered or bridged broker may let both go on
+            /// With `broker`, two machines can fail over without a third node, because the broker decides which one
+            /// continues. The broker must be a single process on another machine. A clustered or bridged broker may
+            /// let both continue
             tiebreaker: String { value: "KIND", default: "none", conflicts: &["--fence"] }
                 option tiebreaker => |node, kind| node.tiebreaker(kind);
-            /// Shell command that switches the other machine of a pair off, so that this one may go on. It must end
-            /// with 0 only once that machine is off; MQRAFT_PEER names its node
+            /// Shell command that powers off the other machine of a pair, so that this one can continue alone. It
+            /// must exit with 0 only once that machine is off. MQRAFT_PEER holds the name of the other node
             fence: String { value: "COMMAND", default: "none", verbatim: true }
                 option fence => |node, command| node.fence(command);
-            /// Lets a machine of a pair go on when no tiebreaker can decide, as after a power cut: once it has reached
-            /// the broker for this long without a sign of its peer. Writes that only the peer had are set aside when it
-            /// returns. Assumes that both have the same time and the same one broker, and that the broker delivers
-            /// the peer's messages. A machine that is alone then needs the broker, and waits this long after a start
+            /// Lets one machine of a pair continue alone when the tiebreaker cannot decide, as after a power cut.
+            /// The machine does so once it has reached the broker for this long without a sign of its peer. Writes
+            /// that only the peer had are set aside when it returns. Both machines need the same time and the same
+            /// single broker, which must deliver the peer's messages. A machine that is alone then depends on the
+            /// broker, and waits this long after each start
             take_over_after: Time { value: "TIME", default: "off" }
                 option take_over_after => |node, time| node.take_over_after(time.0);
         }
@@ -113,8 +119,8 @@ macro_rules! settings_table {
             /// Label shown with the node in `mqraft nodes`; repeatable
             tags: BTreeMap<String, String> { value: "KEY=VALUE", flag: "tag" }
                 option tags => |node, tags| tags.into_iter().fold(node, |node, (key, value)| node.tag(key, value));
-            /// How long a voter waits for a silent leader before it starts an election; 40s on all voters saves
-            /// messages where they cost money
+            /// How long a voter waits for a silent leader before it starts an election. If your broker charges for
+            /// each message, 40s on all voters saves money
             election_timeout: Time { value: "TIME", default: "1s" }
                 option election_timeout => |node, time| node.election_timeout(time.0);
             /// Interval of an idle leader's heartbeats
@@ -130,7 +136,7 @@ macro_rules! settings_table {
             /// --autopilot-dwell
             autopilot: u32 { value: "N", default: "off" }
                 option autopilot => |node, voters| node.autopilot($crate::Autopilot::of(voters as usize));
-            /// How long a voter must be unreachable, and its replacement online
+            /// How long a voter must be unreachable, and an observer online, before --autopilot swaps them
             autopilot_dwell: Time { value: "TIME", default: "5m" };
             /// Leads a fleet of node-raft-over-mqtt 1.2.1 nodes whose certificates have this common name
             legacy_prefix: String { value: "CN", default: "off", file: InFile::Required("legacy", "prefix") }

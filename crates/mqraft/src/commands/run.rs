@@ -31,34 +31,37 @@ use crate::settings::{
     Connection, ConnectionArgs, Layer, NodeFlags, NodeSettings, Reader, Span, places,
 };
 
-/// Runs a program on one machine at a time: starts it once this machine has won the election NAME,
-/// and ends it before another machine may start it. The program's environment has
-/// MQRAFT_FENCING_TOKEN, MQRAFT_TERM, MQRAFT_NODE and MQRAFT_NAME.
+/// Runs a program on one machine at a time. If that machine fails, another one starts the program.
 ///
-/// With --data-dir, or any other flag of a node but --id, this process is a node of the cluster
-/// as well.
+/// Run the same command on each machine. The machines elect one of them, which starts the program and stops it
+/// before another machine may start it. The program gets the variables MQRAFT_FENCING_TOKEN, MQRAFT_TERM,
+/// MQRAFT_NODE and MQRAFT_NAME.
+///
+/// With --auto, --data-dir or any other flag under "Node" except --id and --failover, this process is also a node
+/// of the cluster. Otherwise it is a client of nodes that run separately.
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Program")]
 pub(crate) struct RunArgs {
-    /// Name of the election; machines with the same name exclude each other.
+    /// Name of the service and of its election. Of all machines that use the same name, one runs its program.
     #[arg(long, value_name = "NAME", default_value = "default")]
     name: String,
     /// Takes part in the cluster as a node, with the settings in the environment and in --config.
     #[arg(long)]
     node: bool,
-    /// Shell command that runs here after the program and before another machine may start, when this
-    /// machine gives up the election, cannot renew it or is killed; its time is limited by --grace.
+    /// Shell command that cleans up after the program has stopped, before another machine may start it. It runs
+    /// when this machine gives the service up, cannot renew its claim, or mqraft is killed. --grace limits its
+    /// time.
     #[arg(long, value_name = "CMD")]
     on_demote: Option<OsString>,
-    /// Time for the program to end after SIGTERM, before it is killed [default: 5s; with --failover less after a failure;
-    /// in a move, a unit or container has its own stop time]
+    /// How long the program may take to exit after SIGTERM, before it is killed. By default, --failover shortens
+    /// this time after a failure, and a unit or container gets its own stop timeout in a planned move [default: 5s]
     #[arg(long, value_name = "TIME")]
     grace: Option<Span>,
-    /// How long other machines wait at most for a machine that disappeared [default: 14.5s with a grace of 5s,
-    /// 22s with --on-demote]
+    /// How long this machine's claim to the service lasts without renewal. The other machines wait at most this
+    /// long if it disappears [default: 14.5s with a grace of 5s, 22s with --on-demote]
     #[arg(long, value_name = "TIME")]
     ttl: Option<Span>,
-    /// Ends when the program ends, with its exit code; otherwise the program is started again.
+    /// Exits when the program exits, with its exit code. Without this flag, the program is restarted.
     #[arg(long)]
     once: bool,
     /// The program and its arguments.

@@ -17,6 +17,61 @@ const GENERAL: &str = "General";
 /// The start of each help; `before-help` holds the groups or the examples.
 const HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}";
 
+/// The flags that `mqraft run -h` shows, each with a summary of one line. `--help` has all flags, in full.
+const RUN_SUMMARY: [(&str, &str); 15] = [
+    ("name", "Name of the service, the same on all its machines"),
+    ("unit", "Runs this systemd unit instead of a command"),
+    (
+        "container",
+        "Runs this Docker or Podman container instead of a command",
+    ),
+    (
+        "priority",
+        "The machine with the highest priority is preferred",
+    ),
+    (
+        "check",
+        "Health check: a shell command, an http:// or tcp:// URL, or mqtt:TOPIC",
+    ),
+    ("address", "IP address that moves with the service"),
+    (
+        "sync-dir",
+        "Directory whose files move with the service, up to 32 MiB",
+    ),
+    (
+        "auto",
+        "Joins the cluster, or forms it: for the first machine",
+    ),
+    (
+        "join",
+        "Joins the cluster, and never forms one: for the other machines",
+    ),
+    (
+        "failover",
+        "How long the service may be down after its machine fails",
+    ),
+    (
+        "direct",
+        "Also connects the nodes directly, as on 0.0.0.0:7374",
+    ),
+    (
+        "tiebreaker",
+        "With `broker`, two machines can fail over without a third node",
+    ),
+    (
+        "take-over-after",
+        "Lets one of two machines continue alone after this time",
+    ),
+    (
+        "broker",
+        "URL of the MQTT broker, such as mqtt://broker.example",
+    ),
+    (
+        "cluster-key-file",
+        "File with the secret that all machines share",
+    ),
+];
+
 /// Replaces the parser's plain help for this process's arguments by the full one. Other messages pass.
 pub(crate) fn in_full(said: clap::Error, cli: Command) -> clap::Error {
     match said.kind() {
@@ -30,9 +85,17 @@ pub(crate) fn in_full(said: clap::Error, cli: Command) -> clap::Error {
 fn for_terminal(cli: Command) -> Command {
     let (groups, general) = (groups(&cli), heading(GENERAL));
     let cli = with_general_flags(cli)
+        .mut_args(|flag| {
+            let is_rare = matches!(flag.get_long(), Some("log" | "log-format"));
+            flag.hide_short_help(is_rare)
+        })
         .before_help(groups)
         .help_template(format!("{HEAD}{general}\n{{options}}{{after-help}}"));
     describe_subcommands(cli, "", |command, entry| {
+        let command = match entry.path {
+            "run" => with_run_summary(command),
+            _ => command,
+        };
         let command = command
             .before_help(format!("{}\n{}", heading("Examples"), entry.examples()))
             .help_template(format!("{HEAD}{{all-args}}{{after-help}}"));
@@ -41,6 +104,24 @@ fn for_terminal(cli: Command) -> Command {
             details => command.after_long_help(format!("{}\n{details}", heading("Details"))),
         }
     })
+}
+
+/// Shortens `mqraft run -h` to the flags of [`RUN_SUMMARY`].
+fn with_run_summary(run: Command) -> Command {
+    let run = run.mut_args(|flag| {
+        let row = RUN_SUMMARY
+            .iter()
+            .find(|row| flag.get_long() == Some(row.0));
+        match row {
+            Some(&(_, summary)) => {
+                let full = flag.get_long_help().or(flag.get_help()).cloned();
+                flag.long_help(full.unwrap_or_default()).help(summary)
+            }
+            None if flag.is_positional() => flag,
+            None => flag.hide_short_help(true),
+        }
+    });
+    run.after_help("These are the common flags. `mqraft run --help` explains all of them.")
 }
 
 /// The commands for `clap_mangen`, which knows no templates and prints only the text after the flags.

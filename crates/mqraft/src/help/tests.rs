@@ -82,6 +82,23 @@ fn each_command_shows_examples_then_its_own_flags_then_the_shared_ones() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn the_short_help_of_run_fits_two_screens() {
+    let mut cli = for_terminal(Cli::command().term_width(100));
+    let [short, long] = ["run -h", "run --help"].map(|words| help(&mut cli, words));
+    assert!(short.lines().count() <= 48, "{short}");
+    for (flag, _) in RUN_SUMMARY {
+        assert!(
+            short.contains(&format!("      --{flag} ")),
+            "{flag}: {short}"
+        );
+    }
+    for rare in ["--on-demote <", "--election-timeout <", "--log <"] {
+        assert!(long.contains(rare) && !short.contains(rare), "{rare}");
+    }
+}
+
+#[test]
 #[cfg(all(feature = "demo", feature = "http", target_os = "linux"))]
 fn each_example_is_a_valid_call_of_its_command() {
     let mut cli = Cli::command();

@@ -14,8 +14,8 @@ pub(crate) const ENGINES: [&str; 2] = ["docker", "podman"];
 
 #[derive(Args, Clone, Default)]
 pub(crate) struct KindArgs {
-    /// Shell command that runs before each start of the program; if it fails, the start has failed. --on-demote
-    /// follows each time. Without a program the two make a warm standby.
+    /// Shell command that runs before each start of the program. If it fails, the start has failed. Each run is
+    /// later followed by --on-demote. Without a program, the two commands can switch a warm standby on and off.
     #[arg(long, value_name = "CMD", allow_hyphen_values = true)]
     pub(crate) on_promote: Option<OsString>,
     /// Time after which --on-promote counts as failed [default: 1m]
@@ -25,8 +25,8 @@ pub(crate) struct KindArgs {
     /// May be repeated: the units start in this order, and stop in reverse.
     #[arg(long, value_name = "NAME", value_parser = unit, conflicts_with = "container")]
     pub(crate) unit: Vec<String>,
-    /// Runs this existing container in place of a program: NAME, docker:NAME or podman:NAME. It goes on if mqraft
-    /// and its watchdog are both killed.
+    /// Runs this existing container instead of a program: NAME, docker:NAME or podman:NAME. The container keeps
+    /// running if both mqraft and its watchdog are killed.
     #[arg(long, value_name = "NAME", value_parser = container)]
     pub(crate) container: Option<String>,
 }

@@ -25,17 +25,19 @@ pub(crate) const COMPARED: [&str; 13] = [
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ServiceArgs {
-    /// Of the machines that are fit, the one with the highest priority gets the service when it is free.
+    /// When no machine runs the service, the machine with the highest priority gets it, among those that are able
+    /// to run it.
     #[arg(long, value_name = "N", default_value_t = DEFAULT_PRIORITY)]
     priority: u32,
-    /// Moves the service to a machine of higher priority once that has been fit for so long [default: it stays]
+    /// Moves the service back to a machine with a higher priority, once that machine has been able to run it for
+    /// this long [default: the service stays where it is]
     #[arg(long, value_name = "TIME")]
     failback: Option<Span>,
     /// What becomes of the program when this machine loses the broker or the majority of the cluster.
     #[arg(long, value_name = "WHAT", value_enum, default_value_t = OnOutage::Stop)]
     on_outage: OnOutage,
-    /// What becomes of the service when --on-demote fails, or a unit or container cannot be stopped [default: continue;
-    /// block with --container, and for a unit that may still be at work]
+    /// What happens to the service when --on-demote fails, or when a unit or container cannot be stopped [default:
+    /// continue; block with --container, and for a unit that may still be running]
     #[arg(long, value_name = "WHAT", value_enum)]
     on_demote_failure: Option<OnDemoteFailure>,
     /// Shell command that runs on the active machine when the service starts, moves, fails or stops, and when a standby is

@@ -14,16 +14,18 @@ use crate::service::address::{self, Address};
 use crate::settings::{Layer, Span};
 
 #[derive(Args, Clone, Default)]
+#[command(next_help_heading = "Address and files")]
 pub(crate) struct ResourceArgs {
-    /// IP address that moves with the service, as in 192.0.2.7/24 or 2001:db8::7/64@eth0; may be repeated. It needs no program, and
-    /// without BITS it is a network of its own. Needs root, or CAP_NET_ADMIN and CAP_NET_RAW.
+    /// Floating IP address that moves with the service, such as 192.0.2.7/24 or 2001:db8::7/64@eth0. May be
+    /// repeated. BITS is the prefix length, by default 32 or 128, and IFACE is the network interface. A service may
+    /// consist of an address alone, without a program. Needs root, or CAP_NET_ADMIN and CAP_NET_RAW.
     #[arg(long, value_name = "IP[/BITS][@IFACE]")]
     pub(crate) address: Vec<Address>,
     /// Directory that moves with the service, up to 32 MiB: the next machine starts with its files.
     #[arg(long, value_name = "DIR")]
     sync_dir: Option<PathBuf>,
-    /// Files of --sync-dir that stay on their machine, as in .gitignore: '*.log', 'log/'; may be repeated. A pattern
-    /// counts only if all machines have it.
+    /// Files in --sync-dir that are not copied, such as '*.log' or 'log/', written as in .gitignore. May be
+    /// repeated. A pattern applies only if all machines have it.
     #[arg(long, value_name = "PATTERN", requires = "sync_dir")]
     sync_exclude: Vec<ExcludePattern>,
     /// How old the files of --sync-dir may be after a crash [default: 5s]

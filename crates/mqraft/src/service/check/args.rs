@@ -25,14 +25,15 @@ const LONGEST: Duration = Duration::from_secs(7 * 86_400);
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Health")]
 pub(crate) struct CheckArgs {
-    /// Checks the program while it runs here; if the check keeps failing, the program is ended and
-    /// started again, on another machine if one is fit. A shell command (exit code 0),
-    /// http://HOST:PORT/PATH (2xx or 3xx), tcp://HOST:PORT, mqtt:TOPIC (a message must keep arriving)
-    /// or `notify` (WATCHDOG=1 of sd_notify must keep arriving). May be repeated.
+    /// Health check of the running program, such as tcp://127.0.0.1:80. If it keeps failing, the program is stopped
+    /// and started again, on another machine if one is able to run it. A check is a shell command (which must exit
+    /// with 0), http://HOST:PORT/PATH (which must answer 2xx or 3xx), tcp://HOST:PORT, mqtt:TOPIC (messages must
+    /// keep arriving) or `notify` (WATCHDOG=1 of sd_notify must keep arriving). May be repeated.
     #[arg(long, value_name = "CHECK")]
     check: Vec<Spec>,
-    /// Checks this machine all the time, also as a standby; the program runs here only while the check
-    /// passes. Takes the same as --check, except `notify`. May be repeated.
+    /// Condition that this machine must meet to run the program, such as 'test -e /dev/ttyUSB0'. It is checked all
+    /// the time, also on a standby, and a machine that fails it is called unfit. Takes the same forms as --check,
+    /// except `notify`. May be repeated.
     #[arg(long, value_name = "CHECK")]
     requires: Vec<Spec>,
     /// How often to check. mqtt: and notify allow silence for this time × --check-failures [default: a
@@ -49,8 +50,8 @@ pub(crate) struct CheckArgs {
     /// How many successes of --requires in a row make an unfit machine fit again [default: 1]
     #[arg(long, value_name = "N", requires = "requires", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     check_successes: Option<u32>,
-    /// How long the program may take to start: until --check first passes, its failures do not count for
-    /// this time [default: 90s; less after a failback, if it was ready quickly elsewhere]
+    /// How long the program may take to start. During this time, failures of --check are ignored until the check
+    /// first passes [default: 90s; less after a failback, if the program started quickly elsewhere]
     #[arg(long, value_name = "TIME")]
     check_start: Option<Span>,
 }
