@@ -252,7 +252,7 @@ pub fn why_unreadable(error: &io::Error) -> Cow<'static, str> {
         io::ErrorKind::NotFound => "there is no such file; check the path",
         io::ErrorKind::IsADirectory => "it is a directory; check the path and name a file in it",
         io::ErrorKind::PermissionDenied => {
-            "permission denied; let the user read it that this program runs as"
+            "permission denied; make the file readable for the user that runs this program"
         }
         _ => return Cow::Owned(error.to_string()),
     })

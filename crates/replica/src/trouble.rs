@@ -85,7 +85,7 @@ pub enum Trouble {
     },
     /// A voter accepted a formation and lost its disk before it was done.
     #[error(
-        "this node has promised to form a cluster with {other} under a node id that is gone: {other} lost its data directory meanwhile. Nothing was stored yet: stop all voters, empty their data directories, and restart the clients of the cluster"
+        "the cluster cannot be formed: {other} lost its data directory during the first start, and this node knows it under a node id that is gone. Nothing was stored yet: stop all voters, empty their data directories, and restart the clients of the cluster"
     )]
     LostVoter {
         /// The voter.
@@ -295,7 +295,7 @@ pub enum Trouble {
     },
     /// The peer has lost its vote to the tiebreaker, and is not back.
     #[error(
-        "{peer} is missing, and nothing replaces this node if it fails: start or reconnect {peer}. If it is gone for good: mqraft member remove {peer}"
+        "{peer} is missing, so there is no failover if this node fails: start or reconnect {peer}. If it is gone for good: mqraft member remove {peer}"
     )]
     Alone {
         /// The missing node.
@@ -308,7 +308,7 @@ pub enum Trouble {
     Split,
     /// Both nodes of a pair have gone on alone, and one of them takes precedence.
     #[error(
-        "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services. Unless it joins anew by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
+        "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services. If that node does not rejoin by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
         loser = if other == goes_on { "this node" } else { other.as_str() }
     )]
     Diverged {
@@ -319,7 +319,7 @@ pub enum Trouble {
     },
     /// The two nodes of a pair have different histories, and the one that has lost rejoins by itself.
     #[error(
-        "{other} and this node have different histories: the one that has lost keeps its state in a snapshot, and joins the other by itself"
+        "{other} and this node have different histories: one of them now saves its state in a snapshot, and joins the other by itself"
     )]
     Rejoins {
         /// The other node.
@@ -375,7 +375,7 @@ pub enum Undecided {
     Behind,
     /// The node is in no epoch, or the peer's flag is not clear.
     #[error(
-        "the broker gives no permission: this node has restarted or reconnected since it heard that node, or that node has asked too"
+        "the broker gives no permission: this node has restarted or reconnected since the two last had contact, or both asked to continue alone"
     )]
     Reconnected,
     /// The node is in no epoch.

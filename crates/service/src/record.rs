@@ -162,7 +162,7 @@ impl MoveReason {
             MoveReason::Failback => format!("{machine} gave way to a higher priority"),
             MoveReason::SteppedDown => format!("it stepped down on {machine}"),
             MoveReason::ShutDown => format!("it was shut down on {machine}"),
-            MoveReason::Lost => format!("{machine} lost its claim"),
+            MoveReason::Lost => format!("{machine} went down, hung or lost its connection"),
         }
     }
 }

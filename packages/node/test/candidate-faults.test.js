@@ -103,7 +103,7 @@ test('a standby that hangs leaves the queue, and a winner that hangs with no sta
 });
 
 for (const [how, crash, text] of [
-  ['is killed', (one) => one.child.kill('SIGKILL'), /lost its claim/],
+  ['is killed', (one) => one.child.kill('SIGKILL'), /went down, hung or lost its connection/],
   ['exits with an error', (one) => tell(one, 'exit'), /its program failed/],
   ['has work that throws', (one) => tell(one, 'reject'), /its program failed/],
 ]) {

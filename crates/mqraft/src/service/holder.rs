@@ -149,7 +149,7 @@ impl Winners<'_> {
             false => "",
         };
         tracing::info!(
-            "election {:?} is held by {holder:?}, fencing token {token}; {hint}a different program needs its own --name",
+            "election {:?} is held by {holder:?}, fencing token {token}; {hint}this process waits as a standby (to run a second service instead, use another --name)",
             self.name
         );
     }

@@ -107,7 +107,7 @@ fn notes(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
 fn last_runs(service: &ServiceStatus, now_ms: u64) -> Option<String> {
     let last_run = |standby: &Standby| match standby.last_ran_ms {
         Some(ran_ms) => format!("{} last ran it {}", standby.machine, ago(ran_ms, now_ms)),
-        None => format!("{} has no run on record", standby.machine),
+        None => format!("{} has not yet been seen running it", standby.machine),
     };
     let runs: Vec<String> = service.standbys.iter().map(last_run).collect();
     (service.history_revision > 0 && !runs.is_empty()).then(|| runs.join(", "))

@@ -101,7 +101,7 @@ impl<'a> Survival<'a> {
             None => "",
         };
         match (self.at_once, self.needed.is_empty()) {
-            (0, _) => format!("survives: no loss of {needed}"),
+            (0, _) => format!("does not survive: the loss of {needed}"),
             (1, true) => format!("survives: the loss of {may_fail}{by}"),
             (1, false) => format!("survives: the loss of {may_fail}{by}, and not that of {needed}"),
             (several, _) => format!("survives: the loss of any {several} voters"),
@@ -116,23 +116,23 @@ mod tests {
     #[test]
     fn the_line_names_the_losses() {
         let cases = [
-            (1, "a", "", "no loss of a"),
-            (2, "a b", "", "no loss of a or b"),
+            (1, "a", "", "does not survive: the loss of a"),
+            (2, "a b", "", "does not survive: the loss of a or b"),
             (
                 2,
                 "a b",
                 "a b",
-                "the loss of a or b, with the broker as tiebreaker",
+                "survives: the loss of a or b, with the broker as tiebreaker",
             ),
             (
                 2,
                 "a b",
                 "b",
-                "the loss of b, with the broker as tiebreaker, and not that of a",
+                "survives: the loss of b, with the broker as tiebreaker, and not that of a",
             ),
-            (3, "a b c", "", "the loss of a or b or c"),
-            (3, "a b", "a", "no loss of a or b"),
-            (5, "a b c d e", "", "the loss of any 2 voters"),
+            (3, "a b c", "", "survives: the loss of a or b or c"),
+            (3, "a b", "a", "does not survive: the loss of a or b"),
+            (5, "a b c d e", "", "survives: the loss of any 2 voters"),
         ];
         for (voters, online, replaced, expected) in cases {
             let replaced = replaced
@@ -140,7 +140,7 @@ mod tests {
                 .map(|node| (node, Tiebreaker::Broker));
             let survival =
                 Survival::among(voters, online.split(' ').collect(), &replaced.collect());
-            assert_eq!(survival.line(), format!("survives: {expected}"));
+            assert_eq!(survival.line(), expected);
         }
     }
 }

@@ -228,7 +228,7 @@ fn the_best_standby_takes_over_and_equal_ones_in_their_order() {
     plant.power_off("c");
     assert_eq!(
         (&*plant.starts, &*plant.last_move()),
-        ("acd", "c lost its claim")
+        ("acd", "c went down, hung or lost its connection")
     );
 }
 

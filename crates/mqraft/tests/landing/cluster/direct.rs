@@ -86,7 +86,7 @@ fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
     assert_writes(&bench, &connection, "ajar");
     let away = [
         "is away, and the pair survives no loss",
-        "survives: no loss of a or b",
+        "does not survive: the loss of a or b",
         "degraded: ",
     ];
     await_page(&bench, &connection, &away);

@@ -86,7 +86,7 @@ fn an_operator_is_told_what_to_do_and_asked_before_it_is_done() {
     eventually!(|| bench
         .ask("status")
         .stdout
-        .contains("survives: no loss of b\ndegraded: "));
+        .contains("does not survive: the loss of b\ndegraded: "));
 
     // The other machine returns with a new disk.
     bench.replace_disk("a");
@@ -182,7 +182,7 @@ fn a_broker_that_keeps_no_flags_is_named_by_the_doctor_and_the_nodes() {
     nodes[0].expect_log("the broker does not work as tiebreaker");
     bench
         .ask("status")
-        .assert_stdout_has("survives: no loss of a or b");
+        .assert_stdout_has("does not survive: the loss of a or b");
 }
 
 #[test]

@@ -30,7 +30,8 @@ fn the_verdict_is_told_to_people_and_scripts() {
     let mut shown = String::new();
     let told = || {
         shown = page(&bench);
-        shown.contains(&format!("\nsurvives: no loss of a\n{stops}")) && shown.lines().count() == 6
+        shown.contains(&format!("\ndoes not survive: the loss of a\n{stops}"))
+            && shown.lines().count() == 6
     };
     eventually!(told, "{shown}");
 

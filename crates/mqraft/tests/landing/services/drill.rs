@@ -22,7 +22,7 @@ fn a_drill_visits_each_standby_and_returns_without_its_command() {
     let _sites = ["a", "b", "c"].map(|machine| site(&bench, machine, &CHECKED));
     bench
         .ask_ok("service list")
-        .assert_stdout_has("b has no run on record");
+        .assert_stdout_has("b has not yet been seen running it");
 
     let mut drill = bench.launch("service drill pump");
     drill.expect_soon(|| drill.stdout().contains("worked on b after"));

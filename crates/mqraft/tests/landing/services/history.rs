@@ -110,7 +110,7 @@ fn a_broker_that_was_away_is_named() {
     a.expect_soon(|| a.log().matches("won election").count() == 2);
     await_event(
         &bench,
-        "started on a: a lost its claim: the broker was away",
+        "started on a: a went down, hung or lost its connection: the broker was away",
         true,
     );
 }
