@@ -84,8 +84,8 @@ pub(crate) enum Command {
     Bench(bench::BenchCommand),
     /// Runs a node until it is interrupted.
     Node(node::NodeArgs),
-    /// Runs a witness: a third voter beside two nodes. It serves no keys, but its log holds recent writes, services' files too.
-    /// It serves no reads, and leads only until another voter can take over.
+    /// Runs a witness: a third voter for two nodes. It serves no reads, and leads only until another voter can take
+    /// over. Its log holds recent writes, including the files of services.
     Witness(node::NodeArgs),
     #[cfg(feature = "http")]
     Ui(crate::commands::ui::Ui),

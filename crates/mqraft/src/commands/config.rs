@@ -22,7 +22,7 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         flags: Box<NodeFlags>,
     },
-    /// Has the node of the file read it again, and prints the changes or the mistake.
+    /// Makes the running node reload its configuration file, and prints the changes or the error.
     Reload {
         /// The node's process, in place of its file.
         #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]

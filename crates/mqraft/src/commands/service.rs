@@ -29,8 +29,8 @@ pub(crate) enum ServiceCommand {
     },
     Add(super::service_add::AddArgs),
     History(super::service_history::HistoryArgs),
-    /// Moves a service to another machine: stop, demote, release, start. From then on it runs there whenever that
-    /// machine is fit.
+    /// Moves a service to another machine, stopping it on the old one first. From then on, it runs on the new
+    /// machine whenever that machine is able to run it.
     Move {
         /// The service.
         name: String,
@@ -50,14 +50,14 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         giving: Giving,
     },
-    /// Starts a stopped or blocked service, and declares the machines on which it has failed repaired.
+    /// Starts a stopped or blocked service, and lets the machines on which it has failed try again.
     Start {
         /// The service.
         name: String,
         #[command(flatten)]
         giving: Giving,
     },
-    /// Ends the program in order and starts it again on the same machine.
+    /// Stops the program gracefully and starts it again on the same machine.
     Restart {
         /// The service.
         name: String,
@@ -88,7 +88,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Forgets a service that no machine offers any more, its history and the copy of its files.
+    /// Removes a service that no machine offers any more, with its history and the copy of its files.
     Remove {
         /// The service.
         name: String,

@@ -20,8 +20,8 @@ use crate::settings::{self, Layer, Reader};
 /// The flags of `mqraft run` that are keys. Each takes a value.
 static FLAGS: LazyLock<Vec<Arg>> = LazyLock::new(config::key_flags);
 
-/// Adds a service to this machine's configuration: writes its section, checks it, has the node reload, and prints the
-/// command for the other machines.
+/// Adds a service to this machine's configuration file, checks and reloads the file, and prints the command for the
+/// other machines.
 #[derive(Args)]
 pub(crate) struct AddArgs {
     /// The service.

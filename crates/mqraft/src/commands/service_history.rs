@@ -9,7 +9,7 @@ use crate::exit::Failure;
 use crate::output::{self, Format, printable};
 use crate::settings::ConnectionArgs;
 
-/// Shows the last hundred starts, moves and failures of a service, each with its cause and the time without work.
+/// Shows the last hundred starts, moves and failures of a service, each with its cause and downtime.
 #[derive(Args)]
 pub(crate) struct HistoryArgs {
     /// The service.

@@ -13,7 +13,8 @@ use crate::status::service_table;
 /// The flags of a command that gives an order.
 #[derive(Args)]
 pub(crate) struct Giving {
-    /// How long to wait until the order has been carried out. After that it still stands, and the exit code is 5.
+    /// How long to wait for the order to be carried out. If the time runs out, the exit code is 5, and the order
+    /// stays in force.
     #[arg(long, value_name = "TIME", default_value = "5m")]
     wait: Span,
     /// Ends as soon as the cluster has stored the order.

@@ -23,7 +23,7 @@ left of the old cluster and add --unsafe";
 /// Saves the cluster's state to a file, and makes a new cluster from such a file.
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Saves the state of a running cluster, with every write acknowledged before.
+    /// Saves the state of a running cluster, including every write that has been acknowledged so far.
     Save {
         /// The file; it appears when it is complete, and replaces only a snapshot. `-` is stdout.
         file: PathBuf,

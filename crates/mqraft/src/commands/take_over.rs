@@ -13,8 +13,8 @@ use crate::output;
 use crate::settings::ConnectionArgs;
 use crate::status::statuses::ask_all;
 
-/// Lets one node of a pair go on alone where no tiebreaker can decide. Says what may be lost, and
-/// asks.
+/// Lets one node of a pair continue alone when the tiebreaker cannot decide. It first explains what may be lost,
+/// and asks for confirmation.
 #[derive(Args)]
 pub(crate) struct TakeOver {
     /// The node that is to go on.

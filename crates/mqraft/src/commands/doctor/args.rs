@@ -11,8 +11,8 @@ use crate::commands::node::NodeArgs;
 #[derive(Args)]
 #[command(next_help_heading = "Doctor")]
 pub(crate) struct DoctorArgs {
-    /// Also waits for the will of a client that goes silent: with the default keep alive 8 to 38 s
-    /// more.
+    /// Also tests the Last Will of a client that goes silent. With the default keep-alive, this takes another 8 to
+    /// 38 s.
     #[arg(long)]
     pub(crate) thorough: bool,
     /// Logs in even if that may end the session of a running node with the same user.

@@ -33,8 +33,8 @@ use paths::{cannot, for_shell};
 use section::SectionArgs;
 use service::{Copied, how_to_start};
 
-/// Writes a node's configuration with comments, and a cluster key, and prints the same command for
-/// the next machine. At a terminal it asks for the broker, a service and the settings of a pair if --broker is missing.
+/// Writes a commented configuration file and a cluster key, and prints the command for the next machine. Without
+/// --broker, it asks questions on the terminal about the broker, a service and the settings of a pair.
 #[derive(Args)]
 pub(crate) struct Init {
     /// Directory for mqraft.toml and cluster.key [default: /etc/mqraft for root, else
