@@ -80,11 +80,15 @@ const DIRECTIONS: [(usize, usize); 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2),
 /// A fault of up to so many milliseconds may outlast the time after which a machine takes over.
 const LONG_MS: u64 = TAKE_OVER_AFTER.as_millis() as u64 + 3_000;
 
+/// A broker's old file may hold the status of a leader whose node id is no member any more. A new leader waits 5 s for
+/// that node's answer, and meanwhile the claims of 1.3 s run out.
+const STALE_STATUS_WAIT: Duration = Duration::from_millis(3_700);
+
 /// The time from a single fault until the service worked again; from its end where nothing can work while it lasts.
 pub(crate) struct Recovery {
     pub(crate) fault: String,
     pub(crate) took: Duration,
-    /// The part of that time which the settings ask for, beside the failover time.
+    /// The part of that time which a take-over may need, beside the failover time.
     pub(crate) wait: Duration,
 }
 
@@ -139,14 +143,13 @@ impl Lane {
         let is_lost = matches!(fault, PowerLoss | Cut | Pause | Kill | Stop | OneReturns);
         let took = self.await_service(struck_at, is_lost.then(|| node(machine)));
         self.note(&format!("works again after {took:?}"));
-        let takes_over = matches!(fault, OneReturns | TheOtherReturns | PathByPath);
         self.outcome.recoveries.push(Recovery {
             fault: format!("{}: {fault:?}", self.site.layout.tiebreaker),
             took,
-            wait: if takes_over {
-                TAKE_OVER_AFTER
-            } else {
-                Duration::ZERO
+            wait: match fault {
+                OneReturns | TheOtherReturns => TAKE_OVER_AFTER + STALE_STATUS_WAIT,
+                PathByPath => TAKE_OVER_AFTER,
+                _ => Duration::ZERO,
             },
         });
         if matches!(fault, BrokerDies | OneWay) {
