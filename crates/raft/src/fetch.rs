@@ -34,6 +34,9 @@
 //! Under load the broadcast is always ahead of what is committed. So entries that do not fit yet
 //! are held, as many as one answer has, and tried again after each answer.
 //!
+//! A question is repeated when its answer is overdue. If both answers then come, the link is narrow, and the asker
+//! doubles its wait.
+//!
 //! A voter keeps no state of the askers but which it answered within the last [`WINDOW`], and when.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -67,6 +70,15 @@ const TIMES: usize = 2;
 
 /// After how many answers without anything new another node is asked.
 const PATIENT_ANSWERS: u32 = 3;
+
+/// How often the wait for an answer is doubled at most because answers came twice.
+const MAX_DOUBLINGS: u32 = 6;
+
+/// How many questions count as open at most.
+const MAX_OPEN_QUESTIONS: u32 = 8;
+
+/// How many election timeouts such a wait lasts at most.
+const LONGEST_WAIT: u32 = 2;
 
 /// A broadcast append, as an observer sees it.
 #[derive(Clone, Debug)]
@@ -138,9 +150,31 @@ pub(crate) struct Fetching {
     silent: u32,
     /// Answers since then that had not, though there is more.
     behind: u32,
+    /// How often the wait for an answer has proved too short since an answer last had a gap.
+    doublings: u32,
+    /// Questions whose answer has not ended, lost ones included.
+    open_questions: u32,
+    /// A question was asked since the last doubling.
+    may_double: bool,
+    /// The answer that is arriving has repeated a part of an earlier one.
+    overlaps: bool,
     /// Where among the sources this node begins, so that not all ask the same.
     offset: Option<usize>,
     incoming: Option<Incoming>,
+}
+
+impl Fetching {
+    /// All has arrived, or a gap shows that answers are lost rather than slow.
+    fn forget_slowness(&mut self) {
+        (self.doublings, self.open_questions) = (0, 0);
+    }
+
+    /// Doubles the wait for answers, once for each question.
+    fn double_wait(&mut self) {
+        if std::mem::take(&mut self.may_double) {
+            self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
+        }
+    }
 }
 
 /// The askers that this node has answered within the last [`WINDOW`], and whether with any data.
@@ -223,6 +257,7 @@ impl Raft {
         if held.appends.is_empty() && held.missing.is_some_and(|index| index <= verified) {
             held.missing = None;
             self.fetching.asked = None;
+            self.fetching.forget_slowness();
         }
     }
 
@@ -270,10 +305,11 @@ impl Raft {
         fetching.asked_at = self.now;
         fetching.ask_at = self.now + patience;
         fetching.silent = fetching.silent.saturating_add(1);
-        fetching.asked = source;
+        (fetching.asked, fetching.may_double) = (source.or(fetching.asked), true);
         let Some(to) = source else {
             return; // Only the leader is known: give the others time to show themselves.
         };
+        fetching.open_questions = (fetching.open_questions + 1).min(MAX_OPEN_QUESTIONS);
         let incoming = fetching.incoming.as_ref();
         let part = incoming.and_then(|incoming| incoming.part_from(to));
         let snapshot = self.following.held.missing.is_none();
@@ -332,7 +368,11 @@ impl Raft {
     fn patience(&mut self, times: u32) -> Duration {
         let base = 4 * self.rank_delay();
         let wait = base.saturating_mul(1 << times.min(10));
-        let wait = wait.min(self.election_timeout());
+        let timeout = self.election_timeout();
+        // A voter that has let a long wait pass may be gone.
+        let is_answering = self.fetching.silent == 0;
+        let wait = wait.min(timeout) * (1 << (self.fetching.doublings * u32::from(is_answering)));
+        let wait = wait.min(LONGEST_WAIT * timeout);
         wait + self.rng.below(wait / 4)
     }
 
@@ -349,13 +389,25 @@ impl Raft {
     pub(crate) fn on_fetched(&mut self, from: NodeKey, fetched: Fetched) {
         let follows = matches!(self.state, State::Follower);
         if !follows || self.fetching.asked != Some(from) {
-            return; // It was not asked, or no longer is.
+            // It was not asked, or this node has not waited for long enough.
+            if !matches!(fetched, Fetched::Nothing) {
+                self.fetching.double_wait();
+            }
+            return;
         }
+        let ends = match &fetched {
+            Fetched::Nothing => true,
+            Fetched::Entries(committed) => committed.ends,
+            Fetched::Snapshot(piece) => piece.ends,
+        };
         match fetched {
             Fetched::Nothing => self.on_nothing(),
             Fetched::Entries(committed) => self.on_committed(from, committed),
             Fetched::Snapshot(piece) => self.on_piece(from, piece),
         }
+        let fetching = &mut self.fetching;
+        fetching.open_questions = fetching.open_questions.saturating_sub(ends.into());
+        fetching.overlaps &= !ends;
         if let Some(leader) = self.following.leader {
             self.place_held(leader);
         }
@@ -386,14 +438,27 @@ impl Raft {
         fetching.ask_at = self.now + wait + self.rng.below(wait / 2);
     }
 
-    /// An answer had something new.
+    /// A part of an answer had something new. The end of an answer that overlapped another one causes no question,
+    /// or both would go on side by side.
     fn on_headway(&mut self, ends: bool) {
         self.fetching.silent = 0;
         self.fetching.behind = 0;
-        self.fetching.ask_at = match ends {
+        self.fetching.ask_at = match ends && !self.fetching.overlaps {
             true => self.soonest(),
             false => self.now + self.patience(0),
         };
+    }
+
+    /// A part of an answer has come twice, so the first was slow and not lost. On a narrow link each further question
+    /// would queue one more answer in front of the one that is needed.
+    fn on_repetition(&mut self) {
+        let fetching = &mut self.fetching;
+        if fetching.open_questions <= 1 {
+            return; // The network has repeated it.
+        }
+        fetching.double_wait();
+        (fetching.overlaps, fetching.silent) = (true, 0);
+        self.fetching.ask_at = self.now + self.patience(0);
     }
 
     fn on_committed(&mut self, from: NodeKey, committed: CommittedEntries) {
@@ -411,7 +476,7 @@ impl Raft {
         }
         let through = entries.last().map_or(prev.index, |entry| entry.index);
         if through <= self.commit_index {
-            return;
+            return self.on_repetition();
         }
         match self.try_append(prev, entries, checksum) {
             Ok(()) => {
@@ -424,7 +489,7 @@ impl Raft {
                 self.reject_peer(from, Rejection::ConflictBelowCommit { index });
             }
             // A part of the answer was lost: asked for again.
-            Err(Misfit::Gap) => {}
+            Err(Misfit::Gap) => self.fetching.forget_slowness(),
             // The rest is asked for as soon as the disk has room.
             Err(Misfit::NoRoom) => self.fetching.ask_at = self.soonest(),
             Err(Misfit::Diverged(index)) => self.reject_peer(from, Rejection::Diverged { index }),
@@ -435,10 +500,10 @@ impl Raft {
     }
 
     fn on_piece(&mut self, from: NodeKey, piece: SnapshotPiece) {
-        let (last, ends) = (piece.meta.last, piece.ends);
+        let (last, offset, ends) = (piece.meta.last, piece.offset, piece.ends);
         let replaces = self.fetching.snapshot && last.index > self.snapshot_index();
         if last.index <= self.commit_index && !replaces {
-            return;
+            return self.on_repetition();
         }
         if let Err(reason) = self.check_snapshot(&piece.meta) {
             return self.reject_peer(from, reason);
@@ -455,7 +520,8 @@ impl Raft {
         self.fetching.incoming = incoming;
         match received {
             Ok(Received::Partly(_)) if after > before => self.on_headway(ends),
-            Ok(Received::Partly(_)) => {}
+            Ok(Received::Partly(_)) if Some(offset) < before => self.on_repetition(),
+            Ok(Received::Partly(_)) => self.fetching.forget_slowness(),
             Ok(Received::Whole(snapshot)) => self.on_snapshot_fetched(snapshot),
             Err(reason) => self.reject_peer(from, reason),
         }
@@ -553,4 +619,98 @@ impl Raft {
 fn part_of(incoming: &Option<Incoming>, from: NodeKey) -> Option<u64> {
     let part = incoming.as_ref()?.part_from(from)?;
     Some(part.offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::effect::{Durable, Effect, Input};
+    use crate::entry::{Command, Payload};
+    use crate::fixture::formed;
+    use crate::id::{ClientId, RequestNumber, SessionId, Term};
+    use crate::raft::Options;
+    use crate::sessions::Sessions;
+
+    const LEADER: NodeKey = NodeKey(1);
+    const OBSERVER: NodeKey = NodeKey(2);
+
+    /// Each fills one message.
+    const ENTRIES: u64 = 200;
+
+    /// A node with a disk that takes no time, and the inputs that wait for it.
+    struct Node(Raft, VecDeque<Input>);
+
+    impl Node {
+        fn new(key: NodeKey, durable: Durable) -> Node {
+            let session = Input::Sessions(Sessions::of(SessionId(1)));
+            let raft = Raft::new(key, Options::default(), 7, durable, Time(0));
+            Node(raft, [session].into())
+        }
+
+        /// Returns the messages that the node sends, as inputs of the other one.
+        fn step(&mut self, now: Time) -> Vec<Input> {
+            let Node(raft, inputs) = self;
+            let (from, mut sent) = (raft.me(), Vec::new());
+            inputs.push_back(Input::Tick);
+            while let Some(input) = inputs.pop_front() {
+                for effect in raft.step(input, now) {
+                    match effect {
+                        Effect::Persist(write) => inputs.push_back(Input::Persisted(write.seq)),
+                        Effect::Broadcast(message) | Effect::Send { message, .. } => {
+                            sent.push(Input::Message { from, message });
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            sent
+        }
+    }
+
+    fn is_full(input: &Input) -> bool {
+        let Input::Message { message, .. } = input else {
+            return false;
+        };
+        matches!(message.body, Body::Fetched(Fetched::Entries(_)))
+    }
+
+    /// How many full messages the leader sends until the observer has its log, if each occupies the link for so long.
+    fn full_messages(millis: u64) -> u64 {
+        let mut durable = formed(1);
+        durable.entries.extend((2..2 + ENTRIES).map(|index| {
+            let command = Command {
+                client: ClientId(1),
+                request: RequestNumber(index),
+                data: vec![0; 60_000].into(),
+            };
+            Entry::new(Index(index), Term(1), Payload::Command(command))
+        }));
+        let (mut leader, mut observer) =
+            (Node::new(LEADER, durable), Node::new(OBSERVER, formed(1)));
+        let (mut link, mut free_at, mut count) = (VecDeque::new(), 0, 0);
+        for now in (0..10 * ENTRIES * millis).step_by(10) {
+            for input in leader.step(Time(now * 1_000)) {
+                count += u64::from(is_full(&input));
+                free_at = now.max(free_at) + millis * u64::from(is_full(&input));
+                link.push_back((free_at, input));
+            }
+            while let Some((_, input)) = link.pop_front_if(|(at, _)| *at <= now) {
+                observer.1.push_back(input);
+            }
+            leader.1.extend(observer.step(Time(now * 1_000)));
+            if observer.0.commit_index() > Index(ENTRIES) {
+                break;
+            }
+        }
+        assert!(observer.0.commit_index() > Index(ENTRIES), "{millis} ms");
+        count
+    }
+
+    #[test]
+    fn on_a_narrow_link_little_is_fetched_twice() {
+        for millis in [10, 100, 400] {
+            let count = full_messages(millis);
+            assert!(count <= ENTRIES * 5 / 4, "{count} messages of {millis} ms");
+        }
+    }
 }
