@@ -733,6 +733,26 @@ mod tests {
         assert_eq!(raft.role(), Role::Follower, "no broker is reachable");
     }
 
+    #[test]
+    fn on_a_slow_link_a_shorter_log_that_finds_no_leader_ends_the_first_wait() {
+        let options = Options {
+            follows_link: true,
+            ..Options::default()
+        };
+        let mut durable = formed(5);
+        let second = Entry::new(Index(2), Term(1), Payload::Noop);
+        durable.entries.push(second);
+        let mut raft = Raft::new(ME, options, 7, durable, Time(0));
+        raft.step(Input::Sessions(Sessions::of(SessionId(1))), Time(0));
+        for _ in 0..3 {
+            raft.step(Input::RoundTrip(1_500 * MS), Time(0));
+        }
+        raft.step(Input::Rank(1), Time(0));
+        let before = raft.election.campaign_at;
+        hear(&mut raft, PEER, 1, Body::RequestPreVote(request()));
+        assert!(raft.election.campaign_at.0 < before.0 / 2, "{before:?}");
+    }
+
     fn pre_candidate() -> Raft {
         let mut raft = voter();
         let now = raft.next_deadline().expect("a voter campaigns");
