@@ -17,7 +17,7 @@ pub struct Custody {
     pub machine: String,
     /// The token of that machine's claim.
     pub token: u64,
-    /// The directory's [`Proof::directory`]; 0 if a standby wrote the record for a holder that writes none.
+    /// The directory's [`Proof::directory`]; 0 if another machine wrote the record and did not know the directory.
     pub directory: u64,
     /// The directory's [`Proof::generation`] has reached this number.
     pub generation: u64,
@@ -27,7 +27,8 @@ pub struct Custody {
     pub is_open: bool,
     /// The machine has run the service without a directory, so nothing is copied any more.
     pub is_unsynced: bool,
-    /// The machine had gone on alone in a history that is lost. Any run of the service there has raised the generation.
+    /// The machine had gone on alone in a history that is lost. Without a known directory, a run of the service there
+    /// shows in a higher generation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_presumed: bool,
     /// `None` while the copy is within the allowed age.

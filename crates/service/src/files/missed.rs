@@ -29,21 +29,21 @@ fn copied_ms(store: &Store, service: &str) -> Option<u64> {
 
 impl Custody {
     /// The record that leaves the service to `peer`; `None` if it waits for a machine already, or has no directory.
-    fn left_to(self, peer: &str, copied_ms: Option<u64>) -> Option<Custody> {
+    pub(super) fn left_to(self, peer: &str, copied_ms: Option<u64>) -> Option<Custody> {
         if self.is_unsynced || self.pins().is_some() {
             return None;
         }
         let why = format!("{peer} had gone on alone before the other machine took over");
-        let behind = Some(Behind::new(&why, copied_ms));
-        Some(match self.machine == peer {
-            true => Custody { behind, ..self },
-            false => Custody {
-                machine: peer.to_owned(),
-                directory: 0,
-                is_presumed: true,
-                behind,
-                ..self
+        Some(Custody {
+            directory: if self.machine == peer {
+                self.directory
+            } else {
+                0
             },
+            machine: peer.to_owned(),
+            is_presumed: true,
+            behind: Some(Behind::new(&why, copied_ms)),
+            ..self
         })
     }
 }

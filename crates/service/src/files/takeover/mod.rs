@@ -124,7 +124,8 @@ impl Evidence<'_> {
         let is_accepted =
             self.accepts_stale || custody.behind.as_ref().is_some_and(|it| it.accepted);
         // The machine has gone on alone, but its directory shows that it has not run this service since.
-        let has_not_run = |proof: &Proof| proof.generation <= custody.generation;
+        let has_not_run =
+            |proof: &Proof| custody.directory == 0 && proof.generation <= custody.generation;
         let is_own_presumed = custody.is_presumed && custody.machine == self.machine;
         if is_own_presumed && self.local.proof.as_ref().is_some_and(has_not_run) {
             return Ok(self.against_copy());
@@ -236,7 +237,7 @@ impl Evidence<'_> {
     /// Whether this is the record's directory, and no earlier state of it.
     fn is_named_by(&self, custody: &Custody) -> bool {
         match &self.local.proof {
-            proof if custody.is_presumed => proof
+            proof if custody.is_presumed && custody.directory == 0 => proof
                 .as_ref()
                 .is_some_and(|it| it.generation > custody.generation),
             _ if custody.directory == 0 => self.copy.is_none() || self.own_writer().is_some(),

@@ -350,3 +350,41 @@ fn after_a_take_over_only_a_directory_that_has_run_the_service_since_counts() {
         assert_eq!(evidence.takeover(), expected, "{machine} {generation:?}");
     }
 }
+
+/// `gw-2` ran the service at generation 4, and went on alone. It lost its power, and then `gw-1` took over by time.
+#[test]
+fn after_a_take_over_the_directory_that_kept_the_service_counts() {
+    let (stored, own) = ([("a", file("stored"))], [("a", file("own"))]);
+    let known = Custody {
+        machine: "gw-2".into(),
+        directory: 7,
+        generation: 4,
+        ..Custody::default()
+    };
+    let custody = known.left_to("gw-2", None).unwrap();
+    let stories = [
+        ("it ran on", 7, 4, Ok(Keep)),
+        ("it was restarted", 7, 5, Ok(Keep)),
+        ("an earlier image", 7, 3, Err(Wait::Unproven)),
+        ("another directory", 8, 5, Err(Wait::Unproven)),
+    ];
+    for (story, directory, generation, expected) in stories {
+        let proof = Some(Proof {
+            directory,
+            generation,
+            mount: "an earlier boot".into(),
+            ..Proof::default()
+        });
+        let evidence = Evidence {
+            machine: "gw-2",
+            local: &Local {
+                proof,
+                ..local(&own, 300, MARKER)
+            },
+            copy: Some((&head(), &manifest(&stored))),
+            custody: Some(&custody),
+            accepts_stale: false,
+        };
+        assert_eq!(evidence.takeover(), expected, "{story}");
+    }
+}
