@@ -153,6 +153,19 @@ fn an_empty_machine_of_another_name_shows_nothing() {
     assert_eq!((plant.running(), losses(&plant, "b")), (vec![], vec![]));
 }
 
+#[test]
+fn a_machine_of_another_name_that_has_founded_a_cluster_shows_nothing() {
+    let mut plant = pair(&Plan::Auto);
+    plant.put("a", "door");
+    plant.cut_power();
+    plant.world.forget_retained();
+    boot_empty(&mut plant, "c", &Plan::Auto);
+    plant.run(10 * SECOND);
+    plant.boot("b");
+    plant.run(TWO_CLAIMS);
+    assert_eq!(losses(&plant, "b"), []);
+}
+
 /// Both machines have got new disks, one after the other. Then the first disk of `a` is found, and put back.
 #[test]
 fn a_former_disk_does_not_take_its_peers_successor_for_a_new_one() {
