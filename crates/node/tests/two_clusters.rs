@@ -18,7 +18,8 @@ async fn cluster(url: &str, names: [&str; 3], dir: &TempDir) -> Vec<RaftNode> {
 
 async fn until(what: &str, nodes: &[RaftNode], condition: impl Fn(&[RaftNode]) -> bool) {
     let states = || nodes.iter().map(RaftNode::status).collect::<Vec<Status>>();
-    let came = wait_for_async(SOON, || condition(nodes)).await;
+    // A node of the other cluster whose end was missed counts for 30 s.
+    let came = wait_for_async(2 * SOON, || condition(nodes)).await;
     assert!(came, "{what} never came: {:#?}", states());
 }
 
