@@ -29,6 +29,9 @@ const REPEATS_WAIT: Duration = Duration::from_secs(60);
 /// How many different failures are recognised when they come again.
 const MAX_KNOWN: usize = 8;
 
+/// How long a service runs nowhere before a machine that cannot take it tells the operator.
+const STRANDED_AFTER: Duration = Duration::from_secs(10);
+
 /// The longest cause, in characters.
 const MAX_CAUSE: usize = 300;
 
@@ -61,6 +64,8 @@ pub(super) struct Chronicle {
     first_seen: Option<(Time, Option<u64>)>,
     /// For how long a holder may have vanished when its claim ends.
     vanishing: Duration,
+    /// When to tell that the service runs nowhere, and whether that was done.
+    stranded: Option<(Time, bool)>,
     standbys: StandbyWatch,
     news: News,
 }
@@ -219,6 +224,7 @@ impl Placement {
         self.chronicle.back_at.get_or_insert(now);
         let holder = view.queue.first().map(|first| first.token);
         self.chronicle.first_seen.get_or_insert((now, holder));
+        self.tell_if_stranded(view, now);
         if self.run.is_none() {
             return self.follow_others_work(view, now);
         }
@@ -249,6 +255,25 @@ impl Placement {
         self.follow_own_work(now);
         if self.chronicle.works_under.is_some() && self.back_off.why.is_none() {
             self.chronicle.news.is_steady(now);
+        }
+    }
+
+    /// No holder is left to tell of a service that no machine can take, so each unfit machine does, once.
+    fn tell_if_stranded(&mut self, view: &ServiceView, now: Time) {
+        let is_down = view.queue.is_empty() && !view.order.stopped && !view.is_paused;
+        let Some(why) = self.why_unfit().filter(|_| is_down) else {
+            self.chronicle.stranded = None;
+            return;
+        };
+        let cause = short_line(&format!("the service runs nowhere: {why}"), MAX_CAUSE);
+        let stranded = &mut self.chronicle.stranded;
+        let (at, is_told) = stranded.get_or_insert((now + STRANDED_AFTER, false));
+        if now < *at {
+            let at = *at;
+            self.wake_at(at);
+        } else if !std::mem::replace(is_told, true) {
+            let event = ServiceEvent::new(EventKind::Failed, &self.candidacy.machine, Some(cause));
+            self.chronicle.news.add(&event, false, now);
         }
     }
 

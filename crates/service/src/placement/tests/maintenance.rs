@@ -1,4 +1,4 @@
-//! Pauses and drills.
+//! Pauses, drills, and the events that an operator is told of.
 
 use super::*;
 
@@ -28,4 +28,22 @@ fn a_drill_is_a_trial_also_after_an_earlier_order() {
     plant.settle();
     assert_eq!(plant.starts, "ab");
     assert!(plant.machines["b"].placement.is_on_trial);
+}
+
+#[test]
+fn a_standby_tells_once_of_a_service_that_no_machine_can_take() {
+    let mut plant = Plant::of(&["a", "b"]);
+    let told_after = |plant: &mut Plant, seconds| {
+        plant.run(Duration::from_secs(seconds));
+        let standby = &mut plant.machines.get_mut("b").unwrap().placement;
+        let news = standby.take_news(plant.now, 0);
+        Vec::from_iter(news.into_iter().map(|event| event.text))
+    };
+    plant.tell("b", |it, _| it.set_unfit(Some("no adapter")));
+    assert!(told_after(&mut plant, 60).is_empty());
+    plant.power_off("a");
+    assert!(told_after(&mut plant, 9).is_empty());
+    let text = "failed on b: the service runs nowhere: no adapter";
+    assert_eq!(told_after(&mut plant, 2), [text]);
+    assert!(told_after(&mut plant, 600).is_empty());
 }
