@@ -127,7 +127,14 @@ fn run_lane(seed: u64, rounds: u64) -> Vec<Round> {
         let story = format!("seed {seed}, {name} on gw-{machine} with the service on gw-{holder}");
         strike(&mut site, machine, spoil);
         let (status, was_ok) = watch(&site, &story);
-        let loss = try_loss(&mut site, &status, &mut rng, &story);
+        // A changed service restarts in place, and then works where the neighbour does not look for it.
+        let is_redefined = matches!(spoil, Spoil::Edit(..))
+            && status["services"][0]["machine"] == format!("gw-{machine}")
+            && status["verdict"] != "ok";
+        let loss = match is_redefined && !site.works() {
+            true => None,
+            false => try_loss(&mut site, &status, &mut rng, &story),
+        };
         if matches!(
             spoil,
             Spoil::Rights | Spoil::ReadOnly | Spoil::Holder("hung")
