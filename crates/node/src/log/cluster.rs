@@ -5,6 +5,7 @@
 //! warnings. Leaders, members, transfers and voters that were stopped are information, the steps of an election
 //! are for debugging.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -353,9 +354,15 @@ impl ClusterLog {
             } => {
                 let (all_voters, spares) = (voters, learners.len());
                 let voters = voters.join(", ");
-                let learners = match learners.as_slice() {
-                    [] => String::new(),
-                    learners => format!("; learners: {}", learners.join(", ")),
+                // A machine with a new disk and its former node id have one name.
+                let names = BTreeSet::from_iter(learners.iter().map(String::as_str));
+                let learners = match names.len() == spares {
+                    _ if spares == 0 => String::new(),
+                    true => format!("; learners: {}", learners.join(", ")),
+                    false => format!(
+                        "; learners: {}, with a former node id",
+                        Vec::from_iter(names).join(", ")
+                    ),
                 };
                 let what = if *is_first {
                     "members"
