@@ -87,7 +87,7 @@ impl Settings {
         };
         self.resources.sync_settings().map(open).transpose().map_err(|error| {
             let remedy = match error.kind() {
-                raft_over_mqtt::ErrorKind::File => "; create it for the user that runs the service, which is the section's `user` if it has one. A unit of your own must also allow it, by ReadWritePaths= or StateDirectory=",
+                raft_over_mqtt::ErrorKind::File => "; it must be a directory that the service's user may write, which is the section's `user` if it has one. A unit of your own must also allow it, by ReadWritePaths= or StateDirectory=",
                 _ => "",
             };
             Failure::usage(format!("--sync-dir: {error}{remedy}"))

@@ -70,6 +70,12 @@ impl Site {
         assert!(made.status.success(), "{made:?}");
         site.boot();
         site.await_ready();
+        // A cluster is founded with a lease of 1 s, and its first leader then sets the one of `--failover`.
+        let has_short_lease = wait_for(testkit::PATIENCE, || {
+            let settings = serde_json::from_str::<Value>(&site.ask("settings -o json"));
+            settings.is_ok_and(|it| it["lease_ms"].as_u64().is_some_and(|ms| ms < 1_000))
+        });
+        assert!(has_short_lease, "the lease does not follow --failover");
         let mut writer = site
             .lan
             .command(0, std::env::current_exe().expect("this test"));
