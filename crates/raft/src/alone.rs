@@ -6,7 +6,7 @@
 use crate::configuration::Configuration;
 use crate::effect::{ChangeRefusal, Effect};
 use crate::entry::{Entry, Payload};
-use crate::id::{NodeKey, Term, Time};
+use crate::id::{Index, NodeKey, Term, Time};
 use crate::raft::{Raft, State};
 
 impl Raft {
@@ -52,6 +52,19 @@ impl Raft {
     pub(crate) fn is_storing_sole_vote(&self) -> bool {
         self.configuration_index() > self.log.persisted()
             && self.configuration().all_voters().eq([self.me])
+    }
+
+    /// The last entry whose commit a client may have been told of. A sole voter commits a command by storing it, and
+    /// may have crashed before it stored the commit index.
+    pub fn possibly_acknowledged(&self) -> Index {
+        let committed = self.known_committed();
+        if !self.configuration().all_voters().eq([self.me]) {
+            return committed;
+        }
+        let first = committed.max(self.configuration_index()) + 1;
+        let stored = self.log.range(first, self.log.persisted());
+        let commands = stored.filter(|entry| matches!(entry.payload, Payload::Command(_)));
+        commands.last().map_or(committed, |entry| entry.index)
     }
 
     /// Whether this leader's disk says that it votes alone, and only an older leader's lease keeps it from committing.
@@ -155,7 +168,7 @@ mod tests {
     #[test]
     fn the_source_of_the_lease_outlasts_a_received_snapshot_and_going_on_alone() {
         let mut raft = node(&[1, 2], &[]);
-        let last = crate::LogPosition::new(crate::Index(9), Term(5));
+        let last = crate::LogPosition::new(Index(9), Term(5));
         let mut meta = crate::SnapshotMeta::new(last, raft.configuration().clone());
         meta.lease_source = Some(crate::LeaseSource::Operator);
         raft.log.install(&meta);

@@ -233,7 +233,7 @@ impl SplitBrain {
             !has_restarted && matches!(leader.check, Check::Passed)
         };
         let is_failover = term > raft.last().term && leaders.iter().any(is_predecessor);
-        let check = match may_ask && raft.known_committed() > Index(1) {
+        let check = match may_ask && raft.possibly_acknowledged() > Index(1) {
             true => Check::Open {
                 holds_appends: !is_failover,
                 held: None,
@@ -270,12 +270,12 @@ impl SplitBrain {
         leaders.insert(key, leader);
     }
 
-    /// Our last entry that is known to be committed, or the end of the tail that the node with this key is to compare.
+    /// Our last entry that may have been acknowledged, or the end of the tail that the node with this key is to compare.
     pub(super) fn committed_mark(&self, node: &Situation<'_>, to: NodeKey) -> Option<Committed> {
         let raft = node.raft?;
         let tail = self.history.tail.as_ref();
         let tail = tail.filter(|tail| tail.leader == to && tail.end > raft.first_index());
-        let committed = raft.known_committed();
+        let committed = raft.possibly_acknowledged();
         let index = tail.map_or(committed, |tail| tail.end.min(committed));
         let entries = (index - raft.first_index()).min(CHECKED_ENTRIES);
         Some(Committed {
@@ -390,7 +390,7 @@ impl SplitBrain {
     /// Not sent at first: after a restart it takes a copy of the state to find it.
     fn ask_for_last_writer(&mut self, node: &Situation<'_>, name: &Name, key: NodeKey) {
         let Some(raft) = node.raft else { return };
-        let committed = raft.known_committed();
+        let committed = raft.possibly_acknowledged();
         let writer = match node.store.applied() == committed {
             true => node.store.sessions.last_writer(),
             false => {

@@ -123,6 +123,32 @@ fn writes_that_only_the_peer_had_are_kept_and_the_pair_becomes_whole() {
 }
 
 #[test]
+fn a_write_that_the_peer_acknowledged_in_its_last_moment_is_kept() {
+    for boot_time in [Duration::ZERO, 3 * SECOND] {
+        let mut plant = pair();
+        let committed = plant.disk("b").durable.hard_state.committed;
+        plant.kill("a");
+        plant.run(FAILOVER);
+        plant.put("b", "only on b");
+        plant.kill("b");
+        // A commit index reaches the disk only with a later write.
+        let mut disk = plant.disk("b");
+        disk.durable.hard_state.committed = committed;
+        plant.boot("a");
+        plant.run(AFTER + FAILOVER);
+        plant.boot_from(disk);
+        // With a slow card, it hears the other leader before it has elected itself.
+        plant.world.hang_disk("b");
+        plant.run(boot_time);
+        plant.world.mend_disk("b");
+        plant.run(2 * FAILOVER);
+        assert_whole(&plant);
+        let kept = plant.set_aside.first().expect("a state is set aside");
+        assert!(kept.get(b"only on b").value.is_some(), "{boot_time:?}");
+    }
+}
+
+#[test]
 fn a_take_over_stands_if_its_machine_fails_before_the_peer_has_joined() {
     let mut plant = b_alone();
     plant.kill("b");
