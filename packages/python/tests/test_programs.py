@@ -128,7 +128,8 @@ def finish(*_):
     raise SystemExit(0)
 signal.signal(signal.SIGTERM, finish)
 print('waits', flush=True)
-time.sleep(60)"""
+while True:  # Python does not wake for a signal that arrives just before it begins to sleep.
+    time.sleep(0.1)"""
     process = start(body)
     until("it waits", lambda: process.lines)
     process.terminate()
