@@ -87,7 +87,7 @@ _bench profile *args:
 
 # The product beside its floor, etcd and NATS JetStream: latency, throughput, memory, size.
 bench *args="":
-    @just _bench bench {{args}}
+    @just _bench dist {{args}}
 
 # 200 times kill -9 of a leader, and as many releases: the first commit, the next exclusive leader.
 bench-failover kills="200":
@@ -109,7 +109,7 @@ bench-volume:
 bench-traffic seconds="60":
     @just _bench bench traffic --rounds {{seconds}}
 
-# A service beside keepalived, for seven faults (root; not optimised; BENCH_PROGRAM names a program that is built already).
+# A service beside keepalived, for seven faults (root; `--speed defaults` or `fastest`; BENCH_PROGRAM names an optimised program).
 bench-keepalived rounds="10" *args="":
     scripts/install-debian.sh keepalived:keepalived mosquitto:mosquitto ip:iproute2
     @just _bench dev keepalived --rounds {{rounds}} {{args}}
@@ -119,9 +119,9 @@ bench-everyday rounds="1" *args="":
     scripts/install-debian.sh keepalived:keepalived mosquitto:mosquitto ip:iproute2 curl:curl python3:python3
     @just _bench dev everyday --rounds {{rounds}} {{args}}
 
-# A service with `--failover 2s` and a check for so many minutes: fails if it is restarted or moved (root).
-bench-steady minutes="60":
-    @just _bench dev steady --rounds {{minutes}}
+# A service with `--failover 2s` (`--speed fastest`: 500ms) and a check for so many minutes: fails if it is restarted or moved (root).
+bench-steady minutes="60" *args="":
+    @just _bench dev steady --rounds {{minutes}} {{args}}
 
 # Bytes a month at the interface of idle machines with `--failover 2m`, from so many seconds (root).
 bench-metered seconds="900":

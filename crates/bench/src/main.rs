@@ -28,7 +28,8 @@
 //!
 //! `--rounds N` sets the number of samples. `size --only watches` takes one line, and
 //! `commits --only sealed,etcd` the rows with either word;
-//! `soak --kill-every 5m` kills a node now and then. `BENCH_PROGRAM=/path/to/mqraft` starts nodes of
+//! `soak --kill-every 5m` kills a node now and then. `keepalived` and `steady` take `--speed defaults`, `2s` or
+//! `fastest`. `BENCH_PROGRAM=/path/to/mqraft` starts nodes of
 //! another build. Machines are noisy: the contenders take turns within one run, and the figures are medians
 //! over the rounds.
 
@@ -59,6 +60,7 @@ mod volume;
 use std::process::ExitCode;
 
 use duration::Span;
+use service::speed::Speed;
 use testkit::TempDir;
 
 fn main() -> ExitCode {
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
     }
     let rounds =
         after(&words, "--rounds").map(|word| word.parse().expect("--rounds wants a number"));
+    let speed = Speed::named(after(&words, "--speed"));
     // Beside the build: the system's temporary directory is often in memory, where a sync is free.
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("create a directory");
     match words[0] {
@@ -88,6 +91,7 @@ fn main() -> ExitCode {
                 dir.path(),
                 rounds.unwrap_or(10),
                 after(&words, "--only"),
+                speed,
             );
         }
         "everyday" => {
@@ -97,7 +101,7 @@ fn main() -> ExitCode {
         "upkeep" => return service::upkeep::run(dir.path()),
         "files" => return service::files::run(dir.path(), rounds.unwrap_or(3)),
         "services" => return service::many::run(dir.path(), rounds.unwrap_or(30)),
-        "steady" => return service::steady::run(dir.path(), rounds.unwrap_or(60)),
+        "steady" => return service::steady::run(dir.path(), rounds.unwrap_or(60), speed),
         "metered" => return service::metered::run(dir.path(), rounds.unwrap_or(900)),
         "presence" => presence::print(dir.path(), rounds.unwrap_or(10_000)),
         "idle" => idle::print(dir.path()),

@@ -1,4 +1,4 @@
-//! The time without work after each fault, with `mqraft run --failover 2s` and a check, and with keepalived.
+//! The time without work after each fault, with `mqraft run` and a check, and with keepalived.
 //!
 //! Each round has a site of its own. With `mqraft` the machine that fails also leads the cluster, which is the worst case.
 
@@ -11,18 +11,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use testkit::machines::now;
 
 use super::site::Site;
+use super::speed::Speed;
 use super::work::Life;
 use super::{load, verdict};
 use crate::table::{Table, median};
 
-const FAILOVER: &str = "--failover 2s";
-
 /// How many rounds run at once.
 const SIDE_BY_SIDE: usize = 6;
 
-/// How long the service works before the fault, at least, and how long it is watched afterwards.
+/// How long the service works before the fault, at least.
 const BEFORE: Duration = Duration::from_secs(3);
-const AFTER: Duration = Duration::from_secs(8);
 
 const BROKER_AWAY: Duration = Duration::from_secs(15);
 
@@ -37,7 +35,7 @@ enum Fault {
     PowerWithoutWitness,
 }
 
-/// Each fault, and the promised share of keepalived's time.
+/// Each fault, and the promised share of keepalived's time at `--failover 2s`.
 const FAULTS: [(Fault, &str, Option<f64>); 7] = [
     (Fault::Power, "power lost", Some(0.7)),
     (Fault::Supervisor, "the supervisor is killed", Some(1.0)),
@@ -67,8 +65,11 @@ struct Round {
 }
 
 /// Measures the faults whose names have the word `only`, or all.
-pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>) -> ExitCode {
+pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>, speed: Speed) -> ExitCode {
     let mut faults = FAULTS.to_vec();
+    for (.., share) in &mut faults {
+        *share = share.filter(|_| speed == Speed::TwoSeconds);
+    }
     faults.retain(|(_, name, _)| only.is_none_or(|word| name.contains(word)));
     let mut plan = Vec::new();
     for number in 0..rounds {
@@ -86,7 +87,7 @@ pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>) -> ExitCode {
                 while let Some((fault, supervisor, number)) = next() {
                     // Faults fall evenly between two checks, and between two advertisements.
                     let phase = Duration::from_secs(1) * number as u32 / rounds as u32;
-                    let round = measure(dir, fault, supervisor, phase);
+                    let round = measure(dir, fault, supervisor, speed, phase);
                     done.lock().expect("not poisoned").push(round);
                 }
             });
@@ -99,22 +100,28 @@ pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>) -> ExitCode {
     verdict(&print(&faults, &done.into_inner().expect("not poisoned")))
 }
 
-fn measure(dir: &Path, fault: Fault, supervisor: Supervisor, phase: Duration) -> Round {
+fn measure(
+    dir: &Path,
+    fault: Fault,
+    supervisor: Supervisor,
+    speed: Speed,
+    phase: Duration,
+) -> Round {
     let mut site = Site::new(dir, 2);
     match (supervisor, fault) {
         (Supervisor::Mqraft, Fault::PowerWithoutWitness) => {
             site.start_broker();
             for machine in [1, 2] {
-                site.start_run(machine, &format!("--voters gw-1,gw-2 {FAILOVER}"));
+                site.start_run(machine, &format!("--voters gw-1,gw-2 {}", speed.flags()));
             }
         }
-        (Supervisor::Mqraft, _) => site.start_pair(FAILOVER),
+        (Supervisor::Mqraft, _) => site.start_pair(speed.flags()),
         (Supervisor::Keepalived, _) => {
             site.start_broker();
-            site.start_keepalived(1);
+            site.start_keepalived(1, speed);
             // Two that start at the same moment may both begin as master.
             site.active_for(Duration::ZERO);
-            site.start_keepalived(2);
+            site.start_keepalived(2, speed);
         }
     }
     if supervisor == Supervisor::Mqraft {
@@ -124,7 +131,7 @@ fn measure(dir: &Path, fault: Fault, supervisor: Supervisor, phase: Duration) ->
     let active = site.active_for(Duration::ZERO);
     let struck_at = now();
     strike(&mut site, fault, &active);
-    std::thread::sleep(AFTER);
+    std::thread::sleep(speed.watch_time());
     let until = now();
     let work = site.work();
     let missed = work.missed(struck_at, until);

@@ -6,6 +6,7 @@ pub(crate) mod keepalived;
 pub(crate) mod many;
 pub(crate) mod metered;
 mod site;
+pub(crate) mod speed;
 pub(crate) mod steady;
 pub(crate) mod upkeep;
 mod work;

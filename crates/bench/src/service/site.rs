@@ -10,6 +10,7 @@ use std::time::Duration;
 use testkit::machines::now;
 use testkit::{Lan, Process, TempDir, wait_for};
 
+use super::speed::Speed;
 use super::work::{Life, Work};
 use crate::command::program;
 
@@ -109,8 +110,8 @@ impl Site {
         self.start_run(2, &flags);
     }
 
-    /// With its defaults: an advertisement each second, priority 100. It checks each second, and two failures count.
-    pub(super) fn start_keepalived(&mut self, machine: usize) {
+    /// By default it checks and advertises once a second.
+    pub(super) fn start_keepalived(&mut self, machine: usize, speed: Speed) {
         let script = self.path("service.sh");
         let (script, interface) = (script.display(), Lan::INTERFACE);
         let notify = ["master", "backup", "fault", "stop"].map(|state| {
@@ -119,10 +120,12 @@ impl Site {
                 state.to_uppercase()
             )
         });
+        let (checks, advertisements) = (speed.vrrp_script(), speed.vrrp_instance());
         let config = format!(
             "global_defs {{\n script_user root\n }}\n\
-             vrrp_script works {{\n script \"{script} check {machine}\"\n interval 1\n fall 2\n }}\n\
+             vrrp_script works {{\n script \"{script} check {machine}\"\n {checks}\n }}\n\
              vrrp_instance service {{\n state BACKUP\n nopreempt\n interface {interface}\n virtual_router_id 1\n\
+             {advertisements}\n\
              virtual_ipaddress {{\n {}/24\n }}\n track_script {{\n works\n }}\n {}\n }}\n",
             Lan::address(100),
             notify.join("\n")

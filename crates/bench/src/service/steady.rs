@@ -1,4 +1,4 @@
-//! A healthy service with `--failover 2s` and a check is neither restarted nor moved, whatever else the machine does.
+//! A healthy service with a short failover time and a check is neither restarted nor moved, whatever else the machine does.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -7,11 +7,12 @@ use std::time::Duration;
 use testkit::machines::now;
 
 use super::site::Site;
+use super::speed::Speed;
 use super::{load, verdict};
 
-pub(crate) fn run(dir: &Path, minutes: usize) -> ExitCode {
+pub(crate) fn run(dir: &Path, minutes: usize, speed: Speed) -> ExitCode {
     let mut site = Site::new(dir, 2);
-    site.start_pair("--failover 2s");
+    site.start_pair(speed.flags());
     let first = site.active_for(Duration::from_secs(1));
     let mut broken = Vec::new();
     for minute in 1..=minutes {

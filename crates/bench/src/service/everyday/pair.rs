@@ -10,6 +10,7 @@ use testkit::machines::now;
 use testkit::{Lan, Process};
 
 use crate::service::site::{Site, node};
+use crate::service::speed::Speed;
 
 /// The machine that runs the service at first, and the other.
 pub(super) const ACTIVE: usize = 1;
@@ -106,7 +107,7 @@ impl Pair {
             for pid_file in ["pid", "main-pid", "vrrp-pid"] {
                 let _ = fs::remove_file(self.site.path(&format!("{machine}.{pid_file}")));
             }
-            return self.site.start_keepalived(machine);
+            return self.site.start_keepalived(machine, Speed::TwoSeconds);
         }
         let file = format!("{machine}.toml");
         self.site.write(&file, &self.configuration(machine));
