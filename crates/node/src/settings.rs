@@ -89,9 +89,9 @@ macro_rules! settings_table {
             /// Preference for becoming leader: the voter with the lowest metric is preferred, and voters without a
             /// metric come last
             metric: f64 { value: "N", default: "none" } option metric => |node, metric| node.metric(metric);
-            /// How long a service may be down after its machine fails, from 1s to 15m. Give all machines the same
-            /// time. The other timeouts are derived from it unless you set them. A longer time tolerates longer
-            /// outages and causes less traffic
+            /// How long a service may be down after its machine fails, from 1s (500ms with --direct) to 15m. Give
+            /// all machines the same time. The other timeouts are derived from it unless you set them. A longer time
+            /// tolerates longer outages and causes less traffic
             failover: Time { value: "TIME", default: "none" } option failover => |node, time| node.failover(time.0);
             /// Address on which to listen for the other nodes, such as 0.0.0.0:7374. Port 0 picks a free port.
             /// Nodes that reach each other directly keep working while the broker is down. Only peers that have the

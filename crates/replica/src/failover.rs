@@ -14,10 +14,14 @@ use std::time::Duration;
 use raft::{Options, Settings};
 
 /// Below this, an election does not fit into its share of the time on any machine.
-const LEAST: Duration = Duration::from_secs(1);
+const LEAST: Duration = Duration::from_millis(500);
 const MOST: Duration = Duration::from_secs(15 * 60);
 
-/// What an election and its first entry may take after the election timeout, at least.
+/// Below this, the pauses of a broker are longer than a claim can spare, so the nodes need a direct path.
+const LEAST_OVER_A_BROKER: Duration = Duration::from_secs(1);
+
+/// What an election and its first entry may take after the election timeout, at least. Over a direct path, an eighth of
+/// the failover time is enough.
 const ELECTION: Duration = Duration::from_millis(150);
 
 /// Where heartbeats are rare, one that is not answered has this long to be repeated, at least.
@@ -43,9 +47,9 @@ pub struct Failover(Duration);
 /// A failover time that cannot work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FailoverError {
-    /// Below 1 s.
+    /// Below 500 ms.
     #[error(
-        "a failover time of {0:?} is too short to elect a leader and to stop a program: the least is 1s"
+        "a failover time of {0:?} is too short to elect a leader and to stop a program: the least is 1s, or 500ms with --direct"
     )]
     TooShort(Duration),
     /// Above 15 min.
@@ -63,7 +67,7 @@ impl Failover {
     /// Checks the time.
     ///
     /// # Errors
-    /// When it is not between 1 s and 15 min.
+    /// When it is not between 500 ms and 15 min.
     pub fn new(time: Duration) -> Result<Failover, FailoverError> {
         match time {
             _ if time < LEAST => Err(FailoverError::TooShort(time)),
@@ -74,7 +78,7 @@ impl Failover {
 
     /// The shortest time in whole seconds that has this election timeout; the longest if none has.
     pub(crate) fn with_election_timeout(timeout: Duration) -> Failover {
-        let all = (LEAST.as_secs()..=MOST.as_secs()).map(Duration::from_secs);
+        let all = (LEAST_OVER_A_BROKER.as_secs()..=MOST.as_secs()).map(Duration::from_secs);
         let fitting = all
             .map(Failover)
             .find(|one| one.election_timeout() >= timeout);
@@ -86,13 +90,25 @@ impl Failover {
         self.0
     }
 
+    /// Whether the time is below 1 s, which only nodes with a direct path can keep.
+    pub fn needs_direct_path(self) -> bool {
+        self.0 < LEAST_OVER_A_BROKER
+    }
+
     /// The election timeout with which a new leader works within three tenths of the time.
     pub fn election_timeout(self) -> Duration {
         self.longest_silence().min(self.lease())
     }
 
     fn longest_silence(self) -> Duration {
-        self.share(Self::ELECTION_PERCENT) - ELECTION.max(self.0 / 50)
+        self.share(Self::ELECTION_PERCENT) - self.election()
+    }
+
+    fn election(self) -> Duration {
+        match self.needs_direct_path() {
+            true => self.0 / 8,
+            false => ELECTION.max(self.0 / 50),
+        }
     }
 
     fn share(self, percent: u32) -> Duration {
@@ -150,7 +166,7 @@ mod tests {
 
     #[test]
     fn every_time_leaves_room_for_an_election_and_for_the_old_lease() {
-        for millis in (1_000..=MOST.as_millis() as u64).step_by(125) {
+        for millis in (500..=MOST.as_millis() as u64).step_by(125) {
             let time = Duration::from_millis(millis);
             let failover = Failover::new(time).unwrap();
             let (timeout, heartbeat) = (failover.election_timeout(), failover.heartbeat_interval());
@@ -159,7 +175,14 @@ mod tests {
                 settings.are_valid() && settings.has_failover_lease(),
                 "{time:?}"
             );
-            assert!(timeout + ELECTION <= time * 3 / 10, "{time:?}");
+            assert!(
+                timeout + ELECTION.min(time / 8) <= time * 3 / 10,
+                "{time:?}"
+            );
+            assert!(
+                timeout + ELECTION <= time * 3 / 10 || millis < 1_000,
+                "{time:?}"
+            );
             assert!(time * 3 / 10 + settings.lease_wait() < time, "{time:?}");
             assert!(
                 heartbeat <= timeout / 2 || heartbeat + REPEAT <= timeout,
@@ -186,7 +209,7 @@ mod tests {
                 .unwrap_err()
                 .to_string()
         };
-        assert!(refusal(0).ends_with("the least is 1s") && refusal(999).contains("999ms"));
+        assert!(refusal(0).contains("the least is 1s") && refusal(499).contains("499ms"));
         assert!(refusal(u64::MAX).ends_with("the most is 15m"));
     }
 }

@@ -377,7 +377,7 @@ mod tests {
     /// Whatever the failover time: an election and the claim fit into it, and the program outlasts the election.
     #[test]
     fn the_times_that_follow_from_a_failover_time_fit_into_it() {
-        for (ms, has_demotion) in [1_000, 2_000, 15_000, 120_000, 1_800_000]
+        for (ms, has_demotion) in [500, 1_000, 2_000, 15_000, 120_000, 1_800_000]
             .into_iter()
             .flat_map(|ms| [(ms, false), (ms, true)])
         {

@@ -237,7 +237,8 @@ impl NodeBuilder {
         self
     }
 
-    /// How long a service may be down after its machine vanishes, 1 s to 15 min. The election timeout, the leader's
+    /// How long a service may be down after its machine vanishes: 1 s to 15 min, or from 500 ms with
+    /// [`direct`](Self::direct). The election timeout, the leader's
     /// lease, heartbeats and the MQTT keep-alive follow from it unless they are set: docs/timing.md.
     pub fn failover(mut self, time: Duration) -> NodeBuilder {
         self.failover = Some(time);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use replica::Failover;
+use replica::{Failover, FailoverError};
 
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
@@ -36,6 +36,9 @@ pub(super) struct Timing {
 impl Timing {
     pub(super) fn of(node: &NodeBuilder) -> Result<Timing> {
         let failover = node.failover.map(Failover::new).transpose()?;
+        if let Some(short) = failover.filter(|it| it.needs_direct_path() && node.direct.is_none()) {
+            return Err(FailoverError::TooShort(short.time()).into());
+        }
         let followed = failover.filter(|_| node.follows_link);
         let election_timeout = node.election_timeout;
         if !ELECTION_TIMEOUTS.contains(&election_timeout) {
@@ -142,6 +145,16 @@ mod tests {
         };
         assert_eq!(times(mqtt.clone()), (secs(3), Some(secs(5))));
         assert_eq!(times(mqtt.keep_alive(secs(9))), (secs(9), Some(secs(5))));
+    }
+
+    #[test]
+    fn a_failover_time_below_a_second_needs_a_direct_path() {
+        let mqtt = Mqtt::new("mqtt://127.0.0.1").unwrap();
+        let node = || RaftNode::initialize(mqtt.clone(), "a").failover(Duration::from_millis(500));
+        let refusal = Timing::of(&node()).err().unwrap().to_string();
+        assert!(refusal.ends_with("or 500ms with --direct"), "{refusal}");
+        let timing = Timing::of(&node().direct("127.0.0.1:0")).unwrap();
+        assert_eq!(timing.raft.election_timeout, Duration::from_millis(87));
     }
 
     #[test]
