@@ -58,11 +58,10 @@ impl Raft {
     /// may have crashed before it stored the commit index.
     pub fn possibly_acknowledged(&self) -> Index {
         let committed = self.known_committed();
-        if !self.configuration().all_voters().eq([self.me]) {
+        if !self.configuration().all_voters().eq([self.me]) || self.is_storing_sole_vote() {
             return committed;
         }
-        let first = committed.max(self.configuration_index()) + 1;
-        let stored = self.log.range(first, self.log.persisted());
+        let stored = self.log.range(committed + 1, self.log.persisted());
         let commands = stored.filter(|entry| matches!(entry.payload, Payload::Command(_)));
         commands.last().map_or(committed, |entry| entry.index)
     }

@@ -129,6 +129,19 @@ fn checksum(raft: &Raft, last: Index, entries: u64) -> Option<u32> {
     Some(crc.finalize())
 }
 
+/// Whether a learner sends this node, the only voter, a snapshot of entries that were committed without it. No
+/// comparison would show what such a snapshot overwrites.
+fn bypasses_sole_voter(raft: &Raft, from: NodeKey, message: &Message) -> bool {
+    let RaftBody::SnapshotChunk(chunk) = &message.body else {
+        return false;
+    };
+    let (configuration, last) = (raft.configuration(), chunk.meta.last);
+    configuration.all_voters().eq([raft.me()])
+        && configuration.is_member(from)
+        && last.index > raft.known_committed()
+        && raft.position_at(last.index) != Some(last)
+}
+
 impl SplitBrain {
     /// Passes a message to consensus, unless it is of another history or may be.
     pub(crate) fn on_consensus(
@@ -170,6 +183,13 @@ impl SplitBrain {
             let has_other_leader = raft.leader().is_some_and(|leader| leader != key);
             message.term < raft.term() || (message.term == raft.term() && has_other_leader)
         });
+        if !is_refused
+            && node
+                .raft
+                .is_some_and(|raft| bypasses_sole_voter(raft, key, &message))
+        {
+            self.history.on_diverged(key);
+        }
         match self
             .history
             .leaders

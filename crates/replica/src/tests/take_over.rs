@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft::{Entry, Payload, Raft, RequestNumber};
 
-use super::plant::{Plant, SECOND};
+use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
 use crate::state::Action;
 use crate::state::store::Store;
-use crate::wire::{PairReport, TakeOver};
+use crate::wire::command::command;
+use crate::wire::{Operation, PairReport, TakeOver, Write};
 use crate::{Event, Input, Name, PairEvent, Plan, Tiebreaker};
 
 const AFTER: Duration = Duration::from_secs(40);
@@ -122,30 +124,77 @@ fn writes_that_only_the_peer_had_are_kept_and_the_pair_becomes_whole() {
     assert!(plant.set_aside[0].get(b"only on b").value.is_some());
 }
 
+/// Boots `b` with a slow card, so that it hears the other leader before it has elected itself.
+#[track_caller]
+fn assert_b_sets_its_write_aside(plant: &mut Plant, disk: Disk) {
+    plant.boot_from(disk);
+    plant.world.hang_disk("b");
+    plant.run(3 * SECOND);
+    plant.world.mend_disk("b");
+    plant.run(2 * FAILOVER);
+    assert_whole(plant);
+    let kept = plant.set_aside.first().expect("a state is set aside");
+    assert!(kept.get(b"only on b").value.is_some());
+}
+
 #[test]
 fn a_write_that_the_peer_acknowledged_in_its_last_moment_is_kept() {
-    for boot_time in [Duration::ZERO, 3 * SECOND] {
+    for has_waited_for_peer in [false, true] {
         let mut plant = pair();
+        plant.stop_programs();
+        let (to, from) = (Some("b".to_owned()), None);
+        let transfer = Operation::Transfer(crate::Transfer { to, from });
+        plant.world.ask("b", transfer, 5 * SECOND).unwrap();
+        plant.run(FAILOVER);
         let committed = plant.disk("b").durable.hard_state.committed;
         plant.kill("a");
-        plant.run(FAILOVER);
-        plant.put("b", "only on b");
+        if !has_waited_for_peer {
+            plant.run(FAILOVER);
+        }
+        let put = Operation::Write(Write::put("only on b", "v"));
+        plant.world.ask("b", put, FAILOVER).unwrap();
         plant.kill("b");
         // A commit index reaches the disk only with a later write.
         let mut disk = plant.disk("b");
         disk.durable.hard_state.committed = committed;
+        if has_waited_for_peer {
+            let is_configuration =
+                |entry: &Entry| matches!(entry.payload, Payload::Configuration(..));
+            let entries = &mut disk.durable.entries;
+            entries.truncate(entries.iter().rposition(is_configuration).unwrap() + 1);
+        }
         plant.boot("a");
         plant.run(AFTER + FAILOVER);
-        plant.boot_from(disk);
-        // With a slow card, it hears the other leader before it has elected itself.
-        plant.world.hang_disk("b");
-        plant.run(boot_time);
-        plant.world.mend_disk("b");
-        plant.run(2 * FAILOVER);
-        assert_whole(&plant);
-        let kept = plant.set_aside.first().expect("a state is set aside");
-        assert!(kept.get(b"only on b").value.is_some(), "{boot_time:?}");
+        assert_b_sets_its_write_aside(&mut plant, disk);
     }
+}
+
+/// The client that wrote last writes on both sides, so the leader cannot tell that it lacks the write.
+#[test]
+fn a_sole_voter_takes_no_snapshot_of_a_peer_that_has_taken_over() {
+    let mut plant = pair();
+    plant.stop_programs();
+    plant.kill("a");
+    plant.run(FAILOVER);
+    plant.put("b", "only on b");
+    plant.kill("b");
+    let mut disk = plant.disk("b");
+    let mut small = plant.disk("a");
+    (
+        small.config.bounds.log_bytes,
+        small.config.raft.trailing_entries,
+    ) = (500, 0);
+    plant.boot_from(small);
+    plant.run(AFTER + FAILOVER);
+    let last = disk.durable.entries.last_mut().unwrap();
+    let compacted = |plant: &Plant| plant.world.node("a").replica.raft().map(Raft::first_index);
+    while compacted(&plant) <= Some(last.index) {
+        plant.put("a", "position");
+    }
+    let writer = plant.world.node("a").replica.store().sessions.last_writer();
+    let (number, put) = (RequestNumber(1), Write::put("only on b", "v"));
+    last.payload = Payload::Command(command(writer.0, number, Some(number), None, put));
+    assert_b_sets_its_write_aside(&mut plant, disk);
 }
 
 #[test]
