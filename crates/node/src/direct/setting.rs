@@ -22,6 +22,11 @@ pub(crate) struct Setting {
     pub(crate) is_insecure: bool,
 }
 
+/// The value of `--direct`, unless it turns the listener off.
+pub(crate) fn unless_off(listen: Option<&str>) -> Option<&str> {
+    listen.map(str::trim).filter(|text| *text != "off")
+}
+
 impl Setting {
     /// `None` for a node without direct paths.
     pub(crate) fn check(
@@ -30,8 +35,7 @@ impl Setting {
         mqtt: &Mqtt,
         ring: &KeyRing,
     ) -> Result<Option<Setting>> {
-        let listen = listen.map(str::trim).filter(|text| *text != "off");
-        let listen = listen.map(parse).transpose()?;
+        let listen = unless_off(listen).map(parse).transpose()?;
         if listen.is_none() && mqtt.nodes().next().is_none() {
             return Ok(None);
         }

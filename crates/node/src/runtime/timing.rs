@@ -6,6 +6,7 @@ use std::time::Duration;
 use replica::{Failover, FailoverError};
 
 use crate::brokers::connection::Mqtt;
+use crate::direct::setting::unless_off;
 use crate::error::{Error, Result};
 use crate::handle::builder::NodeBuilder;
 
@@ -36,7 +37,8 @@ pub(super) struct Timing {
 impl Timing {
     pub(super) fn of(node: &NodeBuilder) -> Result<Timing> {
         let failover = node.failover.map(Failover::new).transpose()?;
-        if let Some(short) = failover.filter(|it| it.needs_direct_path() && node.direct.is_none()) {
+        let listens = unless_off(node.direct.as_deref()).is_some();
+        if let Some(short) = failover.filter(|it| it.needs_direct_path() && !listens) {
             return Err(FailoverError::TooShort(short.time()).into());
         }
         let followed = failover.filter(|_| node.follows_link);
@@ -153,6 +155,7 @@ mod tests {
         let node = || RaftNode::initialize(mqtt.clone(), "a").failover(Duration::from_millis(500));
         let refusal = Timing::of(&node()).err().unwrap().to_string();
         assert!(refusal.ends_with("or 500ms with --direct"), "{refusal}");
+        assert!(Timing::of(&node().direct("off")).is_err());
         let timing = Timing::of(&node().direct("127.0.0.1:0")).unwrap();
         assert_eq!(timing.raft.election_timeout, Duration::from_millis(87));
     }

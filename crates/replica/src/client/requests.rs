@@ -319,7 +319,6 @@ impl Requests {
         let begun = *self.begun.get_or_insert(self.latest.unwrap_or_default());
         let mut due = Vec::new();
         let open = self.line.open(now);
-        let patience = FIRST_RETRY.max(2 * self.answered_in);
         let (mut tried, mut others_wait) = (0, false);
         for (number, pending) in &mut self.pending {
             if pending.is_held_back(settled_bytes) {
@@ -337,10 +336,11 @@ impl Requests {
             }
             tried += usize::from(std::mem::take(&mut pending.in_line));
             // Asked once more, with no time left for the answer, it would end unknown.
-            if pending.was_not_done() && now + FIRST_RETRY > pending.deadline {
+            if pending.was_not_done() && now + pending.first_retry() > pending.deadline {
                 pending.send_at = pending.deadline;
                 continue;
             }
+            let patience = pending.first_retry().max(2 * self.answered_in);
             let wait = patience.saturating_mul(1 << pending.sent.min(2));
             pending.send_at = now + wait.min(LAST_RETRY);
             if pending.sent == 0 {
@@ -590,6 +590,16 @@ impl Requests {
 }
 
 impl Pending {
+    /// How long the first answer may take. The renewal of a short claim has to be repeated before the claim ends.
+    fn first_retry(&self) -> Duration {
+        match self.operation {
+            Operation::KeepAlive(_) => {
+                (self.deadline.since(self.submitted_at) / 4).clamp(SOON, FIRST_RETRY)
+            }
+            _ => FIRST_RETRY,
+        }
+    }
+
     fn is_write(&self) -> bool {
         matches!(self.operation, Operation::Write(_))
     }

@@ -365,3 +365,18 @@ fn a_client_is_new_whose_writes_were_all_put_off() {
     let end = story.requests.on_reply(reply, now);
     assert!(matches!(end, Some((_, Ok(Answer::Written(_))))), "{end:?}");
 }
+
+#[test]
+fn the_renewal_of_a_short_claim_is_repeated_in_time() {
+    for (timeout_ms, retry_ms) in [(260, 65), (9_000, 250)] {
+        let mut requests = Requests::new(ClientId(7));
+        let (renewal, timeout) = (
+            Operation::KeepAlive(LeaseId(1)),
+            Duration::from_millis(timeout_ms),
+        );
+        let submitted = requests.submit(Token(1), renewal, timeout, Time(0));
+        submitted.expect("room for one");
+        let sent = [0, retry_ms - 1, retry_ms].map(|ms| requests.due(Time(ms * 1_000)).len());
+        assert_eq!(sent, [1, 0, 1], "{timeout:?}");
+    }
+}
