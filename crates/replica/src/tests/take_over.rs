@@ -193,7 +193,7 @@ fn a_sole_voter_takes_no_snapshot_of_a_peer_that_has_taken_over() {
     }
     let writer = plant.world.node("a").replica.store().sessions.last_writer();
     let (number, put) = (RequestNumber(1), Write::put("only on b", "v"));
-    last.payload = Payload::Command(command(writer.0, number, Some(number), None, put));
+    last.payload = Payload::Command(command(writer.0, number, None, None, put));
     assert_b_sets_its_write_aside(&mut plant, disk);
 }
 
