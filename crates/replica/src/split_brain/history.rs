@@ -154,6 +154,9 @@ impl SplitBrain {
         if self.others.is_fork(key, incarnation) {
             return;
         }
+        if self.others.has_suspects(|other| other == key) && node.is_member(key) {
+            self.others.on_member_heard(from);
+        }
         self.history.tail = self.history.tail.take().filter(|_| !node.leads());
         // An observer compares nothing that it fetches. It is told that we have nothing new, so that it asks again soon.
         if self.history.tail.is_some()

@@ -361,6 +361,15 @@ impl Others {
         self.prune();
     }
 
+    /// A member is heard under this name. So the status of a leader with that name and another node id is one that the
+    /// broker has kept from an earlier disk of the machine. If that leader lived, its frames would raise a suspicion.
+    pub(super) fn on_member_heard(&mut self, name: &Name) {
+        for other in self.nodes.values_mut().filter(|other| other.name == *name) {
+            other.suspicion.take_if(|(sign, _)| *sign == Sign::Status);
+        }
+        self.prune();
+    }
+
     /// Whether an answer is still waited for.
     pub(super) fn has_suspects(&self, is_member: impl Fn(NodeKey) -> bool) -> bool {
         self.suspicions().any(|(key, (sign, inquiry))| {

@@ -198,6 +198,30 @@ fn a_sole_voter_takes_no_snapshot_of_a_peer_that_has_taken_over() {
 }
 
 #[test]
+fn the_status_of_a_former_node_id_delays_no_failover() {
+    let mut plant = b_alone();
+
+    let mut stale = plant.world.retained();
+    stale.retain(|publish| publish.topic.ends_with("/nodes/b/status"));
+    assert!(!stale.is_empty());
+    plant.kill("b");
+    plant.boot("a");
+    plant.run(AFTER + FAILOVER);
+    plant.boot("b");
+    plant.run(2 * FAILOVER);
+    assert_whole(&plant);
+
+    // The broker is back with an old file, and then b fails under its new node id.
+    stale
+        .into_iter()
+        .for_each(|status| plant.world.bring(status));
+    plant.run(SECOND);
+    plant.world.vanish("b");
+    plant.run(4 * SECOND);
+    assert!(plant.world.node("a").replica.status().is_leader);
+}
+
+#[test]
 fn a_take_over_stands_if_its_machine_fails_before_the_peer_has_joined() {
     let mut plant = b_alone();
     plant.kill("b");
