@@ -153,6 +153,10 @@ impl Plant {
         disk
     }
 
+    pub(super) fn start_program(&mut self, who: &str) {
+        self.programs.insert(who.to_owned(), Program::default());
+    }
+
     pub(super) fn stop_programs(&mut self) {
         self.programs.clear();
     }

@@ -198,7 +198,7 @@ fn a_sole_voter_takes_no_snapshot_of_a_peer_that_has_taken_over() {
 }
 
 #[test]
-fn the_status_of_a_former_node_id_delays_no_failover() {
+fn the_status_of_a_former_node_id_delays_no_claim() {
     let mut plant = b_alone();
 
     let mut stale = plant.world.retained();
@@ -210,15 +210,17 @@ fn the_status_of_a_former_node_id_delays_no_failover() {
     plant.boot("b");
     plant.run(2 * FAILOVER);
     assert_whole(&plant);
+    plant.stop_programs();
+    plant.run(FAILOVER);
 
-    // The broker is back with an old file, and then b fails under its new node id.
-    stale
-        .into_iter()
-        .for_each(|status| plant.world.bring(status));
+    // The broker is back with an old file.
+    for status in stale {
+        plant.world.bring(status);
+    }
     plant.run(SECOND);
-    plant.world.vanish("b");
-    plant.run(4 * SECOND);
-    assert!(plant.world.node("a").replica.status().is_leader);
+    plant.start_program("a");
+    plant.run(2 * SECOND);
+    assert_eq!(plant.running(), ["a"]);
 }
 
 #[test]
