@@ -29,8 +29,9 @@ impl Lan {
         };
         let (switch, eth) = (&lan.machines[0].name, Lan::INTERFACE);
         // Without IPv6 addresses and snooping, no machine sends anything by itself but ARP.
+        // Without an address of its own, a bridge takes that of a port, and loses packets when that port is cut.
         ip(&format!(
-            "-n {switch} link add switch type bridge mcast_snooping 0"
+            "-n {switch} link add switch address 02:00:00:00:00:01 type bridge mcast_snooping 0"
         ))?;
         ip(&format!("-n {switch} link set switch addrgenmode none"))?;
         ip(&format!(
