@@ -155,7 +155,12 @@ impl World {
                 standby,
                 Input::request(Token(FIRST_TOKEN), transfer, REQUEST_TIMEOUT),
             );
+            let until = self.now + REQUEST_TIMEOUT.as_micros() as Micros;
             self.hold(500 * MS);
+            // A late transfer would give the standby the lead in the middle of the trial.
+            while self.live_leader() != Some(standby) && self.now < until {
+                self.hold(100 * MS);
+            }
         }
         self.await_whole(Some(if by_metric { standby } else { active }));
         let phase = self.rng.below(SECOND);

@@ -291,7 +291,10 @@ impl Replica {
     /// vote or after switching it off, and then counts all leases anew. The epoch shows that no command which has
     /// switched off an earlier process can still give permission.
     pub(crate) fn renews_alone(&self, lease: LeaseId) -> bool {
-        let ttl_ms = self.store.grant_of(lease).map_or(0, |grant| grant.ttl_ms);
+        // A new leader may not have applied the grant yet, so only a quorum can tell that there is no such lease.
+        let Some(ttl_ms) = self.store.grant_of(lease).map(|grant| grant.ttl_ms) else {
+            return false;
+        };
         let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) else {
             return false;
         };
