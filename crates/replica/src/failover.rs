@@ -20,8 +20,8 @@ const MOST: Duration = Duration::from_secs(15 * 60);
 /// Below this, the pauses of a broker are longer than a claim can spare, so the nodes need a direct path.
 const LEAST_OVER_A_BROKER: Duration = Duration::from_secs(1);
 
-/// What an election and its first entry may take after the election timeout, at least. Over a direct path, an eighth of
-/// the failover time is enough.
+/// The least time that is reserved for an election and its first entry, after the election timeout. A failover time
+/// below one second reserves an eighth of itself instead.
 const ELECTION: Duration = Duration::from_millis(150);
 
 /// Where heartbeats are rare, one that is not answered has this long to be repeated, at least.
