@@ -6,6 +6,7 @@
 //! ```text
 //! silence            T + rank·δ + jitter   pre-vote → vote
 //! its will arrived        rank·δ + jitter             vote, at once with the best rank
+//!   to a lagging voter    rank·δ + jitter   pre-vote → vote
 //! twice in vain      A..2A at random       pre-vote → vote
 //! ```
 //!
@@ -292,8 +293,9 @@ impl Raft {
         }
         self.election.spent = following.sessions;
         following.heard_at = None;
+        // Without a committed entry this node cannot win. A new term would only depose a leader that reconnects.
+        self.election.without_pre_vote = self.log.last().index >= following.leader_commit;
         self.election.campaign_at = self.now + self.delay_after_a_will();
-        self.election.without_pre_vote = true;
         self.reconsider_held_request();
     }
 
@@ -646,13 +648,18 @@ mod tests {
 
     /// `PEER` leads `term` and says so.
     fn heartbeat(raft: &mut Raft, term: u64) {
-        let (index, of) = (Index(1), Term(1));
+        heartbeat_after(raft, term, Index(1));
+    }
+
+    /// The same from a leader that has committed its log up to `index`.
+    fn heartbeat_after(raft: &mut Raft, term: u64, index: Index) {
+        let of = Term(1);
         let append = Append {
             round: Round(1),
             sessions: Sessions::of(SESSION),
             stream: StreamId(0),
             prev: LogPosition { index, term: of },
-            commit_index: Index(1),
+            commit_index: index,
             entries: Vec::new(),
             asked: None,
             checksum: None,
@@ -915,6 +922,19 @@ mod tests {
         let now = raft.next_deadline().expect("it tries again");
         raft.step(Input::Tick, now);
         assert_eq!(raft.role(), Role::PreCandidate, "the will is of long ago");
+    }
+
+    #[test]
+    fn a_voter_that_lacks_committed_entries_keeps_its_term_after_a_will() {
+        let cases = [(1, Role::Candidate, 3), (2, Role::PreCandidate, 2)];
+        for (committed, role, term) in cases {
+            let mut raft = follower();
+            heartbeat_after(&mut raft, 2, Index(committed));
+            raft.step(Input::LeaderGone { session: SESSION }, raft.now);
+            let now = raft.next_deadline().expect("it campaigns");
+            raft.step(Input::Tick, now);
+            assert_eq!((raft.role(), raft.term()), (role, Term(term)));
+        }
     }
 
     /// A candidate's vote is asked for when it is on disk, and not again for any other write.

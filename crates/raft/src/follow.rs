@@ -45,6 +45,8 @@ pub(crate) struct Following {
     /// The log equals this term's leader's up to here; at first no more is known than what is
     /// committed.
     pub(crate) verified: Index,
+    /// The highest commit index that this term's leader has announced.
+    pub(crate) leader_commit: Index,
     /// The newest round heard.
     round: Round,
     /// The newest round that was answered, or will be once the disk is done.
@@ -117,6 +119,7 @@ impl Raft {
             checksum,
             ..
         } = append;
+        self.following.leader_commit = self.following.leader_commit.max(commit_index);
         let through = entries.last().map_or(prev.index, |entry| entry.index);
         let heartbeat = entries.is_empty();
         if !self.configuration().is_member(self.me) && stream == StreamId(0) {

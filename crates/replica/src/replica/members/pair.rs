@@ -319,6 +319,16 @@ impl Replica {
         }
     }
 
+    /// The patience shrinks when the link turns out to be fast again, and may then be over already.
+    fn set_leader_patience(&mut self, patience: Duration) {
+        let Some(raft) = &mut self.raft else { return };
+        let before = raft.quorum_timeout();
+        raft.set_quorum_patience(patience);
+        if raft.leads() && raft.quorum_timeout() < before {
+            self.consensus(raft::Input::Tick);
+        }
+    }
+
     // Each step.
 
     pub(crate) fn keep_pair(&mut self) {
@@ -329,9 +339,7 @@ impl Replica {
         let peer = self.find_peer(raft.configuration(), known);
         let peer = peer.and_then(|key| Some((key, self.name_of(key)?)));
         let (contact_at, patience) = (raft.contact_at(), self.leader_patience(raft));
-        if let Some(raft) = &mut self.raft {
-            raft.set_quorum_patience(patience);
-        }
+        self.set_leader_patience(patience);
         let Some(pair) = &mut self.pair else { return };
         if pair.peer != peer {
             pair.peer = peer;
