@@ -191,8 +191,8 @@ impl SavedSnapshot {
             return Err(SavedError::NewerFormat { found: word(8) });
         }
         let expected = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7].map(|i| header[16 + i]));
-        let meta_end = HEADER + word(24) as usize;
-        if size != expected || bytes.len() < meta_end + DIGEST {
+        let meta_end = HEADER.saturating_add(word(24) as usize);
+        if size != expected || bytes.len() < meta_end.saturating_add(DIGEST) {
             return Err(SavedError::Size { size, expected });
         }
         let end = bytes.len() - DIGEST;
