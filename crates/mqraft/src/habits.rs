@@ -124,8 +124,11 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
             "a lease is the decimal number that `mqraft lease grant` printed"
         }
         None if is_missing && has("put") => "for a value on stdin write `mqraft put KEY --file -`",
-        None if is_unexpected && (has("lock") || has("run")) => {
+        None if is_unexpected && has("lock") => {
             "write -- before the program, as in `mqraft lock NAME -- CMD`"
+        }
+        None if is_unexpected && has("run") => {
+            "write -- before the program, as in `mqraft run -- CMD`"
         }
         None if is_unexpected && has("get") => {
             "`get` reads one key; `mqraft list PREFIX` reads several"

@@ -48,7 +48,7 @@ impl ConfigCommand {
             ConfigCommand::Reload { pid: None } => {
                 let path = settings::config_path(context.config.clone())?;
                 let lines = reload::request(Target::File(&path)).await?.ok_or_else(|| {
-                    let why = format!("no node runs with {}: start it, or check the file with `mqraft config check`", path.display());
+                    let why = format!("no node runs with {}: start it, or check the file with `mqraft config check`. A node of version 0.1.0 does not answer this command: restart it", path.display());
                     Failure::new(Exit::Negative, why)
                 })?;
                 ("changes", lines, "reloaded".to_owned())

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use raft_over_mqtt::{NodeStatus, PairStatus, Services};
+use raft_over_mqtt::{Client, NodeStatus, PairStatus, Services};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -49,6 +49,7 @@ impl Status {
             leader: leader.as_deref(),
             not_formed: &not_formed,
             service_problems: &[],
+            with_other_key: &[],
         };
         let services = match answers.verdict().condition {
             Condition::Down => None,
@@ -61,6 +62,8 @@ impl Status {
         };
         let survival = survival.clone().with_services(listed.as_deref());
         (answers.survival, answers.service_problems) = (&survival, &problems);
+        let with_other_key = with_other_key(&client, &offline).await;
+        answers.with_other_key = &with_other_key;
         let is_formed = statuses.iter().any(|status| !status.voters.is_empty());
         let verdict = answers.verdict();
         output::answer(
@@ -94,6 +97,15 @@ impl Status {
             _ => Ok(()),
         }
     }
+}
+
+/// Those of the voters without an answer that the broker has online with another cluster key.
+async fn with_other_key(client: &Client, offline: &[&str]) -> Vec<String> {
+    if offline.is_empty() {
+        return Vec::new();
+    }
+    let nodes = client.survey().await.with_other_key().into_iter();
+    nodes.filter(|it| offline.contains(&it.as_str())).collect()
 }
 
 /// The top of the page; nothing for a cluster without services.

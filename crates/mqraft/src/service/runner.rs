@@ -193,6 +193,8 @@ async fn run_in_cluster(
         farewell: Farewell::default(),
         promotion: None,
         activity,
+        awaits_new_checks: false,
+        awaits_new_checks: false,
         pending: VecDeque::new(),
         systemd_status: String::new(),
     };
@@ -228,6 +230,8 @@ struct Runner {
     farewell: Farewell,
     promotion: Option<Promotion>,
     activity: watch::Sender<Activity>,
+    /// The status says that a changed check has yet to pass.
+    awaits_new_checks: bool,
     /// Inputs that resulted from carrying out an output.
     pending: VecDeque<Input>,
     /// The last status sent to the service manager.
@@ -250,6 +254,7 @@ impl Runner {
             self.stepped_at = raft_over_mqtt::now();
             let outputs = self.machine.step(input);
             self.end_checks_if_due();
+            self.report_new_checks();
             self.tell_news();
             self.notify_systemd();
             for output in outputs {
@@ -286,6 +291,15 @@ impl Runner {
             true => self.monitor.program_ending(),
             false if went_on => self.monitor.program_gone(),
             false => {}
+        }
+    }
+
+    /// A service is not ok by a check that it no longer has.
+    fn report_new_checks(&mut self) {
+        let awaits = self.monitor.awaits_new_checks();
+        if std::mem::replace(&mut self.awaits_new_checks, awaits) != awaits {
+            let why = "its changed check has not passed yet; if the check is wrong, correct it before the program is stopped";
+            self.machine.set_trouble("check", awaits.then_some(why));
         }
     }
 
@@ -419,7 +433,7 @@ impl Runner {
                 self.machine
                     .lost_claim(&match self.contact.cluster().broker_fault() {
                         Some(fault) => format!("the broker was away: {fault}"),
-                        None => "the cluster did not renew it".to_owned(),
+                        None => "the cluster did not renew the claim".to_owned(),
                     });
             }
             _ => {}

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use raft_over_mqtt::{Client, NodeStatus};
 
+/// The version that refuses the setting.
+const WITHOUT_DIRECT: &str = "0.1.0";
+
 /// The line that names them, with its end; nothing for a cluster in which no node may have any.
 pub(crate) fn line(client: &Client, statuses: &[NodeStatus]) -> String {
     let (mut paths, mut without_setting) = (BTreeSet::new(), Vec::new());
@@ -19,16 +22,20 @@ pub(crate) fn line(client: &Client, statuses: &[NodeStatus]) -> String {
         return String::new();
     }
     let paths = match paths.is_empty() {
-        true => format!("none{}", remedy(statuses.len(), &without_setting)),
+        true => format!("none{}", remedy(statuses, &without_setting)),
         false => Vec::from_iter(paths).join(", "),
     };
     crate::output::printable(&format!("direct paths: {paths}")) + "\n\n"
 }
 
-/// The cost and the remedy when so many nodes are online and no two of them are connected.
-fn remedy(nodes: usize, without_setting: &[&str]) -> String {
+/// The cost and the remedy when no two of the nodes that are online are connected.
+fn remedy(statuses: &[NodeStatus], without_setting: &[&str]) -> String {
+    let has_old_node = statuses.iter().any(|it| it.version == WITHOUT_DIRECT);
     let remedy = match without_setting {
-        [] if nodes == 1 => "start the other machine".to_owned(),
+        _ if has_old_node => format!(
+            "upgrade the nodes of version {WITHOUT_DIRECT}, and then give them the setting --direct too"
+        ),
+        [] if statuses.len() == 1 => "start the other machine".to_owned(),
         [] => "allow the port of --direct between the machines".to_owned(),
         names => format!("give {} the setting --direct too", names.join(" and ")),
     };

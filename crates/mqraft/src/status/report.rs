@@ -21,6 +21,8 @@ pub(crate) struct Answers<'a> {
     pub(crate) not_formed: &'a BTreeMap<String, Vec<String>>,
     /// The faults of services, each with its remedy.
     pub(crate) service_problems: &'a [String],
+    /// The voters that look offline, but are online with another cluster key.
+    pub(crate) with_other_key: &'a [String],
     pub(crate) survival: &'a Survival<'a>,
 }
 
@@ -38,7 +40,13 @@ impl Answers<'_> {
             nodes: self.statuses.len(),
             has_tiebreaker: self.survival.has_tiebreaker,
         };
-        let verdict = health.verdict();
+        let mut verdict = health.verdict();
+        if !self.with_other_key.is_empty() {
+            verdict.reason += &format!(
+                "; the broker has {} online with another cluster key: give all machines the same key file",
+                self.with_other_key.join(" and ")
+            );
+        }
         if self.service_problems.is_empty() || verdict.condition == Condition::Down {
             return verdict;
         }

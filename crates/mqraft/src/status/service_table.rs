@@ -215,6 +215,9 @@ pub(crate) fn remedy(service: &ServiceStatus) -> String {
                 "run `mqraft service undrain {}`",
                 for_shell(&drained.machine)
             ),
+            None if with_state(StandbyState::Ready).is_some() => {
+                "wait for the ready machine to start it, or see that machine's log".to_owned()
+            }
             None if with_state(StandbyState::Unfit).is_some() => {
                 "give a machine what the service requires".to_owned()
             }

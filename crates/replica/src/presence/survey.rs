@@ -125,6 +125,12 @@ impl Survey {
         stopped.into_iter().map(Name::to_string).collect()
     }
 
+    /// The nodes of the cluster that are online with another cluster key, and so look offline.
+    pub fn with_other_key(&self) -> BTreeSet<String> {
+        let nodes = self.own_nodes(|seen| seen.is_online && seen.signed != Signed::AsOurs);
+        nodes.into_iter().map(Name::to_string).collect()
+    }
+
     /// Why no node answers, with the remedy. `None` if the statuses do not explain it.
     pub fn cause(&self) -> Option<String> {
         let cluster = &self.own.cluster;

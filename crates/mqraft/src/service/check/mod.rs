@@ -57,6 +57,8 @@ struct Program {
     repeated: Repeated,
     pulse: Pulse,
     health: Finding,
+    /// The checks were replaced while it ran, and the new ones have had no verdict.
+    has_new_checks: bool,
 }
 
 impl Monitor {
@@ -105,6 +107,7 @@ impl Monitor {
                 None => Pulse::optional(inherited_limit()),
             },
             health: Finding::Pending,
+            has_new_checks: false,
         });
     }
 
@@ -127,8 +130,14 @@ impl Monitor {
                 of_program,
                 program.started,
             );
+            program.has_new_checks = !program.repeated.findings().is_empty();
         }
         self.checks = new;
+    }
+
+    /// Whether the last verdict on the program comes from checks that have been replaced.
+    pub(super) fn awaits_new_checks(&self) -> bool {
+        self.program.as_ref().is_some_and(|it| it.has_new_checks)
     }
 
     /// Ends the checks of a program that has been told to end.
@@ -173,6 +182,7 @@ impl Monitor {
         let program = self.program.as_mut()?;
         let findings = program.repeated.findings().iter();
         let health = Finding::of_all(findings.chain(program.pulse.finding()));
+        program.has_new_checks &= health == Finding::Pending;
         match change(&mut program.health, health) {
             Finding::Passing => Some(Verdict::Healthy),
             Finding::Failing(why) => Some(Verdict::Unhealthy(why)),

@@ -3,6 +3,22 @@
 use testkit::{Answer, Bench, Mosquitto, Text, bench_or_skip, require_mosquitto};
 
 #[test]
+fn a_voter_that_has_got_a_wrong_key_file_is_not_just_called_offline() {
+    let bench = bench_or_skip!();
+    let (right, wrong) = (bench.keygen("right"), bench.keygen("wrong"));
+    let flags = |key: &str| format!("--broker {} --cluster-key-file {key}", bench.url());
+    let own = bench.path("own").display().to_string();
+    std::fs::copy(&right, &own).expect("a copy of the key");
+    let nodes = [("gw-1", &right), ("gw-2", &right), ("gw-3", &own)]
+        .map(|(id, key)| bench.process(&bench.node(id, &flags(key))));
+    let status = || bench.run(&format!("status {}", flags(&right))).stdout;
+    nodes[0].expect_soon(|| status().contains("3 of 3 voters online"));
+
+    std::fs::rename(wrong, own).expect("the file is replaced");
+    nodes[2].expect_soon(|| status().contains("has gw-3 online with another cluster key"));
+}
+
+#[test]
 fn a_wrong_cluster_prefix_or_key_is_named() {
     let bench = bench_or_skip!();
     bench.keygen("right");
@@ -65,6 +81,7 @@ fn habits_of_other_programs_and_pasted_text_get_a_tip() {
         ("endpoint health", "mqraft status"),
         ("put a", "--file -"),
         ("lock a rm file", "write -- before"),
+        ("run mosquitto", "`mqraft run -- CMD`"),
         ("lease timetolive 7", "lease show"),
         ("lease revoke 694d77aa9e38260f", "decimal"),
         ("snapshot status x", "snapshot inspect"),

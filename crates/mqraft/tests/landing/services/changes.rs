@@ -52,6 +52,25 @@ fn a_change_leaves_the_service_on_its_machine() {
 }
 
 #[test]
+fn a_service_is_not_ok_until_its_changed_check_has_passed() {
+    let bench = bench_or_skip!();
+    let checked = |file| section("door", "1") + &format!("check = 'test -e {file}'\n");
+    let node = node(&bench, "gw-1", &checked("program"));
+    expect_status(&bench, &node, |it| {
+        it["verdict"] == "ok" && it["services"][0]["state"] == "healthy"
+    });
+
+    reload(&bench, "gw-1", &checked("later")).expect_exit(0);
+    expect_status(&bench, &node, |it| {
+        let problem = it["services"][0]["problems"][0].as_str();
+        it["verdict"] == "degraded" && problem.is_some_and(|it| it.contains("changed check"))
+    });
+    bench.write("later", "");
+    expect_status(&bench, &node, |it| it["verdict"] == "ok");
+    assert_eq!(notes(&bench, "door"), ["start 1 on gw-1"]);
+}
+
+#[test]
 fn a_refused_file_is_named_at_the_prompt_and_in_the_status_until_it_is_mended() {
     let bench = bench_or_skip!();
     let door = section("door", "1");
