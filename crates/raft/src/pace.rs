@@ -160,6 +160,11 @@ impl Raft {
         self.unless_negligible(2 * self.pace.broker.usual() + self.pace.disk.usual())
     }
 
+    /// How long a message to the broker and back usually takes: one slow moment does not count.
+    pub fn broker_round_trip(&self) -> Duration {
+        self.pace.broker.usual()
+    }
+
     /// What was measured repeatedly. The lease in force has no part in it.
     pub fn measured(&self) -> Measured {
         let broker = &self.pace.broker;

@@ -102,7 +102,7 @@ impl Replica {
             (standby.limit, standby.holds_up_at) = (None, None);
             return;
         }
-        let round_trip = self.pace.broker;
+        let round_trip = raft.broker_round_trip();
         let least = (raft.options().election_timeout / 2).max(RENEWAL_ROUND_TRIPS * round_trip);
         // A renewal may wait for two writes of this node's own disk, in an election.
         let sync = raft.commit_time() - raft.link_time();
