@@ -195,6 +195,7 @@ async fn run_in_cluster(
         activity,
         awaits_new_checks: false,
         awaits_new_checks: false,
+        is_stranded: false,
         pending: VecDeque::new(),
         systemd_status: String::new(),
     };
@@ -232,6 +233,8 @@ struct Runner {
     activity: watch::Sender<Activity>,
     /// The status says that a changed check has yet to pass.
     awaits_new_checks: bool,
+    /// The log says that the service runs nowhere.
+    is_stranded: bool,
     /// Inputs that resulted from carrying out an output.
     pending: VecDeque<Input>,
     /// The last status sent to the service manager.
@@ -255,6 +258,7 @@ impl Runner {
             let outputs = self.machine.step(input);
             self.end_checks_if_due();
             self.report_new_checks();
+            self.log_if_stranded();
             self.tell_news();
             self.notify_systemd();
             for output in outputs {
@@ -291,6 +295,17 @@ impl Runner {
             true => self.monitor.program_ending(),
             false if went_on => self.monitor.program_gone(),
             false => {}
+        }
+    }
+
+    fn log_if_stranded(&mut self) {
+        let machine = self.machine.state();
+        let why = machine.placement().why_stranded();
+        let was_stranded = std::mem::replace(&mut self.is_stranded, why.is_some());
+        if let Some(why) = why.filter(|_| !was_stranded) {
+            tracing::warn!(
+                "the service runs nowhere, and this machine cannot take it: {why}; `mqraft status` names the remedy"
+            );
         }
     }
 

@@ -258,6 +258,12 @@ impl Placement {
         }
     }
 
+    /// Why this machine cannot take the service, once that has run nowhere for a while.
+    pub fn why_stranded(&self) -> Option<&str> {
+        let is_told = self.chronicle.stranded.is_some_and(|(_, is_told)| is_told);
+        self.why_unfit().filter(|_| is_told)
+    }
+
     /// No holder is left to tell of a service that no machine can take, so each unfit machine does, once.
     fn tell_if_stranded(&mut self, view: &ServiceView, now: Time) {
         let is_down = view.queue.is_empty() && !view.order.stopped && !view.is_paused;

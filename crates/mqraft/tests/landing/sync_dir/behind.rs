@@ -58,6 +58,7 @@ fn the_service_waits_for_the_newest_files_until_an_operator_accepts_the_copy() {
     bench
         .ask("service start door")
         .expect_failure(1, "accept-copy");
+    b.expect_log("this machine cannot take it: only a has the newest files");
     b.assert_not_logged("program started");
 
     bench
