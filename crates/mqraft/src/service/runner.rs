@@ -194,7 +194,6 @@ async fn run_in_cluster(
         promotion: None,
         activity,
         awaits_new_checks: false,
-        awaits_new_checks: false,
         is_stranded: false,
         pending: VecDeque::new(),
         systemd_status: String::new(),
