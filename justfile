@@ -22,7 +22,7 @@ test:
 ci:
     .ci/run
 
-# The program and all packages for x86-64 and aarch64, in target/release-folder.
+# The program and all packages for x86-64, aarch64 and ARMv7, in target/release-folder.
 release *targets="":
     scripts/release.sh {{targets}}
 

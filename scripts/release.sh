@@ -3,8 +3,7 @@
 #
 # Builds the release folder, target/release-folder: for each target the program, a wheel and (with glibc) a Debian package;
 # the npm package with the libraries of all targets; the nodes for Node-RED; and SHA256SUMS. The default targets are
-# x86-64 and aarch64 Linux; packages/release/common.sh lists the others. For a 32-bit Raspberry Pi OS (armhf), name
-# x86_64-unknown-linux-gnu and armv7-unknown-linux-gnueabihf.
+# x86-64, aarch64 and ARMv7 (armhf) Linux; packages/release/common.sh lists the others.
 #
 # Runs on Linux. Needs Rust, Python with venv, Node.js with npm, and for each target `rustup target add` or micromamba.
 # With --no-build, packages/release/compile.sh has run for each target, here or on another machine.
@@ -23,7 +22,7 @@ if [ "${1:-}" = --no-build ]; then
   build=false
   shift
 fi
-[ $# -gt 0 ] || set -- x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu
+[ $# -gt 0 ] || set -- x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
 for program in cargo python3 node npm; do
   command -v "$program" >/dev/null || fail "$program is missing. Install it, or add it to PATH."
 done

@@ -2,7 +2,7 @@
 # usage: packages/release/test.sh
 #
 # Tries the folder that scripts/release.sh has built, as a new user would: on a clean Debian 11 without a compiler or a
-# way to the internet. The aarch64 program runs under qemu-user. Needs root on x86-64 Debian, and micromamba for a newer
+# way to the internet. The ARM programs run under qemu-user. Needs root on x86-64 Debian, and micromamba for a newer
 # Node.js and Python than Debian 11 has; installs the rest.
 set -euo pipefail
 # shellcheck source=packages/release/common.sh
@@ -16,7 +16,7 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
 make_roots() {
-  rm -rf "$root" "$root-arm64"
+  rm -rf "$root" "$root"-arm{64,hf}
   debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,procps,openssh-server,mosquitto,mosquitto-clients,curl \
     bullseye "$root"
   chroot "$root" sh -c 'ssh-keygen -t ed25519 -N "" -f /root/.ssh/id_ed25519 && cp /root/.ssh/*.pub /root/.ssh/authorized_keys'
@@ -24,7 +24,9 @@ make_roots() {
   micromamba create --quiet --yes --prefix "$root/opt/languages" --relocate-prefix /opt/languages \
     --override-channels --channel conda-forge nodejs=22 python=3.10
   npm install --loglevel=error --prefix "$root/opt" npm@12 express@5
-  debootstrap --variant=minbase --foreign --arch=arm64 bullseye "$root-arm64"
+  for architecture in arm64 armhf; do
+    debootstrap --variant=minbase --foreign --arch="$architecture" bullseye "$root-$architecture"
+  done
   touch "$root/complete"
 }
 [ "$root/complete" -nt packages/release/test.sh ] || make_roots >/dev/null
@@ -40,8 +42,11 @@ for archive in "$release"/mqraft-*.tar.gz; do
   echo "ok: $name has $size bytes"
 done
 
-dpkg-deb --extract "$release"/mqraft_*_arm64.deb "$scratch/arm64"
-timeout 120 packages/release/emulate.sh "$root-arm64" "$scratch/arm64/usr/bin/mqraft" demo --no-service --kill-leader-after 5s --exit
-echo "ok: the aarch64 program runs the demo with Debian 11's C library"
+for architecture in arm64 armhf; do
+  dpkg-deb --extract "$release"/mqraft_*_"$architecture".deb "$scratch/$architecture"
+  timeout 120 packages/release/emulate.sh "$root-$architecture" "$scratch/$architecture/usr/bin/mqraft" \
+    demo --no-service --kill-leader-after 5s --exit
+  echo "ok: the $architecture program runs the demo with Debian 11's C library"
+done
 
 timeout 900 unshare --mount --net packages/release/machines.sh "$root" "$release" "$scratch"
