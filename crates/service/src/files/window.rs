@@ -5,8 +5,13 @@
 
 use std::time::Duration;
 
+use super::manifest::MAX_CHUNK;
+
 const SMALLEST: usize = 4 << 10;
 const LARGEST: usize = 256 << 10;
+
+/// The rate that is assumed of a link before any files have crossed it, in bytes a millisecond.
+const ASSUMED_RATE: u128 = 16;
 
 /// The most delay that files may cause on a fast link, however long the claim is: heartbeats wait behind them too.
 const MOST_DELAY: Duration = Duration::from_millis(200);
@@ -36,6 +41,7 @@ impl Window {
 
     /// A batch of so many bytes was answered, or given up, after this time.
     pub fn observe(&mut self, bytes: usize, took: Duration) {
+        let is_first = self.quickest == Duration::MAX;
         // At the smallest window it creeps up, so that a link that has become slower is learned again.
         self.quickest = match self.bytes == SMALLEST && took > self.quickest {
             true => self.quickest + (took - self.quickest) / 8,
@@ -44,7 +50,11 @@ impl Window {
         // A long link jitters by itself.
         let allowed = self.allowed_delay + self.quickest / 4;
         let delay = took - self.quickest;
-        if delay > allowed {
+        if is_first && bytes == 0 {
+            // On a long link, doubling from the smallest window would make the first copy late.
+            let fitting = ASSUMED_RATE * allowed.as_millis();
+            self.bytes = fitting.clamp(SMALLEST as u128, MAX_CHUNK as u128) as usize;
+        } else if delay > allowed {
             self.bytes = SMALLEST.max(self.bytes / 2);
         } else if delay < allowed / 2 && 2 * bytes >= self.bytes {
             self.bytes = LARGEST.min(self.bytes * 2);
@@ -69,6 +79,16 @@ mod tests {
             );
         }
         (window.bytes(), longest)
+    }
+
+    #[test]
+    fn only_a_long_link_begins_with_a_larger_window() {
+        let first = [20, 4_000].map(|round_trip_ms| {
+            let mut window = Window::beside(Duration::from_secs(39));
+            window.observe(0, Duration::from_millis(round_trip_ms));
+            window.bytes()
+        });
+        assert_eq!(first, [SMALLEST, MAX_CHUNK]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Every transaction requires the claim, so a machine that has lost it stores nothing. It also requires the revision of
 //! the barrier, which is set anew after any failure: a removal of unknown outcome cannot strike later.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
@@ -156,6 +157,8 @@ impl Upload {
             .filter(|(id, _)| !self.stored.contains(id))
             .map(|(id, value)| Action::put(self.keys.chunk(*id), value.clone()))
             .collect();
+        // The largest go first, so that the small ones are left to go with the head.
+        puts.make_contiguous().sort_by_key(|put| Reverse(size(put)));
         // Each transaction costs a round trip and a sync of every node's disk, so the head takes along all that fits.
         let (mut removals, head) = (
             self.removals(&needed),
