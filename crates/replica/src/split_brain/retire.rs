@@ -42,6 +42,9 @@ use crate::wire::{Formation, Hello, Holds, Write, name};
 /// For how long the other cluster must have been there: it is asked at least twice.
 const MET_FOR: Duration = Duration::from_secs(8);
 
+/// How long after its first answer it must have answered again. A leader that only ends its own cluster is gone by then.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(3);
+
 /// For how long the comparison with one cluster stands against those with a third: it is asked twice meanwhile.
 const STANDS_FOR: Duration = Duration::from_secs(12);
 
@@ -204,7 +207,9 @@ impl SplitBrain {
     /// The node whose cluster ours gives way to now, if it does.
     fn gives_way(&self, node: &Situation<'_>) -> Option<&Name> {
         let (other, since) = self.retirement.other.as_ref()?;
-        let is_time = node.now.since(*since) >= MET_FOR;
+        let (_, heard_at) = self.retirement.compared?;
+        let is_time =
+            node.now.since(*since) >= MET_FOR && heard_at.since(*since) >= CONFIRMED_AFTER;
         (is_time && node.is_free_of_keys()).then_some(other)
     }
 
