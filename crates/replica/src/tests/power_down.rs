@@ -96,7 +96,11 @@ fn a_witness_with_a_new_disk_gets_its_vote_back() {
     let role = |world: &World| world.node("w").replica.status().role;
     assert_eq!(role(&world), "learner", "it is not the voter of its name");
 
-    world.run(15 * SECOND);
+    // The vote passes in one change, without a time in which `a` votes alone.
+    for _ in 0..1_500 {
+        world.run(SECOND / 100);
+        assert!(voters(&world, "a").iter().any(|voter| voter == "b"));
+    }
     let raft = world.node("a").replica.raft().expect("in the cluster");
     assert!(raft.configuration().is_voter(NodeKey(13 << 100)));
     assert_eq!(voters(&world, "a"), ["a", "b", "w"]);
