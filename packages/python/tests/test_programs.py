@@ -80,7 +80,9 @@ def test_one_of_several_workers_runs_the_job(readme, python, server):
 @pytest.fixture
 def client_program(cluster, tmp_path, python):
     """A node, and a way to run programs in which `client` is a client of its cluster."""
-    head = f"from raft_over_mqtt.sync import RaftClient\nclient = RaftClient(**{cluster!r})\n"
+    # Under nohup the programs would inherit that SIGHUP is ignored.
+    head = "import signal\nsignal.signal(signal.SIGHUP, signal.SIG_DFL)\n"
+    head += f"from raft_over_mqtt.sync import RaftClient\nclient = RaftClient(**{cluster!r})\n"
     with RaftNode(id="x", voters=["x"], data_dir=tmp_path / "x", **cluster) as node:
         node.wait_for_leader()
         yield node, lambda body: python("-c", head + body)
