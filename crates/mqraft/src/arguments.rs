@@ -4,7 +4,10 @@
 //! process shows as `mqraft COMMAND ...`, and has each argument in a variable of its own, which needs no quoting and has
 //! the same limit of size.
 // Most callers supervise services, which exist only on Linux.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "parts of it serve only Linux")
+)]
 
 use std::ffi::{OsStr, OsString};
 use std::io;

@@ -3,7 +3,10 @@
 //! The name of a process may hold any bytes. `procfs-core` parses `stat` with such names, but refuses a `status` or `maps`
 //! that is not UTF-8, so those are read as lossy text.
 // Most callers supervise services, which exist only on Linux.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "parts of it serve only Linux")
+)]
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};

@@ -99,7 +99,7 @@ impl Status {
     }
 }
 
-/// Those of the voters without an answer that the broker has online with another cluster key.
+/// The voters that look offline only because they use another cluster key.
 async fn with_other_key(client: &Client, offline: &[&str]) -> Vec<String> {
     if offline.is_empty() {
         return Vec::new();

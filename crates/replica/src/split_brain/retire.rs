@@ -42,7 +42,8 @@ use crate::wire::{Formation, Hello, Holds, Write, name};
 /// For how long the other cluster must have been there: it is asked at least twice.
 const MET_FOR: Duration = Duration::from_secs(8);
 
-/// How long after its first answer it must have answered again. A leader that only ends its own cluster is gone by then.
+/// The other cluster must answer again at least this long after its first answer. On a fast link, a leader that is
+/// only ending its own cluster is gone by then.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(3);
 
 /// For how long the comparison with one cluster stands against those with a third: it is asked twice meanwhile.
