@@ -53,6 +53,7 @@ impl Machine {
 
     /// Decides about the machine's place in the election's queue.
     pub fn place(&mut self, view: &ServiceView, seat: Seat, now: Time) -> Decision {
+        self.placement.watch_first_entry(view, now);
         if self.is_kept && self.placement.is_superseded(view) {
             self.stop_keeping();
         }

@@ -170,16 +170,16 @@ impl CandidateTask {
             // An operator has removed the key, or the lease has ended.
             return Err(Error::NoSuchLease);
         }
-        let mut machine = self.shared.machine();
-        machine
-            .placement_mut()
-            .set_rival(self.reserver.why_waiting());
-        if machine.placement().is_superseded(view) {
+        let (mut machine, now) = (self.shared.machine(), clock::now());
+        let placement = machine.placement_mut();
+        placement.set_rival(self.reserver.why_waiting());
+        placement.watch_first_entry(view, now);
+        if placement.is_superseded(view) {
             self.shared.superseded.send_replace(true);
         }
         self.shared.placed.notify_one();
         self.shared.noted.notify_one();
-        Ok(machine.place(view, self.seat, clock::now()))
+        Ok(machine.place(view, self.seat, now))
     }
 
     async fn wait(&mut self, is_published: bool) -> Result<()> {

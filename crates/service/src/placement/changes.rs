@@ -63,7 +63,7 @@ impl Placement {
         else {
             return false;
         };
-        let is_back = view.queue.iter().any(|it| it.record.machine == *machine);
+        let is_back = view.has_arrived(machine);
         if is_back || view.drained.contains(machine) {
             return false;
         }

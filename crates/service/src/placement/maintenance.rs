@@ -51,7 +51,7 @@ impl Placement {
             };
             self.note_own(kind, None, now);
         }
-        let holder = view.queue.first().filter(|first| first.has_started());
+        let holder = self.holding_entry(view);
         let has_moved = holder.is_some_and(|it| it.record.machine != self.candidacy.machine);
         let upkeep = &mut self.upkeep;
         upkeep.record.is_paused = view.is_paused;

@@ -22,6 +22,7 @@ use super::record::{
 use super::view::{Queued, ServiceView};
 use chronicle::Chronicle;
 use drill::Drilling;
+use late_records::Unrecorded;
 use maintenance::Upkeep;
 use outage::Outage;
 pub use readiness::{DEMOTION, Obstacle};
@@ -30,6 +31,7 @@ use run::Run;
 mod changes;
 mod chronicle;
 mod drill;
+mod late_records;
 mod maintenance;
 mod news;
 mod outage;
@@ -186,6 +188,7 @@ pub struct Placement {
     fit_since: BTreeMap<LeaseId, Time>,
     /// The latest holder that was seen, this candidate included.
     holder: Option<Holder>,
+    unrecorded: Option<Unrecorded>,
     deadline: Option<Time>,
 }
 
@@ -234,6 +237,7 @@ impl Placement {
             has_new_order: false,
             fit_since: BTreeMap::new(),
             holder: None,
+            unrecorded: None,
             deadline: None,
         }
     }
@@ -325,7 +329,7 @@ impl Placement {
         let Some(kept) = self.kept_token else {
             return false;
         };
-        let holder = view.queue.first().filter(|first| first.has_started());
+        let holder = self.holding_entry(view);
         let others_kept = view
             .candidates
             .values()
@@ -384,6 +388,7 @@ impl Placement {
 
     /// Decides. After [`Decision::Start`] the caller calls [`Placement::start`].
     pub fn step(&mut self, view: &ServiceView, seat: Seat, now: Time) -> Decision {
+        self.watch_first_entry(view, now);
         self.observe_maintenance(view, seat, now);
         self.observe(view, now);
         self.deadline = match self.run {
@@ -395,6 +400,9 @@ impl Placement {
                     .waits(works_since, self.is_its_turn(view), now)
             }
         };
+        if let Some(at) = self.first_entry_holds_at() {
+            self.wake_at(at);
+        }
         self.follow_crashes(view, seat, now);
         self.follow_drill(view, now);
         let bar = self.bar(view);
@@ -581,13 +589,10 @@ impl Placement {
             Some((false, Some(since))) => self.lifespan.has_lasted(now.since(since)),
             _ => {}
         }
-        let first = view.queue.first().filter(|first| first.has_started());
+        let first = self.holding_entry(view);
         let same = |seen: &&Holder| first.is_some_and(|first| first.token == seen.token);
         let seen = self.holder.as_ref().filter(same);
         match first {
-            // The record has gone a moment before the entry.
-            Some(first)
-                if !first.has_record && seen.is_some_and(|seen| seen.record.health.is_some()) => {}
             Some(Queued { token, record, .. }) => {
                 let unbroken = seen.filter(|seen| seen.record.failures == record.failures);
                 let since = unbroken.and_then(|seen| seen.works_since).unwrap_or(now);
@@ -668,11 +673,6 @@ impl Placement {
             return false;
         }
         let keeper = view.start.as_ref().filter(|start| start.keeps_running);
-        let is_queued = |name: &str| {
-            view.queue
-                .iter()
-                .any(|queued| queued.record.machine == name)
-        };
         let mut others = view
             .machines
             .iter()
@@ -685,7 +685,7 @@ impl Placement {
                     || self.files.is_some() && view.was_interrupted(name)
                     || keeper.is_some_and(|keeper| keeper.machine == *name)
                     || known.priority > *priority && !view.is_target(machine);
-                is_better && !is_queued(name) && !view.drained.contains(name)
+                is_better && !view.has_arrived(name) && !view.drained.contains(name)
             })
     }
 

@@ -33,11 +33,7 @@ impl Placement {
     /// Until when this candidate leaves the service to the machine that had it.
     pub(super) fn awaits_holder(&self, view: &ServiceView, now: Time) -> Option<Time> {
         let seen = &self.holder.as_ref()?.record;
-        let is_queued = view
-            .queue
-            .iter()
-            .any(|it| it.record.machine == seen.machine);
-        let may_return = seen.leaving.is_none() && !is_queued;
+        let may_return = seen.leaving.is_none() && !view.has_arrived(&seen.machine);
         Some(self.outage.waits_until).filter(|until| may_return && now < *until)
     }
 

@@ -10,6 +10,7 @@ mod changes;
 mod crash_loops;
 mod evidence;
 mod files;
+mod late_records;
 mod maintenance;
 mod outage;
 
@@ -46,9 +47,12 @@ impl Plant {
     }
 
     fn put(&mut self, key: Bytes, value: &impl serde::Serialize, lease: LeaseId) -> u64 {
+        self.put_bytes(key, serde_json::to_vec(value).unwrap().into(), lease)
+    }
+
+    fn put_bytes(&mut self, key: Bytes, value: Bytes, lease: LeaseId) -> u64 {
         self.revision += 1;
         let (created, modified, version) = (self.revision, self.revision, 1);
-        let value = serde_json::to_vec(value).unwrap().into();
         self.keys.apply(KeyEvent::Put(KeyValue {
             key,
             value,

@@ -2,10 +2,10 @@
 
 use super::*;
 
-const TTL: Duration = Duration::from_secs(3);
+pub(super) const TTL: Duration = Duration::from_secs(3);
 
 impl Plant {
-    fn return_from_outage(&mut self, name: &'static str, mut placement: Placement) {
+    pub(super) fn return_from_outage(&mut self, name: &'static str, mut placement: Placement) {
         placement.was_out_of_reach(TTL, self.now);
         self.begin_session(name, placement);
         self.settle();

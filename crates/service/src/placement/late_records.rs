@@ -1,0 +1,57 @@
+//! Entries of the queue that lack a record.
+//!
+//! An entry of a plain election never has one, and runs as soon as it is first. But entries and records arrive through
+//! separate watches, so a standby's entry also lacks its record for a moment when its session begins or ends. Such an
+//! entry must count neither as the holder nor as a machine that has returned.
+
+use std::time::Duration;
+
+use raft::Time;
+
+use super::Placement;
+use crate::view::{Queued, ServiceView};
+
+/// How long the first entry must lack a record to count as the holder.
+pub(super) const RECORD_LAG: Duration = Duration::from_secs(1);
+
+/// The first entry of the queue, while it has no record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unrecorded {
+    token: u64,
+    /// When it begins to count as the holder; `None` once it does.
+    holds_at: Option<Time>,
+}
+
+impl Placement {
+    /// Notes how long the first entry has lacked a record. [`Placement::step`] does so too; call this before asking
+    /// [`Placement::is_superseded`] ahead of a step.
+    pub fn watch_first_entry(&mut self, view: &ServiceView, now: Time) {
+        let first = view.queue.first().filter(|first| !first.has_record);
+        self.unrecorded = first.map(|&Queued { token, .. }| {
+            let seen = self.unrecorded.filter(|seen| seen.token == token);
+            let holds_at = seen.map_or(Some(now + RECORD_LAG), |seen| seen.holds_at);
+            let holds_at = holds_at.filter(|at| now < *at);
+            Unrecorded { token, holds_at }
+        });
+    }
+
+    /// When the first entry begins to count as the holder, if it stays without a record.
+    pub(super) fn first_entry_holds_at(&self) -> Option<Time> {
+        self.unrecorded?.holds_at
+    }
+
+    /// The first entry, if its program has started.
+    pub(super) fn holding_entry<'a>(&self, view: &'a ServiceView) -> Option<&'a Queued> {
+        let first = view.queue.first().filter(|first| first.has_started())?;
+        let has_lasted = |seen: Unrecorded| seen.token == first.token && seen.holds_at.is_none();
+        (first.has_record || self.unrecorded.is_some_and(has_lasted)).then_some(first)
+    }
+}
+
+impl ServiceView {
+    /// Whether this machine is in the queue with the record by which it is ranked.
+    pub(super) fn has_arrived(&self, machine: &str) -> bool {
+        let mut recorded = self.queue.iter().filter(|queued| queued.has_record);
+        recorded.any(|queued| queued.record.machine == machine)
+    }
+}

@@ -1,0 +1,66 @@
+//! Entries whose records arrive later, or go earlier, than they do.
+
+use super::outage::TTL;
+use super::*;
+use crate::placement::late_records::RECORD_LAG;
+
+const STRAY: LeaseId = LeaseId(1_000);
+
+impl Plant {
+    /// An entry of this machine, of which no record is to be seen.
+    fn enter_without_record(&mut self, name: &'static str) {
+        self.put_bytes(entry(STRAY), name.into(), STRAY);
+        self.settle();
+    }
+}
+
+#[test]
+fn a_standbys_old_entry_is_not_taken_for_the_holder_after_an_outage() {
+    let mut plant = Plant::of(&["a", "b"]);
+    let (a, b) = (plant.end_session("a"), plant.end_session("b"));
+    plant.enter_without_record("b");
+    plant.return_from_outage("b", b);
+    plant.delete(entry(STRAY));
+    plant.settle();
+    plant.return_from_outage("a", a);
+    assert_eq!(plant.starts, "aa");
+}
+
+#[test]
+fn a_returning_holder_is_awaited_until_its_record_has_arrived() {
+    let mut plant = Plant::of(&["a", "b"]);
+    let (_, b) = (plant.end_session("a"), plant.end_session("b"));
+    plant.return_from_outage("b", b);
+    plant.enter_without_record("a");
+    assert_eq!(plant.starts, "a");
+    plant.run(TTL / 2);
+    assert_eq!(plant.starts, "ab", "a record that never comes");
+}
+
+#[test]
+fn a_better_machine_is_awaited_until_its_record_has_arrived() {
+    let mut plant = Plant::default();
+    plant.put(ServiceKey::Machine("a").of(NAME), &150, LeaseId::NONE);
+    plant.boot("b", |_| {});
+    plant.enter_without_record("a");
+    assert_eq!(plant.starts, "");
+}
+
+#[test]
+fn only_an_entry_that_stays_without_a_record_supersedes_a_kept_program() {
+    let mut plant = Plant::default();
+    plant.boot("a", |it| it.keeps_running = true);
+    let token = plant.status().token;
+    let mut a = plant.end_session("a");
+    a.set_kept(token);
+    plant.enter_without_record("b");
+    plant.begin_session("a", a);
+    plant.settle();
+    let is_superseded = |plant: &Plant| {
+        let placement = &plant.machines["a"].placement;
+        placement.is_superseded(&plant.keys.view(NAME))
+    };
+    assert!(!is_superseded(&plant));
+    plant.run(RECORD_LAG);
+    assert!(is_superseded(&plant));
+}
