@@ -41,6 +41,9 @@ const MAX_LEADERS: usize = 16;
 const CHECKED_ENTRIES: u64 = 64;
 const CHECKED_BYTES: usize = 256;
 
+/// How many messages of one leader wait for its answer at most.
+const MAX_HELD: usize = 8;
+
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -100,11 +103,21 @@ enum Check {
     Open {
         /// Equal positions in its log and ours may hold different entries.
         holds_appends: bool,
-        /// The newest message that waits for the answer.
-        held: Option<Box<Message>>,
+        /// The messages that wait for the answer: see [`hold`].
+        held: Vec<Message>,
         /// Looked up once the process has said that it cannot compare our entry.
         last_writer: Option<(ClientId, Index)>,
     },
+}
+
+/// Keeps the newest message, and before it the first appends that carry entries. Without those the node would have to
+/// ask for the entries again, which costs a round trip.
+fn hold(held: &mut Vec<Message>, message: Message) {
+    let has_entries =
+        |it: &Message| matches!(&it.body, RaftBody::Append(append) if !append.entries.is_empty());
+    let is_full = held.len() >= MAX_HELD;
+    held.pop_if(|last| is_full || !has_entries(last));
+    held.push(message);
 }
 
 /// A checksum of so many entries up to `last`, if all are in memory. One would not do: each term begins with the same.
@@ -204,7 +217,7 @@ impl SplitBrain {
                 holds_appends,
                 held,
                 ..
-            }) if (is_snapshot || *holds_appends) && !is_refused => *held = Some(Box::new(message)),
+            }) if (is_snapshot || *holds_appends) && !is_refused => hold(held, message),
             _ => self.act(Action::Consensus(raft::Input::Message {
                 from: key,
                 message,
@@ -259,7 +272,7 @@ impl SplitBrain {
         let check = match may_ask && raft.possibly_acknowledged() > Index(1) {
             true => Check::Open {
                 holds_appends: !is_failover,
-                held: None,
+                held: Vec::new(),
                 last_writer: None,
             },
             false => Check::Passed,
@@ -394,13 +407,13 @@ impl SplitBrain {
             }
             // An older build compares nothing.
             _ => {
-                let held = held.take().map(|message| *message);
+                let held = std::mem::take(held);
                 leader.check = Check::Passed;
                 leader.term = hello
                     .report
                     .as_ref()
                     .map_or(leader.term, |report| report.term);
-                if let Some(message) = held {
+                for message in held {
                     self.act(Action::Consensus(raft::Input::Message {
                         from: key,
                         message,
