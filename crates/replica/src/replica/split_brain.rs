@@ -59,7 +59,7 @@ impl Replica {
     ) -> T {
         let node = situation!(self);
         let result = input(&mut self.split_brain, &node, &mut self.endpoint.nonces);
-        while let Some(action) = self.split_brain.next_action() {
+        for action in self.split_brain.take_actions() {
             self.carry_out_split_brain(action);
         }
         result

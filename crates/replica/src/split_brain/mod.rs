@@ -26,8 +26,6 @@ mod retire;
 mod situation;
 mod summary;
 
-use std::collections::VecDeque;
-
 use raft::{NodeKey, Time};
 
 use crate::name::Name;
@@ -75,7 +73,7 @@ pub(crate) struct SplitBrain {
     ask_peer_at: Time,
     retirement: Retirement,
     refounding: Refounding,
-    actions: VecDeque<Action>,
+    actions: Vec<Action>,
 }
 
 impl SplitBrain {
@@ -86,12 +84,13 @@ impl SplitBrain {
         }
     }
 
-    pub(crate) fn next_action(&mut self) -> Option<Action> {
-        self.actions.pop_front()
+    /// Takes all actions at once: carrying one out may lead here again, and the next must not begin in its middle.
+    pub(crate) fn take_actions(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.actions)
     }
 
     fn act(&mut self, action: Action) {
-        self.actions.push_back(action);
+        self.actions.push(action);
     }
 
     pub(crate) fn deadline(&self, node: &Situation<'_>) -> Option<Time> {
