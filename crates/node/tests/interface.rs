@@ -1,6 +1,7 @@
 //! What a program can do with the library's types beside calling them: name, print and match them, and read back
 //! what it has set.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -38,6 +39,16 @@ fn an_error_is_matched_down_to_its_ground() {
     let error = Mqtt::new("mqtt://").expect_err("no host");
     assert_eq!(ground(error).as_deref(), Some("no host"));
     assert_eq!(ground(Error::Busy), None);
+}
+
+#[test]
+fn settings_and_clients_can_be_used_across_a_caught_panic() {
+    fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+    is_unwind_safe::<Client>();
+    is_unwind_safe::<raft_over_mqtt::Cluster>();
+    let mqtt = Mqtt::new("mqtt://127.0.0.1").expect("a URL");
+    let shown = std::panic::catch_unwind(|| format!("{mqtt:?}"));
+    shown.expect("no panic").assert_contains("127.0.0.1");
 }
 
 #[test]

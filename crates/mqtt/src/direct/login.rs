@@ -14,6 +14,7 @@
 
 use std::fmt;
 use std::io;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -28,7 +29,9 @@ const REFUSED: u8 = 0;
 pub(crate) type Proof = [u8; 32];
 
 /// The cluster keys as they are at each moment.
-pub trait Keys: Send + Sync {
+///
+/// The library's public types hold them, and programs may use those types across `catch_unwind`.
+pub trait Keys: Send + Sync + RefUnwindSafe {
     /// Proves possession of the key in use, for this transcript alone.
     fn prove(&self, transcript: &[u8]) -> [u8; 32];
     /// Whether `proof` was made for this transcript with any accepted key.
