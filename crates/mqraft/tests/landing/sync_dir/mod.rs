@@ -5,5 +5,6 @@
 mod behind;
 mod kills;
 mod moves;
+mod outages;
 mod slow;
 mod warm;

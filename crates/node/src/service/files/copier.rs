@@ -221,6 +221,9 @@ impl Copier {
             .run(move |shadow| {
                 let (ids, new) = new_chunks(shadow, &manifest, &stored)?;
                 writer.digest = Some(manifest.digest());
+                let stored_ns = before.as_ref().map(|head| head.writer.taken_ns);
+                shadow.sent_ns.retain(|sent| Some(*sent) == stored_ns);
+                shadow.sent_ns.push(writer.taken_ns);
                 let head = Head::after(before.as_ref(), ids, writer);
                 Ok((
                     Outline {

@@ -51,6 +51,8 @@ pub(super) struct Shadow {
     pub(super) is_warm: bool,
     /// Tells this handle from those of earlier processes.
     pub(super) id: u64,
+    /// When the copy that was sent last was taken, and the one that it replaces, if that came from this handle too.
+    pub(super) sent_ns: Vec<u64>,
     /// The manifest, until a pass reads anything.
     manifest: Option<Arc<Manifest>>,
     /// Every file of the listing was read, and its stamp vouches for it.
@@ -83,6 +85,7 @@ impl Shadow {
             exclude,
             is_warm: false,
             id: getrandom::u64().unwrap_or_else(|_| wall_ns()),
+            sent_ns: Vec::new(),
             manifest: None,
             is_settled: false,
             listing: Listing::new(),

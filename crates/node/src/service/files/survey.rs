@@ -113,6 +113,7 @@ impl Survey {
             is_outdated: root.stamp(OUTDATED).is_some(),
             proof: marks.proof.clone(),
             mount: mount_of(&root, shadow.id),
+            sent_ns: shadow.sent_ns.clone(),
             ..Local::default()
         };
         // Only the directory in which the service ran last can count.

@@ -36,6 +36,8 @@ pub struct Local {
     pub proof: Option<Proof>,
     /// The present boot and mount, as in [`Proof::mount`].
     pub mount: String,
+    /// When this process took the last copies that it has sent, as in [`Writer::taken_ns`].
+    pub sent_ns: Vec<u64>,
     /// The files that begin with all that the copy has of them.
     pub extended: BTreeSet<Vec<u8>>,
     /// The files that have content in the copy, and here nothing or only zeros.
@@ -327,9 +329,8 @@ impl Local {
             Some(proof) if own.digest.is_some() => proof.is_sealed,
             _ => own.unsaved_ns == 0 || self.is_unsaved,
         };
-        // SQLite rebuilds its `-shm`.
         let is_addition = |path: &Vec<u8>| {
-            copy.content(path).is_none() || self.extended.contains(path) || path.ends_with(b"-shm")
+            copy.content(path).is_none() || self.extended.contains(path) || is_rebuilt(path)
         };
         self.is_on_same_mount()
             || has_ended && self.emptied_by_power_cut().is_none()
@@ -353,7 +354,12 @@ impl Local {
     /// Whether every difference came about after the copy was taken. Otherwise the disk has gone back: it is an old
     /// image, or a power cut has undone writes.
     fn is_ahead_of(&self, copy: &Manifest, own: &Writer) -> bool {
-        self.differences(copy).all(|path| {
+        // This needs no times, which do not show the writes to a mapped file.
+        if self.is_on_same_mount() && self.sent_ns.contains(&own.taken_ns) {
+            return true;
+        }
+        let mut differences = self.differences(copy).filter(|path| !is_rebuilt(path));
+        differences.all(|path| {
             // Files that came in a renamed folder keep their own times.
             let folders = upwards(path).filter(|it| !it.is_empty());
             let changed = folders.map(|it| self.changed_at(it)).max().unwrap_or(0);
@@ -395,6 +401,11 @@ pub fn latest_change(changed_ns: u64) -> u64 {
         // One tick of the kernel's clock, at most.
         false => COARSE_NS / 100,
     })
+}
+
+/// Whether this is the index that SQLite maps into memory beside a database, and rebuilds at its start.
+fn is_rebuilt(path: &[u8]) -> bool {
+    path.ends_with(b"-shm")
 }
 
 /// A path, and the folders above it.

@@ -137,6 +137,25 @@ fn the_newest_files_count_and_none_that_was_never_stored_is_lost() {
 }
 
 #[test]
+fn the_old_time_of_a_mapped_file_does_not_speak_against_a_directory() {
+    let copy = [("db-shm", file("stored")), ("db-wal", file("stored"))];
+    let written = [("db-shm", file("later")), ("db-wal", file("later"))];
+    let mut local = local(&written, 190, MARKER);
+    assert_eq!(decide("gw-2", &local, &copy, None), Ok(SetAside));
+    // A virtual machine that was set back with its memory has sent earlier copies only.
+    for (sent, mount, expected) in [(200, "", Keep), (195, "", SetAside), (200, "new", SetAside)] {
+        let local = Local {
+            sent_ns: vec![sent * SECOND],
+            mount: mount.to_owned(),
+            ..local.clone()
+        };
+        assert_eq!(decide("gw-2", &local, &copy, None), Ok(expected));
+    }
+    local.changed_ns.insert(b"db-wal".to_vec(), 201 * SECOND);
+    assert_eq!(decide("gw-2", &local, &copy, None), Ok(Keep));
+}
+
+#[test]
 fn an_empty_copy_replaces_no_file() {
     let local = local(&[("a", file("own"))], 1, None);
     assert_eq!(decide("gw-3", &local, &[], None), Ok(Keep));

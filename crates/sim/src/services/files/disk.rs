@@ -111,6 +111,7 @@ impl Disk {
             is_vouched_for: false,
             proof: content.proof.clone(),
             mount: self.mount(),
+            sent_ns: Vec::new(),
             extended: file_if(self.appends && history.includes(self.version(), copy)),
             emptied: file_if(copy.is_some() && content.data == Data::Empty),
         }
