@@ -7,8 +7,9 @@
 //! a higher token.
 
 mod holding;
+mod ttl_warning;
 
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use raft_over_mqtt::{
@@ -24,6 +25,7 @@ use super::release::block_and_clear;
 use super::resources::{Resources, if_any};
 use super::settings::{Settings, Wanted};
 use crate::exit::{Exit, Failure};
+use ttl_warning::TtlWarning;
 
 /// After this time, the wait for a lock is logged.
 const SAY_AFTER: Duration = Duration::from_secs(2);
@@ -78,7 +80,7 @@ impl ClaimHandle {
             patience: contact.patience,
             contact,
             timing,
-            ttl_warning: Once::new(),
+            ttl_warning: Mutex::default(),
             session: None,
             events: sender,
             candidate,
@@ -134,7 +136,7 @@ struct Task {
     patience: Option<Timeout>,
     /// Has the time to live for a fast link, or the one that the user has set.
     timing: Timing,
-    ttl_warning: Once,
+    ttl_warning: Mutex<TtlWarning>,
     /// The newest session. It lives on after a lost claim, until the next one has begun.
     session: Option<Session>,
     events: mpsc::Sender<Input>,
@@ -339,21 +341,32 @@ impl Task {
 
     /// Warns of a time to live that the user has set too short for the link, once.
     fn check_ttl(&self) {
-        let commit_time = self.kv.commit_time();
-        if !self.settings.ttl_follows_link()
-            && !self.timing.allows(commit_time, self.contact.drift_ppm)
-        {
-            self.ttl_warning.call_once(|| {
-                let (renewal, drift_ppm) = ((2 * commit_time).as_millis(), self.contact.drift_ppm);
-                let (flag, set, enough) = match (self.settings.ttl, self.settings.failover) {
-                    (None, Some(failover)) => ("--failover", failover, self.timing.failover_for(commit_time, drift_ppm).as_secs()),
-                    _ => ("--ttl", self.timing.ttl, self.timing.ttl_for(commit_time, drift_ppm).as_secs() + 1),
-                };
-                tracing::warn!(
-                    "{flag} {set:?} is too short: a renewal takes about {renewal} ms here, so the program \
-                     may be stopped although nothing has failed. Use {flag} {enough}s, or leave it out"
-                );
-            });
+        let (commit_time, drift_ppm) = (self.kv.commit_time(), self.contact.drift_ppm);
+        let is_too_short =
+            !self.settings.ttl_follows_link() && !self.timing.allows(commit_time, drift_ppm);
+        let mut warning = self
+            .ttl_warning
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if !warning.is_due(is_too_short, Instant::now()) {
+            return;
         }
+        let renewal = (2 * commit_time).as_millis();
+        let (flag, set, enough) = match (self.settings.ttl, self.settings.failover) {
+            (None, Some(failover)) => (
+                "--failover",
+                failover,
+                self.timing.failover_for(commit_time, drift_ppm).as_secs(),
+            ),
+            _ => (
+                "--ttl",
+                self.timing.ttl,
+                self.timing.ttl_for(commit_time, drift_ppm).as_secs() + 1,
+            ),
+        };
+        tracing::warn!(
+            "{flag} {set:?} is too short: a renewal takes about {renewal} ms here, so the program \
+             may be stopped although nothing has failed. Use {flag} {enough}s, or leave it out"
+        );
     }
 }
