@@ -89,7 +89,7 @@ impl Context {
         let Err(mut failure) = done else { return done };
         let is_unanswered = failure.exit == Exit::NoAnswer;
         if is_unanswered && let Some(waits) = not_formed.iter().next() {
-            failure.message = report::not_formed(Some(waits));
+            failure.message = report::not_formed(waits);
         }
         if let (Exit::NoAnswer | Exit::OutcomeUnknown, Some(reason)) = (failure.exit, disconnect) {
             failure.message += &format!("; the session with the broker had ended: {reason}");

@@ -43,7 +43,9 @@ impl Status {
         let pairs = statuses.iter().filter_map(pair_of).collect();
         let (voters, offline) = report::voters(&statuses);
         let survival = Survival::of(&voters, &offline, &pairs);
+        let without_broker = direct::without_broker(&client, &statuses, &offline);
         let mut answers = Answers {
+            without_broker: &without_broker,
             survival: &survival,
             statuses: &statuses,
             leader: leader.as_deref(),

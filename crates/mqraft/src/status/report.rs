@@ -23,18 +23,22 @@ pub(crate) struct Answers<'a> {
     pub(crate) service_problems: &'a [String],
     /// The voters that look offline, but are online with another cluster key.
     pub(crate) with_other_key: &'a [String],
+    /// The voters that have not answered, although a node has a direct path to them.
+    pub(crate) without_broker: &'a [&'a str],
     pub(crate) survival: &'a Survival<'a>,
 }
 
 impl Answers<'_> {
     /// Whether the cluster is well.
     pub(crate) fn verdict(&self) -> Verdict {
-        let (voters, offline) = voters(self.statuses);
+        let (voters, mut offline) = voters(self.statuses);
+        offline.retain(|name| !self.without_broker.contains(name));
         let health = Health {
             leader: self.leader,
             is_exclusive: self.statuses.iter().any(|status| status.is_leader),
             voters: voters.len(),
             offline: &offline,
+            without_broker: self.without_broker,
             waits: self.not_formed.iter().next(),
             has_problems: self.statuses.iter().any(|status| status.trouble.is_some()),
             nodes: self.statuses.len(),
@@ -112,11 +116,13 @@ pub(crate) fn page(answers: &Answers<'_>, agreed: Option<&AgreedMembers>) -> Str
     };
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     rows.extend(statuses.iter().map(row));
-    rows.extend(
-        offline
-            .iter()
-            .map(|name| vec![(*name).to_owned(), "offline".to_owned()]),
-    );
+    rows.extend(offline.iter().map(|name| {
+        let role = match answers.without_broker.contains(name) {
+            true => "no answer",
+            false => "offline",
+        };
+        vec![(*name).to_owned(), role.to_owned()]
+    }));
     let mut page = output::table(&rows);
     // For a script the last line is all that it says.
     let width = match io::stdout().is_terminal() {
@@ -227,6 +233,7 @@ struct Health<'a> {
     is_exclusive: bool,
     voters: usize,
     offline: &'a [&'a str],
+    without_broker: &'a [&'a str],
     /// A node that waits for voters at the first start, and those voters.
     waits: Option<(&'a String, &'a Vec<String>)>,
     has_problems: bool,
@@ -247,7 +254,11 @@ impl Health<'_> {
         let quorum = voters / 2 + 1;
         let count = format!("{online} of {voters} voters online");
         if voters == 0 && self.leader.is_none() {
-            return (Condition::Down, not_formed(self.waits));
+            let starting = || "no node has finished starting; writes are unavailable".to_owned();
+            return (
+                Condition::Down,
+                self.waits.map_or_else(starting, not_formed),
+            );
         }
         if online < quorum {
             let reason = format!("no quorum, {count}; writes are unavailable");
@@ -263,6 +274,13 @@ impl Health<'_> {
                 false => "",
             };
             let reason = format!("{offline} offline, {count}, {leader} is leader{outlook}");
+            return (Condition::Degraded, reason);
+        }
+        if !self.without_broker.is_empty() {
+            let reason = format!(
+                "no answer from {}, in spite of a direct path: check the connection to the broker there; {leader} is leader, {count}",
+                self.without_broker.join(" and ")
+            );
             return (Condition::Degraded, reason);
         }
         if self.has_problems {
@@ -314,13 +332,10 @@ impl Health<'_> {
 }
 
 /// Why there is no cluster yet, in the words of every command.
-pub(crate) fn not_formed(waits: Option<(&String, &Vec<String>)>) -> String {
-    match waits {
-        None => "the cluster is not formed yet, its first start needs all voters".to_owned(),
-        Some((node, missing)) if missing.is_empty() => {
-            format!("the cluster is not formed yet: {node} waits for other nodes")
-        }
-        Some((node, missing)) => format!(
+pub(crate) fn not_formed((node, missing): (&String, &Vec<String>)) -> String {
+    match missing.is_empty() {
+        true => format!("the cluster is not formed yet: {node} waits for other nodes"),
+        false => format!(
             "the cluster is not formed yet: {node} waits for {}; its first start needs all voters",
             missing.join(", ")
         ),
@@ -357,6 +372,7 @@ mod tests {
             is_exclusive: true,
             voters: 3,
             offline: &[],
+            without_broker: &[],
             waits: None,
             has_problems: false,
             nodes: 3,
@@ -434,7 +450,7 @@ mod tests {
                     voters: 0,
                     ..well
                 },
-                "down: the cluster is not formed yet, its first start needs all voters",
+                "down: no node has finished starting; writes are unavailable",
             ),
             (
                 Health {

@@ -143,6 +143,37 @@ fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
 }
 
 #[test]
+fn status_tells_a_node_without_its_broker_from_a_cluster_that_is_down() {
+    let mut bench = bench_or_skip!();
+    let key = bench.keygen("key");
+    let through = |url: &str| format!("--broker {url} --cluster-key-file {key}");
+    let connection = through(&bench.url());
+    let start = |bench: &Bench, id, connection: &str| {
+        bench.process(&format!(
+            "node --id {id} --data-dir {id} --voters a,b {ANY_PORT} {connection}"
+        ))
+    };
+    let [mut a, mut b] = ["a", "b"].map(|id| start(&bench, id, &connection));
+    await_page(&bench, &connection, &["direct paths: a to b", "\nok: "]);
+
+    b.kill();
+    let other_broker = bench_or_skip!();
+    let mut b = start(&bench, "b", &through(&other_broker.url()));
+    let degraded = ["degraded: ", "no answer from b", "2 of 2 voters online"];
+    await_page(&bench, &connection, &degraded);
+
+    b.kill();
+    a.kill();
+    bench.broker().kill();
+    let _a = start(&bench, "a", &connection);
+    await_page(
+        &bench,
+        &connection,
+        &["down: no node has finished starting"],
+    );
+}
+
+#[test]
 fn one_address_is_enough_for_a_cluster_without_a_broker() {
     let bench = Bench::without_broker();
     let key = bench.keygen("key");
