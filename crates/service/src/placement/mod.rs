@@ -589,6 +589,18 @@ impl Placement {
             Some((false, Some(since))) => self.lifespan.has_lasted(now.since(since)),
             _ => {}
         }
+        // The holder's record has gone a moment before its entry.
+        let is_ending = |(first, seen): (&Queued, &Holder)| {
+            first.token == seen.token && !first.has_record && seen.record.health.is_some()
+        };
+        if view
+            .queue
+            .first()
+            .zip(self.holder.as_ref())
+            .is_some_and(is_ending)
+        {
+            return;
+        }
         let first = self.holding_entry(view);
         let same = |seen: &&Holder| first.is_some_and(|first| first.token == seen.token);
         let seen = self.holder.as_ref().filter(same);
