@@ -236,8 +236,12 @@ impl SplitBrain {
     /// Whether no claim may begin now. Only a leader asks.
     pub(crate) fn are_claims_frozen(&self, node: &Situation<'_>) -> bool {
         let is_suspicious = self.others.has_suspects(|key| node.is_member(key));
-        is_suspicious
-            || node.awaits_permit
+        is_suspicious || self.has_cause_to_freeze(node)
+    }
+
+    /// Whether more than a suspicion freezes claims. A suspicion alone keeps no claim from being renewed.
+    pub(crate) fn has_cause_to_freeze(&self, node: &Situation<'_>) -> bool {
+        node.awaits_permit
             || self.awaits_rivals(node)
             || self.others.may_have_left_claims()
             || !self.is_unopposed(node)

@@ -176,7 +176,8 @@ impl Replica {
     /// renews a claim that its whole log keeps. It gives the claim its whole time again when it begins to count.
     pub(super) fn renew_before_commit(&self, lease: LeaseId) -> Option<Answer> {
         let waits = self.raft.as_ref()?.waits_as_sole_voter();
-        if !waits || !self.store.holds_claim(lease) || self.are_claims_frozen() {
+        let is_frozen = || self.split_brain.has_cause_to_freeze(&self.situation());
+        if !waits || !self.store.holds_claim(lease) || is_frozen() {
             return None;
         }
         let logged = self.situation().logged_state();
