@@ -53,7 +53,7 @@ fn settled(world: &mut World) -> (u32, LeaseSource) {
     ask(world, Operation::Members)
 }
 
-fn with_timeout(lease_ms: u32, config: Config) -> Config {
+pub(super) fn with_timeout(lease_ms: u32, config: Config) -> Config {
     let settings = lease_of(lease_ms);
     let raft = Options {
         election_timeout: settings.lease(),

@@ -19,19 +19,51 @@ impl Replica {
         if self.leaving.is_none() {
             let patience = self.transfers.relinquish_timeout + 2 * self.campaign_timeout();
             self.leaving = Some(self.now + patience);
+            self.transfers.postponed_until = Some(self.now + self.campaign_timeout());
         }
-        if self.transfers.is_idle() {
-            match self.heir() {
-                Some(to) => self.hand_over(to, TransferReason::ShutDown),
-                None if self.passes_vote_on() => {}
-                None => {
-                    if self.voters().len() > 1 {
-                        self.event(Event::NoSuccessor);
-                    }
-                    self.shut_down();
+        self.seek_successor();
+    }
+
+    /// Begins the transfer, or postpones it while a voter is about to become able to take over.
+    fn seek_successor(&mut self) {
+        let postponed_until = self.transfers.postponed_until.take();
+        if !self.leads() || !self.transfers.is_idle() {
+            return;
+        }
+        let is_pending = self.is_successor_pending();
+        if is_pending && postponed_until.is_some_and(|until| self.now < until) {
+            self.transfers.postponed_until = postponed_until;
+            return;
+        }
+        match self.heir().filter(|_| !is_pending) {
+            Some(to) => self.hand_over(to, TransferReason::ShutDown),
+            None if self.passes_vote_on() => {}
+            None => {
+                if self.voters().len() > 1 {
+                    self.event(Event::NoSuccessor);
                 }
+                self.shut_down();
             }
         }
+    }
+
+    /// Whether another voter answers, but has to catch up or to commit a change of the configuration first. The
+    /// leader of a pair, or of a cluster that grows, waits for that as it passes its vote on.
+    fn is_successor_pending(&self) -> bool {
+        let raft = self.raft.as_ref();
+        let Some(raft) = raft.filter(|_| !self.grows() && !self.is_in_pair()) else {
+            return false;
+        };
+        let configuration = raft.configuration();
+        let answers = |key: NodeKey| {
+            key != self.endpoint.key
+                && !configuration.is_witness(key)
+                && raft.follower(key).is_some_and(|f| f.is_heard)
+                && !self.presence.was_stopped(&self.called(key), key)
+        };
+        let is_changing =
+            configuration.is_joint() || raft.commit_index() < raft.configuration_index();
+        configuration.voters.keys().copied().any(answers) && (is_changing || self.heir().is_none())
     }
 
     /// Whether the leader of a cluster that grows has stopped in favour of this node, which does not lead yet.
@@ -52,7 +84,11 @@ impl Replica {
 
     /// A leader that is about to stop does so once another node leads, or the time is up.
     pub(crate) fn check_leaving(&mut self) {
-        let Some(until) = self.leaving else {
+        if self.phase == Phase::Running && self.transfers.postponed_until.is_some() {
+            self.seek_successor();
+        }
+        let is_postponed = self.transfers.postponed_until.is_some();
+        let Some(until) = self.leaving.filter(|_| !is_postponed) else {
             return;
         };
         let leads = self.role() == Some(Role::Leader);
@@ -80,7 +116,8 @@ impl Replica {
     }
 
     pub(crate) fn leaving_deadline(&self) -> Option<Time> {
-        self.leaving.filter(|_| self.phase != Phase::Stopped)
+        let deadline = self.transfers.postponed_until.or(self.leaving);
+        deadline.filter(|_| self.phase != Phase::Stopped)
     }
 
     /// Stops, with a farewell unless another process has our name: its status is to stay. What was

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raft::{NodeKey, Raft, Refusal, TransferRefusal};
+use raft::{NodeKey, Raft, Refusal, Time, TransferRefusal};
 
 use crate::replica::serve::asked::Asked;
 use crate::replica::{Event, Replica, TransferReason};
@@ -18,6 +18,8 @@ pub(crate) struct Transfers {
     is_reported: bool,
     /// How long a transfer waits for the code that acts on the lead.
     pub(super) relinquish_timeout: Duration,
+    /// A leader that is about to stop waits until then for a voter that can take over.
+    pub(super) postponed_until: Option<Time>,
 }
 
 impl Transfers {
