@@ -74,7 +74,7 @@ pub(crate) struct Candidacy {
     ask_again_at: Time,
     /// The leader asked us to take over.
     transfer: bool,
-    /// The lease epoch that it gave up for that.
+    /// The lease epoch that it gave up for that. The release is for good, so it also counts in a repeated campaign.
     pub(crate) released: Option<LeaseEpoch>,
 }
 
@@ -302,6 +302,10 @@ impl Raft {
     // Campaigning.
 
     fn campaign_for_pre_votes(&mut self) {
+        let released = match &self.state {
+            State::Candidate(candidacy) => candidacy.released,
+            _ => None,
+        };
         self.state = State::Candidate(Candidacy {
             pre_vote: true,
             granted: BTreeSet::from([self.me]),
@@ -309,7 +313,7 @@ impl Raft {
             asked: 0,
             ask_again_at: self.now,
             transfer: false,
-            released: None,
+            released,
         });
         self.ask();
         self.count_votes();
@@ -455,7 +459,7 @@ impl Raft {
         let released = candidacy.released;
         match candidacy.pre_vote {
             true if candidacy.defers => {}
-            true => self.campaign(false, None),
+            true => self.campaign(false, released),
             false => self.become_leader(released),
         }
     }

@@ -70,8 +70,8 @@ fn time_until(world: &mut World, condition: impl Fn(&World) -> bool) -> Duration
     world.now.since(start)
 }
 
-/// Three voters with slow disks and a long lease, at the moment when the first one leads.
-fn just_elected() -> World {
+/// Three voters with slow disks and a long lease, one of which leads.
+fn with_slow_disks() -> World {
     let mut world = World::empty();
     for (key, who) in (1..).zip(ABC) {
         world.delays.syncs.insert(who.to_owned(), SYNC);
@@ -83,8 +83,8 @@ fn just_elected() -> World {
     world
 }
 
-/// Stops the leader, and returns how long it takes until `find_leader` names another node.
-fn time_of_hand_over(world: &mut World, find_leader: fn(&World) -> Option<Name>) -> Duration {
+/// Stops the leader, and returns how long it takes until another node is elected.
+fn time_of_hand_over(world: &mut World) -> Duration {
     let old = exclusive(world).expect("a leader");
     let start = world.now;
     world.step(&old, vec![Input::Leave]);
@@ -93,30 +93,50 @@ fn time_of_hand_over(world: &mut World, find_leader: fn(&World) -> Option<Name>)
         node.replica.has_stopped() || node.events.contains(&Event::Relinquish)
     });
     world.step(&old, vec![Input::Relinquished]);
-    time_until(world, |world| {
-        find_leader(world).is_some_and(|new| new != old)
-    });
+    time_until(world, |world| world.leader().is_some_and(|new| new != old));
     world.now.since(start)
+}
+
+/// The successor gives up its first campaign after 80 ms, and wins a later term.
+#[test]
+fn a_successor_whose_votes_come_late_need_not_wait_for_the_lease() {
+    for late in [100, 300, 700].map(Duration::from_millis) {
+        let mut world = World::with(&ABC, |voter, key, voters| {
+            with_timeout(LEASE_MS, Config::new(voter, key, name("plant"), voters))
+        });
+        time_until(&mut world, |world| exclusive(world).is_some());
+        let old = exclusive(&world).expect("a leader");
+        let heir = world.nodes[&old].replica.heir().expect("a successor");
+        let is_voting = |who: &&str| world.node(who).config.key != heir;
+        let voting: Vec<&str> = ABC.into_iter().filter(is_voting).collect();
+        voting.iter().for_each(|who| world.hang_disk(who));
+        world.step(&old, vec![Input::Leave]);
+        world.step(&old, vec![Input::Relinquished]);
+        world.run(late);
+        voting.iter().for_each(|who| world.mend_disk(who));
+        let took = time_until(&mut world, |world| exclusive(world).is_some());
+        assert!(
+            took < 10 * STEP,
+            "{took:?} after votes that were {late:?} late"
+        );
+    }
 }
 
 /// No transfer can begin until the change is committed.
 #[test]
 fn a_leader_hands_over_during_a_change_of_the_voters() {
     for steps in 0..20 {
-        let mut world = just_elected();
-        world.run(Duration::from_secs(1));
+        let mut world = with_slow_disks();
         demote_a_follower(&mut world);
         world.run(steps * STEP);
-        // The successor is one of two voters, so it gets no lease once the other has stopped.
-        let took = time_of_hand_over(&mut world, World::leader);
+        let took = time_of_hand_over(&mut world);
         assert!(took < 15 * SYNC, "{took:?}, {steps} steps into the change");
     }
 }
 
 #[test]
 fn a_change_that_is_never_committed_delays_the_stop_by_one_election_timeout_at_most() {
-    let mut world = just_elected();
-    world.run(Duration::from_secs(1));
+    let mut world = with_slow_disks();
     let old = exclusive(&world).expect("a leader");
     for follower in ABC.into_iter().filter(|who| *who != old.as_str()) {
         world.hang_disk(follower);
