@@ -8,6 +8,7 @@
 //! its will arrived        rank·δ + jitter             vote, at once with the best rank
 //!   to a lagging voter    rank·δ + jitter   pre-vote → vote
 //! twice in vain      A..2A at random       pre-vote → vote
+//! it handed over     at once               vote, with A for the answers if it released its lease
 //! ```
 //!
 //! A is the time in which others answer, doubled with each further attempt up to T. By default it is T;
@@ -74,7 +75,7 @@ pub(crate) struct Candidacy {
     ask_again_at: Time,
     /// The leader asked us to take over.
     transfer: bool,
-    /// The lease epoch that it gave up for that. The release is for good, so it also counts in a repeated campaign.
+    /// The lease epoch that it gave up for that.
     pub(crate) released: Option<LeaseEpoch>,
 }
 
@@ -302,10 +303,6 @@ impl Raft {
     // Campaigning.
 
     fn campaign_for_pre_votes(&mut self) {
-        let released = match &self.state {
-            State::Candidate(candidacy) => candidacy.released,
-            _ => None,
-        };
         self.state = State::Candidate(Candidacy {
             pre_vote: true,
             granted: BTreeSet::from([self.me]),
@@ -313,7 +310,7 @@ impl Raft {
             asked: 0,
             ask_again_at: self.now,
             transfer: false,
-            released,
+            released: None,
         });
         self.ask();
         self.count_votes();
@@ -385,8 +382,13 @@ impl Raft {
             return;
         }
         candidacy.granted.insert(me);
+        // A successor has no rival to make room for, and a second campaign would lose the released lease.
+        let least = match candidacy.released {
+            Some(_) => self.answer_time(),
+            None => Duration::ZERO,
+        };
         self.time_campaign();
-        self.election.campaign_at = self.now + self.campaign_duration();
+        self.election.campaign_at = self.now + self.campaign_duration().max(least);
         self.ask();
         self.count_votes();
     }
@@ -459,7 +461,7 @@ impl Raft {
         let released = candidacy.released;
         match candidacy.pre_vote {
             true if candidacy.defers => {}
-            true => self.campaign(false, released),
+            true => self.campaign(false, None),
             false => self.become_leader(released),
         }
     }

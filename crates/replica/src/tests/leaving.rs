@@ -97,7 +97,7 @@ fn time_of_hand_over(world: &mut World) -> Duration {
     world.now.since(start)
 }
 
-/// The successor gives up its first campaign after 80 ms, and wins a later term.
+/// Any other candidate gives up its campaign after 80 ms.
 #[test]
 fn a_successor_whose_votes_come_late_need_not_wait_for_the_lease() {
     for late in [100, 300, 700].map(Duration::from_millis) {
