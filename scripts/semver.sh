@@ -13,10 +13,26 @@ unpack() {
   rm -rf "$baseline"
   mkdir -p "$baseline"
   git archive "$release" | tar -x -C "$baseline"
+  unhide "$baseline/crates/node/src/lib.rs"
+}
+
+# cargo-semver-checks takes a hidden item for a removed one, but released items keep working when we hide them. So it
+# gets a copy of the work tree in which the library hides nothing.
+current=${baseline%-baseline}-current
+unhide() {
+  sed -i '/^ *#\[doc(hidden)\]$/d' "$@"
+}
+copy_work_tree() {
+  rm -rf "$current"
+  mkdir -p "$current"
+  git ls-files -z | tar -c --null -T - | tar -x -C "$current"
+  mapfile -t sources < <(find "$current/crates/node/src" -name '*.rs')
+  unhide "${sources[@]}"
 }
 
 check() {
-  cargo semver-checks --baseline-root "$baseline" --release-type minor --all-features --package "$1" 2>&1
+  cargo semver-checks --manifest-path "$current/Cargo.toml" --baseline-root "$baseline" --release-type minor \
+    --all-features --package "$1" 2>&1
 }
 
 # The names that a lib.rs on stdin exports from the crates that match this pattern.
@@ -24,6 +40,7 @@ exported_from() {
   tr -d '\n' | grep -oP "pub use (::)?($1)::\K[^;]+" | sed -E 's/ as \w+//g' | grep -oP '\w+' | sort -u
 }
 
+copy_work_tree
 unpack
 check raft-over-mqtt
 check mqraft-http

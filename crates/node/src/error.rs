@@ -1,13 +1,38 @@
-//! The library's errors, and their kinds.
+//! The error type, and the detailed errors inside its variants.
+//!
+//! Every fallible call returns an [`Error`]. Most programs only need its message, its [`kind`](Error::kind) or
+//! [`is_transient`](Error::is_transient). Take care with [`Error::Unknown`], after which a write may or may not have
+//! happened.
+//!
+//! ```no_run
+//! use raft_over_mqtt::{Error, RaftNode};
+//!
+//! # async fn example(node: RaftNode) {
+//! match node.put("door", "open").await {
+//!     Ok(_) => println!("stored on a majority"),
+//!     Err(Error::Unknown(_)) => println!("no answer: read the key to find out"),
+//!     Err(error) if error.is_transient() => println!("not stored, try again: {error}"),
+//!     Err(error) => println!("not stored: {error}"),
+//! }
+//! # }
+//! ```
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{
-    FoundError, KeyError, MetricError, NameError, OtherPrefixError, PrefixError, RequestError,
-    SavedError, StopReason, TagError, TopicLengthError,
+#[doc(inline)]
+pub use mqtt::{
+    Answer, DisconnectReason, OptionsError, ProxyError, TlsError, TlsFault, UrlError, VersionError,
+    input::InputError,
 };
+#[doc(inline)]
+pub use replica::{
+    FailoverError, FoundError, KeyError, MetricError, NameError, OtherPrefixError, PrefixError,
+    RequestError, SavedError, StopReason, TagError, TopicLengthError,
+};
+#[doc(inline)]
+pub use store::{OpenError, WriteError};
 
 /// The one error of this library. Messages are lower-case and say what to do next.
 #[derive(Debug, thiserror::Error)]

@@ -1,70 +1,81 @@
-//! Exactly one active node, and one agreed state, over the MQTT broker you already have.
+//! Leader election, presence and replicated state over the MQTT broker that you already have.
 //!
-//! Machines whose only common network is an MQTT broker elect a leader, see which nodes are there and
-//! share a small replicated store. They need no open port and no address but the broker's, and
-//! trust no broker with safety. Where they do reach each other, [`NodeBuilder::direct`] lets them outlast the broker.
+//! Run one [`RaftNode`] on each machine. The nodes elect a leader, see which of them are online, and share a small
+//! amount of state. They agree by Raft, and need no open port and no address except the broker's.
 //!
-//! # First use
+//! # Example
 //!
-//! The same program on three machines, each with its own name and data directory:
+//! Start this program on several machines, each with its own name. The work runs on one of them at a time, and moves
+//! to another when that one fails.
 //!
 //! ```no_run
 //! use std::time::Duration;
 //! use raft_over_mqtt::{Mqtt, RaftNode};
 //!
-//! # async fn example() -> raft_over_mqtt::Result<()> {
-//! let node = RaftNode::initialize(Mqtt::new("mqtt://127.0.0.1:1883")?, "gw-1")
-//!     .cluster("plant-a")
-//!     .voters(["gw-1", "gw-2", "gw-3"]) // the same on each machine
-//!     .data_dir("/var/lib/mqraft")
-//!     .insecure() // a broker on another machine needs `cluster_key`
-//!     .start()
-//!     .await?;
-//! node.wait_for_leader(Duration::from_secs(60)).await?; // the first start needs all three
-//! node.put("door", "open").await?; // on the disks of a majority
+//! #[tokio::main]
+//! async fn main() -> raft_over_mqtt::Result<()> {
+//!     let node = RaftNode::initialize(Mqtt::new("mqtt://127.0.0.1")?, "gw-1")
+//!         .auto()
+//!         .data_dir("gw-1")
+//!         .insecure()
+//!         .metric(10.0) // optional: the lowest metric leads
+//!         .start()
+//!         .await?;
 //!
-//! node.lead(async |leadership| {
-//!     println!("the only one, with fencing token {}", leadership.token());
-//! })
-//! .await?;
-//! # Ok(())
-//! # }
+//!     // The future is dropped before another node starts its own.
+//!     node.lead(async |leadership| loop {
+//!         println!("polling, with fencing token {}", leadership.token());
+//!         tokio::time::sleep(Duration::from_secs(1)).await;
+//!     })
+//!     .await
+//! }
 //! ```
 //!
-//! The manual teaches the library step by step in docs/library.md.
+//! # Where to go next
 //!
-//! # What is here
-//!
-//! | | |
+//! | To | See |
 //! |---|---|
-//! | [`RaftNode`] | a node: it votes, holds the state and may lead |
-//! | [`Client`] | a connection of a process that is no node: the same state, members, snapshots |
-//! | [`Cluster`] | either of the two, for code that works with both |
-//! | [`Observer`] | a process that is seen among the nodes and does nothing else |
-//! | [`Kv`] | the replicated state of either: keys, transactions, leases, watches |
-//! | [`Session`] | locks, semaphores, elections, barriers and shared work |
-//! | [`Contender`] | a wait for a lock or an election that outlasts outages |
-//! | `SyncedDir` (feature `sync-dir`) | a directory that follows the holder of a claim |
-//! | [`Leadership`] | the claim to be the only leader, with its fencing token |
-//! | [`PresenceManager`], [`AgreedMembers`] | the nodes that are there |
-//! | [`doctor`] | an examination of a broker |
-//! | [`Error`] | every failure, with its [`ErrorKind`] |
+//! | run work on the leader only | [`RaftNode::lead`] |
+//! | connect with TLS, a password or a cluster key | [`Mqtt`], [`NodeBuilder`], [`config`] |
+//! | see which nodes are online | [`presence`] |
+//! | store and watch keys | [`kv`] |
+//! | use locks, named elections, barriers or shards | [`coordination`] |
+//! | use the cluster from a process that is not a node | [`Client`] |
+//! | test what your program does when nodes fail | `testing` |
+//! | fail over by priority and health, as `mqraft run` does | [`service`] |
+//! | change members, back up, or read metrics | [`admin`] |
 //!
-//! # How it works
+//! # Cargo features
 //!
-//! A node is a loop (`runtime/driver.rs`) around the pure state machine of the `replica` crate: this crate is the
-//! one place in production where its effects are carried out.
+//! | Feature | Adds |
+//! |---|---|
+//! | `testing` | the module `testing`, with a cluster for unit tests; implies `broker` |
+//! | `broker` | the module `broker`, with an MQTT broker inside the process |
+//! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only) |
+//!
+//! Paths such as `docs/timing.md` refer to the manual in this crate's repository.
 
 #![warn(missing_debug_implementations, unnameable_types)]
 
+pub mod admin;
+pub mod config;
+pub mod coordination;
+pub mod doctor;
+pub mod error;
+pub mod kv;
+pub mod presence;
+pub mod service;
+#[cfg(feature = "testing")]
+pub mod testing;
+
+#[cfg(feature = "testing")]
+mod background;
 mod boxed;
 mod brokers;
 mod client;
 mod clock;
 mod cluster;
 mod direct;
-pub mod doctor;
-mod error;
 mod files;
 mod handle;
 mod integrations;
@@ -74,113 +85,125 @@ mod log;
 mod metrics;
 mod recipes;
 mod runtime;
-mod service;
 mod settings;
 mod state;
-#[cfg(test)]
-mod testing;
 mod timeout;
 
-pub use crate::integrations::withdraw::remove_from_home_assistant;
-pub use crate::service::candidate::Candidate;
-pub use crate::service::drill::GivenDrill;
+pub use brokers::connection::Mqtt;
+#[doc(no_inline)]
+pub use bytes::Bytes;
+pub use client::Client;
+pub use cluster::{Cluster, Leader};
+#[doc(inline)]
+pub use error::{Error, ErrorKind, Result};
+pub use files::key_file::KeyFile;
+pub use handle::builder::NodeBuilder;
+pub use handle::leadership::Leadership;
+pub use handle::node::RaftNode;
+pub use handle::status::Status;
+#[cfg(feature = "broker")]
+#[doc(inline)]
+pub use mqtt::broker;
+#[doc(inline)]
+pub use raft::{LeadershipToken, Role};
+#[doc(inline)]
+pub use replica::ClusterKey;
+
+/// Generates a new cluster key from the operating system's random source.
+///
+/// # Errors
+/// Fails if the operating system provides no random bytes.
+pub fn generate_cluster_key() -> Result<ClusterKey> {
+    Ok(ClusterKey::from_bytes(brokers::setup::random()?))
+}
+
+/// Runs the code blocks of the manual as doctests.
+#[cfg(all(doctest, feature = "testing"))]
+#[doc = include_str!("../../../docs/library.md")]
+struct LibraryPage;
+
+// Released paths, which must keep compiling: `tests/released/names.rs` uses each of them. Most of these items are
+// documented in a module above. The others exist for `mqraft` and the language bindings.
 #[cfg(all(unix, feature = "sync-dir"))]
+#[doc(hidden)]
 pub use crate::service::files::{
     ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
     SyncedDir,
 };
-pub use crate::service::history::HistoryWatch;
-pub use crate::service::maintenance::GivenMaintenance;
-pub use crate::service::operator::Services;
-pub use crate::service::order::GivenOrder;
-pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
-pub use ::integrations::{KeyLine, LineError};
-pub use ::integrations::{LEGACY_ROLE, WriteAccess};
+#[doc(hidden)]
+pub use crate::{
+    brokers::topic_watch::{Heard, TopicWatch},
+    client::remote::Remote,
+    clock::{nap, now, sleep_until},
+    doctor::probe::{Probe, Probed},
+    error::KeyFileError,
+    files::archive::{
+        NewCluster, Recovery, check_snapshot_path, is_unused_data_dir, read_snapshot, recover,
+        replace_file, restore_snapshot, write_snapshot,
+    },
+    handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, REQUEST_TIMEOUT},
+    handle::observer::Observer,
+    handle::presence::{PresenceChange, PresenceChanges, PresenceManager},
+    handle::status::{Broker, LegacyLed, LegacyStatus},
+    integrations::withdraw::remove_from_home_assistant,
+    json_api::{JsonApi, JsonChanges, JsonReply},
+    log::LogFunction,
+    log::history::LogLine,
+    log::outage::Outage,
+    metrics::{BrokerMetrics, Durations, Metrics},
+    recipes::contender::{Claim, Contender, Progress},
+    recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME},
+    recipes::session::Session,
+    recipes::work::{Assignment, Work},
+    runtime::fence::fence_process_group,
+    service::candidate::Candidate,
+    service::drill::GivenDrill,
+    service::history::HistoryWatch,
+    service::maintenance::GivenMaintenance,
+    service::operator::Services,
+    service::order::GivenOrder,
+    state::agreed::{AgreedChange, AgreedChanges, AgreedMembers},
+    state::import::Imported,
+    state::kv::{Granted, Kv, Watch},
+    timeout::Timeout,
+};
+#[doc(hidden)]
+pub use ::integrations::{
+    Data, KeyLine, LEGACY_ROLE, LineError, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument,
+    WriteAccess,
+};
+#[doc(hidden)]
 pub use ::service::files::{FilesBehind, FilesSetAside};
+#[doc(hidden)]
 pub use ::service::{
-    Candidacy, DEFAULT_PRIORITY, Move, MoveReason, SERVICES, ServiceState, ServiceStatus, Standby,
-    StandbyState,
+    Candidacy, CheckRules, DEFAULT_PRIORITY, DrillLeg, DrillState, DrillStatus, EventKind, Finding,
+    Maintenance, Move, MoveReason, Order, OrderReport, Outcome, Pulse, SERVICES, ServiceEvent,
+    ServiceState, ServiceStatus, Standby, StandbyState, Tally, short_line,
 };
-pub use ::service::{CheckRules, Finding, Pulse, Tally, short_line};
-pub use ::service::{DrillLeg, DrillState, DrillStatus, EventKind, ServiceEvent};
-pub use ::service::{Maintenance, Order, OrderReport, Outcome};
-pub use brokers::connection::Mqtt;
-pub use brokers::topic_watch::{Heard, TopicWatch};
-pub use bytes::Bytes;
-pub use client::Client;
-pub use client::remote::Remote;
-pub use clock::{nap, now, sleep_until};
-pub use cluster::{Cluster, Leader};
-pub use doctor::probe::{Probe, Probed};
-pub use error::{Error, ErrorKind, KeyFileError, Result};
-pub use files::archive::{
-    NewCluster, Recovery, check_snapshot_path, is_unused_data_dir, read_snapshot, recover,
-    replace_file, restore_snapshot, write_snapshot,
-};
-pub use files::key_file::KeyFile;
+#[doc(hidden)]
 pub use getrandom::Error as RandomError;
-pub use handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, NodeBuilder, REQUEST_TIMEOUT};
-pub use handle::leadership::Leadership;
-pub use handle::node::RaftNode;
-pub use handle::observer::Observer;
-pub use handle::presence::{PresenceChange, PresenceChanges, PresenceManager};
-pub use handle::status::{Broker, LegacyLed, LegacyStatus, Status};
-pub use json_api::{JsonApi, JsonChanges, JsonReply};
-pub use log::LogFunction;
-pub use log::history::LogLine;
-pub use log::outage::Outage;
-pub use metrics::{BrokerMetrics, Durations, Metrics};
+#[doc(hidden)]
 pub use mqtt::{
     Answer, DisconnectReason, OptionsError, ProxyError, TlsError, TlsFault, UrlError, Version,
     VersionError, input,
 };
-pub use raft::{
-    AgreedSettings, Configuration, Index, LeadershipToken, LeaseSource, NodeKey, Role, Settings,
-    Term, Time,
-};
-pub use recipes::contender::{Claim, Contender, Progress};
-pub use recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME};
-pub use recipes::session::Session;
-pub use recipes::work::{Assignment, Work};
-pub use replica::Queue;
-pub use replica::reserved;
 #[doc(hidden)]
-pub use replica::utc;
+pub use raft::{AgreedSettings, Configuration, Index, LeaseSource, NodeKey, Settings, Term, Time};
+#[doc(hidden)]
 pub use replica::{
     Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
-    ClusterKey, Comparison, Condition, Failover, FailoverError, Formation, FoundError, HandOver,
-    Incarnation, KeyError, KeyEvent, KeyRange, KeyRing, KeyValue, LeaseGrant, LeaseId, LeaseStatus,
-    Member, MemberOperation, Members, Metric, MetricError, Name, NameError, NodeStatus,
-    OtherPrefixError, PrefixError, PresenceEvent, RangeReading, RangeRequest, Reading,
-    RequestError, SavedError, SavedMeta, SavedSnapshot, Sizes, StopReason, TagError, Tags, Target,
-    TopicLengthError, Transacted, Transaction, Value, Write, Written,
+    Comparison, Condition, Excess, Failover, FailoverError, Formation, FoundError, HandOver,
+    Incarnation, KeyError, KeyEvent, KeyRange, KeyRing, KeyValue, LEASE_TTL_MS, LeaseChoice,
+    LeaseGrant, LeaseId, LeaseStatus, MAX_VALUE, Member, MemberOperation, Members, Metric,
+    MetricError, Name, NameError, NodeStatus, OtherPrefixError, PairStatus, PrefixError,
+    PresenceEvent, Queue, RangeReading, RangeRequest, Reading, RequestError, SavedError, SavedMeta,
+    SavedSnapshot, Sizes, StopReason, Survey, TagError, Tags, Target, Tiebreaker, TopicLengthError,
+    Transacted, Transaction, Value, Write, Written, reserved, utc,
 };
-pub use replica::{Excess, LEASE_TTL_MS, LeaseChoice, MAX_VALUE, Survey};
-pub use replica::{PairStatus, Tiebreaker};
-pub use runtime::fence::fence_process_group;
-pub use state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};
-pub use state::import::Imported;
-pub use state::kv::{Granted, Kv, Watch};
+#[doc(hidden)]
 pub use store::{OpenError, WriteError, leave_to_owner};
-pub use timeout::Timeout;
+#[doc(hidden)]
 pub use tokio::sync::watch;
 
-/// An MQTT broker inside the process, loopback only.
-#[cfg(feature = "broker")]
-pub use mqtt::broker;
-
-/// The code of the manual's page, as tests.
-#[cfg(all(doctest, feature = "broker"))]
-#[doc = include_str!("../../../docs/library.md")]
-struct LibraryPage;
-
-/// Another name for [`reserved::LOCK_HOLDERS`].
+#[doc(hidden)]
 pub const LOCK_HOLDERS: &str = reserved::LOCK_HOLDERS;
-
-/// A new cluster key from the system's random source.
-///
-/// # Errors
-/// When the system gives no random bytes.
-pub fn generate_cluster_key() -> Result<ClusterKey> {
-    Ok(ClusterKey::from_bytes(brokers::setup::random()?))
-}

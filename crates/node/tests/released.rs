@@ -6,6 +6,7 @@
 
 #![allow(deprecated, dead_code)]
 
+mod names;
 mod services;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -91,6 +91,11 @@ impl RaftNode {
         }
     }
 
+    /// Returns this node's name.
+    pub fn name(&self) -> &str {
+        &self.configured.log.node
+    }
+
     /// Whether this node is the only leader, for certain, at this moment.
     ///
     /// True only while a quorum confirmed it within the lease, and not before every older

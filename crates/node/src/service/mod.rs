@@ -1,15 +1,38 @@
-//! Services: named elections with a health and a place. The rules are the pure ones of the crate `service`.
+//! Failover by priority and health, as `mqraft run` does it.
 //!
-//! - `feed`: a copy of the keys that concern services, kept current;
-//! - `candidate`: the handle by which a program takes part, and tells how it is;
-//! - `candidate_task`: the task that carries out a candidate's decisions under one session;
-//! - `reserver`: the keys by which it reserves its address, unit, container or directory;
-//! - `files`: the directory that follows a service;
-//! - `operator`: reading, moving, stopping and draining;
-//! - `order`: waiting until such an order has been carried out;
-//! - `maintenance`: restarting, pausing and resuming;
-//! - `drill`: trying each standby;
-//! - `history`: storing and reading the events of a service.
+//! A *service* is a named election whose candidates have priorities, report their health, and follow an operator's
+//! orders. Use it when the choice of machine matters, or when operators should see and move your work with `mqraft`.
+//! For plain leader election, [`RaftNode::lead`](crate::RaftNode::lead) is simpler.
+//!
+//! A program takes part with a [`Candidate`]. The operator's calls are methods of [`Kv`], such as [`Kv::services`],
+//! [`Kv::move_service`] and [`Kv::drain`].
+//!
+//! ```no_run
+//! use raft_over_mqtt::service::{Candidacy, Candidate};
+//!
+//! # async fn collect() {}
+//! # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+//! let mut candidacy = Candidacy::new(node.name());
+//! candidacy.priority = 150; // the highest priority runs the service
+//! let candidate = Candidate::new(candidacy);
+//!
+//! let kv = node.kv();
+//! kv.while_elected_as("collector", &candidate, kv.election_ttl(), |_| collect()).await
+//! # }
+//! ```
+
+// The rules are in the crate `service`. This module carries them out:
+//
+// - `feed`: a copy of the keys that concern services, kept current;
+// - `candidate`: the handle by which a program takes part, and tells how it is;
+// - `candidate_task`: the task that carries out a candidate's decisions under one session;
+// - `reserver`: the keys by which it reserves its address, unit, container or directory;
+// - `files`: the directory that follows a service;
+// - `operator`: reading, moving, stopping and draining;
+// - `order`: waiting until such an order has been carried out;
+// - `maintenance`: restarting, pausing and resuming;
+// - `drill`: trying each standby;
+// - `history`: storing and reading the events of a service.
 
 pub(crate) mod candidate;
 mod candidate_task;
@@ -25,9 +48,27 @@ mod reserver;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+#[doc(inline)]
+pub use ::service::files::{FilesBehind, FilesSetAside};
+#[doc(inline)]
+pub use ::service::{
+    Candidacy, DEFAULT_PRIORITY, DrillLeg, DrillState, DrillStatus, EventKind, Maintenance, Move,
+    MoveReason, Order, OrderReport, Outcome, ServiceEvent, ServiceState, ServiceStatus, Standby,
+    StandbyState,
+};
 use bytes::Bytes;
 use replica::{Action, Condition, Target};
 
+pub use self::candidate::Candidate;
+pub use self::drill::GivenDrill;
+#[cfg(all(unix, feature = "sync-dir"))]
+pub use self::files::{
+    ExcludePattern, StoredFile, StoredFileKind, StoredFiles, SyncSettings, SyncedDir,
+};
+pub use self::history::HistoryWatch;
+pub use self::maintenance::GivenMaintenance;
+pub use self::operator::Services;
+pub use self::order::GivenOrder;
 use crate::error::Result;
 use crate::state::kv::Kv;
 

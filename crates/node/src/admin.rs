@@ -1,0 +1,33 @@
+//! Operate a cluster: members, status, metrics, backups and recovery.
+//!
+//! These are the types behind the commands of `mqraft`. The calls are methods of [`RaftNode`](crate::RaftNode) and
+//! [`Client`](crate::Client), except for the functions here that work on files.
+//!
+//! ```no_run
+//! use raft_over_mqtt::admin;
+//!
+//! # async fn example(client: raft_over_mqtt::Client) -> raft_over_mqtt::Result<()> {
+//! let members = client.members().await?;
+//! println!("{} leads {} members", members.leader, members.members.len());
+//!
+//! let snapshot = client.save_snapshot(None, false).await?;
+//! admin::write_snapshot("backup.snapshot", &snapshot)?;
+//! # Ok(())
+//! # }
+//! ```
+
+#[doc(inline)]
+pub use raft::{AgreedSettings, Index, LeaseSource, Settings, Term};
+#[doc(inline)]
+pub use replica::{
+    Change, LeaseChoice, Member, MemberOperation, Members, NodeStatus, PairStatus, SavedMeta,
+    SavedSnapshot, Sizes, Tiebreaker,
+};
+
+pub use crate::files::archive::{
+    NewCluster, Recovery, read_snapshot, recover, restore_snapshot, write_snapshot,
+};
+pub use crate::handle::status::{Broker, LegacyLed, LegacyStatus};
+pub use crate::integrations::withdraw::remove_from_home_assistant;
+pub use crate::log::history::LogLine;
+pub use crate::metrics::{BrokerMetrics, Durations, Metrics};

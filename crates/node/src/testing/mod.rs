@@ -1,0 +1,364 @@
+//! Run a cluster inside a unit test, and make it fail.
+//!
+//! A [`TestCluster`] brings its own MQTT broker and temporary directories, and removes them when it is dropped. Its
+//! nodes are real [`RaftNode`]s with short timeouts. Enable the feature `testing` in your `[dev-dependencies]`.
+//!
+//! ```
+//! use raft_over_mqtt::testing::TestCluster;
+//!
+//! # #[tokio::main(flavor = "current_thread")] async fn main() {
+//! // In a #[tokio::test]:
+//! let cluster = TestCluster::start(["a", "b", "c"]).await;
+//! let (started, mut workers) = tokio::sync::mpsc::unbounded_channel();
+//! for node in cluster.nodes() {
+//!     let (name, started) = (node.name().to_owned(), started.clone());
+//!     tokio::spawn(node.lead(async move |_| {
+//!         started.send(name.clone()).unwrap();
+//!         std::future::pending::<()>().await // your work
+//!     }));
+//! }
+//! let first = workers.recv().await.unwrap();
+//! cluster.cut_off(&first);
+//! while workers.recv().await.unwrap() == first {}
+//! # }
+//! ```
+//!
+//! # Time
+//!
+//! The cluster runs in real time, because its nodes use sockets, disks and the system's monotonic clock. Do not pause
+//! tokio's clock. On an overloaded machine a leader can lose its short lease without any fault, so wait for the state
+//! that you expect with [`TestCluster::wait_until`] instead of sleeping or counting leader changes.
+
+#[cfg(test)]
+mod lone_node;
+mod network;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+#[cfg(test)]
+pub(crate) use self::lone_node::lone_node;
+use self::network::{Link, Network};
+use crate::background::Background;
+use crate::brokers::connection::Mqtt;
+use crate::client::Client;
+use crate::error::Result;
+use crate::handle::builder::{NodeBuilder, REQUEST_TIMEOUT};
+use crate::handle::node::RaftNode;
+
+/// The election timeout of nodes that set no timing of their own.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);
+
+/// How long a wait may take before it fails the test.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Returns the builder of a node, given a broker URL and the node's name.
+type Configure = dyn Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync;
+
+/// A broker and several nodes in this process. See the [module's example](self).
+///
+/// Each node runs on a thread of its own. Clusters are independent, so tests can run in parallel.
+///
+/// # Panics
+///
+/// The methods fail the test instead of returning errors. They panic if a node's name is unknown, if a node cannot
+/// start, or if a wait takes longer than 30 seconds.
+pub struct TestCluster {
+    // Fields are dropped in this order: the nodes must stop before their directories are removed.
+    machines: Vec<Machine>,
+    network: Network,
+    /// The link for clients, which is never cut.
+    shared_link: Link,
+    voters: Vec<String>,
+    configure: Box<Configure>,
+    dir: TempDir,
+}
+
+/// What a node keeps across restarts, and the node itself unless it was killed.
+struct Machine {
+    name: String,
+    link: Link,
+    process: Option<Process>,
+}
+
+/// A node and the runtime of its tasks. Dropping it kills the node.
+struct Process {
+    node: RaftNode,
+    runtime: Option<Background>,
+}
+
+impl TestCluster {
+    /// Starts one voter for each name, and waits until they have elected a leader.
+    ///
+    /// The nodes have no metrics, so any of them may lead. Their election timeout is 150 ms.
+    pub async fn start(names: impl IntoIterator<Item = impl Into<String>>) -> TestCluster {
+        TestCluster::start_with(names, |url, name| {
+            Ok(RaftNode::initialize(Mqtt::new(url)?, name))
+        })
+        .await
+    }
+
+    /// Like [`start`](Self::start), but with your own settings.
+    ///
+    /// `configure` receives a broker URL and a node's name, and is called each time that node starts. The cluster
+    /// replaces the builder's data directory. If the builder leaves them open, it also makes all `names` voters, uses no
+    /// cluster key, and shortens the election timeout.
+    ///
+    /// Nodes that find each other without a list of voters need a few seconds to form their cluster.
+    ///
+    /// ```
+    /// use raft_over_mqtt::testing::TestCluster;
+    /// use raft_over_mqtt::{Mqtt, RaftNode};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() {
+    /// let cluster = TestCluster::start_with(["a", "b", "c"], |url, name| {
+    ///     let metric = if name == "b" { 1.0 } else { 2.0 };
+    ///     Ok(RaftNode::initialize(Mqtt::new(url)?, name).metric(metric))
+    /// })
+    /// .await;
+    /// cluster.wait_until(|| cluster.node("b").is_leader()).await;
+    /// # }
+    /// ```
+    pub async fn start_with(
+        names: impl IntoIterator<Item = impl Into<String>>,
+        configure: impl Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync + 'static,
+    ) -> TestCluster {
+        let names: Vec<String> = names.into_iter().map(Into::into).collect();
+        assert!(!names.is_empty(), "a test cluster needs at least one node");
+        let network = Network::start().await.expect("cannot start the broker");
+        let mut cluster = TestCluster {
+            machines: Vec::new(),
+            shared_link: network.add_link().expect("cannot open a loopback port"),
+            network,
+            voters: names.clone(),
+            configure: Box::new(configure),
+            dir: TempDir::with_prefix("raft-over-mqtt-").expect("cannot create a directory"),
+        };
+        for name in &names {
+            cluster.add(name).await;
+        }
+        let is_formed = || cluster.is_formed().then_some(());
+        cluster.wait_for("the cluster to form", is_formed).await;
+        cluster
+    }
+
+    /// Returns a handle to the node with this name. Panics if the node is killed.
+    #[track_caller]
+    pub fn node(&self, name: &str) -> RaftNode {
+        match &self.machines[self.index(name)].process {
+            Some(process) => process.node.clone(),
+            None => panic!("node {name:?} was killed: restart it first"),
+        }
+    }
+
+    /// Returns handles to all nodes that are not killed, in the order in which they were added.
+    pub fn nodes(&self) -> Vec<RaftNode> {
+        let processes = self.machines.iter().flat_map(|machine| &machine.process);
+        processes.map(|process| process.node.clone()).collect()
+    }
+
+    /// Waits until a node that is not cut off is the leader, and returns it.
+    pub async fn leader(&self) -> RaftNode {
+        self.wait_for("a leader", || self.current_leader()).await
+    }
+
+    /// Waits until `condition` returns true. It is checked every few milliseconds.
+    pub async fn wait_until(&self, mut condition: impl FnMut() -> bool) {
+        let holds = || condition().then_some(());
+        self.wait_for("the condition", holds).await;
+    }
+
+    /// Connects a new [`Client`] to the cluster.
+    pub async fn client(&self) -> Client {
+        let node = self.builder(self.url(), &self.voters[0]);
+        let mqtt = reconnecting_quickly(Mqtt::new(self.url()).expect("the test broker's URL"));
+        let keys = node.ring.unwrap_or_else(replica::KeyRing::insecure);
+        let client = Client::connect(mqtt, &node.prefix, &node.cluster, keys, REQUEST_TIMEOUT);
+        let client = client.await;
+        client.unwrap_or_else(|error| panic!("cannot connect a client: {error}"))
+    }
+
+    /// Returns the broker's URL, for your own MQTT clients. It stays the same when the broker restarts.
+    pub fn url(&self) -> &str {
+        &self.shared_link.url
+    }
+
+    /// Starts another node, and returns it. It joins without a vote, unless the nodes choose their voters themselves.
+    pub async fn add(&mut self, name: &str) -> RaftNode {
+        let is_new = self.machines.iter().all(|machine| machine.name != name);
+        assert!(is_new, "the cluster already has a node {name:?}");
+        let link = self.network.add_link();
+        self.machines.push(Machine {
+            name: name.to_owned(),
+            link: link.expect("cannot open a loopback port"),
+            process: None,
+        });
+        self.restart(name).await
+    }
+
+    /// Stops a node as if its process had crashed: it neither hands over nor says goodbye. Its data is kept.
+    ///
+    /// The node's [`lead`](RaftNode::lead) drops its work and returns an error, as do requests through its handles. For
+    /// a clean stop, call [`RaftNode::shutdown`] instead.
+    #[track_caller]
+    pub fn kill(&mut self, name: &str) {
+        let index = self.index(name);
+        self.machines[index].process = None;
+    }
+
+    /// Starts a node again with the data that it had stored. If it is still running, it is killed first.
+    ///
+    /// Returns the new handle. Handles from before stay closed, so start your work again with this one.
+    pub async fn restart(&mut self, name: &str) -> RaftNode {
+        self.kill(name);
+        let index = self.index(name);
+        let builder = self.builder(&self.machines[index].link.url, name);
+        let builder = builder.data_dir(self.dir.path().join(index.to_string()));
+        let runtime = Background::start(format!("test-node-{index}"));
+        let runtime = runtime.expect("cannot start a thread");
+        let started = runtime.handle().spawn(builder.start()).await;
+        let node = started.expect("starting a node does not panic");
+        let node = node.unwrap_or_else(|error| panic!("cannot start node {name:?}: {error}"));
+        self.machines[index].process = Some(Process {
+            node: node.clone(),
+            runtime: Some(runtime),
+        });
+        node
+    }
+
+    /// Cuts a node off from the broker. The node keeps running.
+    ///
+    /// The other nodes see it depart at once. The node itself is not told, so a leader keeps working until its lease
+    /// ends. [Direct connections](NodeBuilder::direct) between nodes are not cut.
+    #[track_caller]
+    pub fn cut_off(&self, name: &str) {
+        self.machines[self.index(name)].link.set_cut(true);
+    }
+
+    /// Lets a node that was [cut off](Self::cut_off) reach the broker again.
+    #[track_caller]
+    pub fn reconnect(&self, name: &str) {
+        self.machines[self.index(name)].link.set_cut(false);
+    }
+
+    /// Stops the broker, which closes all connections and loses its retained messages.
+    pub async fn stop_broker(&mut self) {
+        self.network.stop_broker().await;
+    }
+
+    /// Starts the broker again after [`stop_broker`](Self::stop_broker).
+    pub async fn start_broker(&mut self) {
+        let started = self.network.start_broker().await;
+        started.expect("cannot start the broker");
+    }
+
+    /// The test's builder, with defaults for what it left open.
+    fn builder(&self, url: &str, name: &str) -> NodeBuilder {
+        let node = (self.configure)(url, name);
+        let mut node =
+            node.unwrap_or_else(|error| panic!("cannot configure node {name:?}: {error}"));
+        if !node.auto && node.expect_voters.is_none() && node.voters.is_empty() {
+            node = node.voters(&self.voters);
+        }
+        if node.ring.is_none() {
+            node = node.insecure();
+        }
+        if node.follows_link && node.failover.is_none() && node.heartbeat_interval.is_none() {
+            node = node.election_timeout(ELECTION_TIMEOUT);
+        }
+        node.mqtt = reconnecting_quickly(node.mqtt);
+        node
+    }
+
+    /// Whether there is a leader, every node knows it, and nodes that join one by one have been given their votes.
+    fn is_formed(&self) -> bool {
+        let Some(leader) = self.current_leader() else {
+            return false;
+        };
+        let settings = self.builder(self.url(), leader.name());
+        let voters = match self.machines.len() {
+            _ if !settings.auto => 1,
+            2 if leader.status().pair.is_some() => 2,
+            ..=2 => 1,
+            3 | 4 => 3,
+            5.. => 5,
+        };
+        self.nodes().iter().all(|node| {
+            let status = node.status();
+            status.leader.as_deref() == Some(leader.name()) && status.voters.len() >= voters
+        })
+    }
+
+    fn current_leader(&self) -> Option<RaftNode> {
+        let connected = self.machines.iter().filter(|it| !it.link.is_cut());
+        let mut nodes = connected.flat_map(|it| &it.process).map(|it| &it.node);
+        nodes.find(|node| node.is_leader()).cloned()
+    }
+
+    async fn wait_for<T>(&self, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+        let started = Instant::now();
+        loop {
+            if let Some(found) = find() {
+                return found;
+            }
+            assert!(
+                started.elapsed() < DEADLINE,
+                "waited {DEADLINE:?} for {what}: {self:#?}"
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    #[track_caller]
+    fn index(&self, name: &str) -> usize {
+        match self.machines.iter().position(|it| it.name == name) {
+            Some(index) => index,
+            None => panic!("there is no node {name:?}: {self:#?}"),
+        }
+    }
+}
+
+/// Shows the state of each node.
+impl fmt::Debug for TestCluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut cluster = f.debug_struct("TestCluster");
+        for machine in &self.machines {
+            let cut = if machine.link.is_cut() {
+                "cut off, "
+            } else {
+                ""
+            };
+            match &machine.process {
+                Some(it) => cluster.field(&machine.name, &format_args!("{cut}{:?}", it.node)),
+                None => cluster.field(&machine.name, &format_args!("{cut}killed")),
+            };
+        }
+        cluster.finish()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.runtime = None;
+        // The test's tasks outlive the node, unlike those of a real process, and must see that it has ended.
+        let shared = self.node.shared();
+        shared.set_lease(None);
+        shared.end_presence();
+        shared.status.send_modify(|status| {
+            status.connected = false;
+            status.is_leader = false;
+        });
+    }
+}
+
+/// Removes the backoff between connection attempts, so that a test does not wait for it after an outage.
+fn reconnecting_quickly(mut mqtt: Mqtt) -> Mqtt {
+    for options in &mut mqtt.brokers {
+        options.backoff_max = options.backoff_min;
+    }
+    mqtt
+}
