@@ -219,6 +219,9 @@ pub enum Error {
         /// The first revision that is still kept.
         oldest: u64,
     },
+    /// The value of this key was read as text, but is not UTF-8.
+    #[error("the value of {0:?} is not UTF-8: read it as bytes, with `get`")]
+    NotText(String),
     /// The answer was of another kind than the question.
     #[error("the cluster's answer does not fit the question: does a node run another version?")]
     Unexpected,
@@ -325,6 +328,7 @@ impl Error {
             | Error::Insecure { .. }
             | Error::Untrusted { .. }
             | Error::TooManyBrokers(_)
+            | Error::NotText(_)
             | Error::Mqtt(_) => ErrorKind::Invalid,
             Error::File { .. } | Error::Snapshot { .. } | Error::Copy(_) => ErrorKind::File,
             Error::Connect(_) => ErrorKind::Broker,

@@ -1,11 +1,16 @@
 //! What a program can do with the library's types beside calling them: name, print and match them, and read back
 //! what it has set.
 
+use std::future::ready;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use mqtt::broker::EmbeddedBroker;
+use raft_over_mqtt::kv::KeyRange;
+use raft_over_mqtt::presence::{AgreedMembers, PresenceChange, PresenceEvent};
+use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{
     Client, ClusterKey, Error, FoundError, KeyError, Mqtt, OpenError, OptionsError,
     OtherPrefixError, PrefixError, RaftNode, RandomError, RequestError, SavedError, TlsError,
@@ -13,7 +18,7 @@ use raft_over_mqtt::{
 };
 use testkit::{TempDir, Text};
 
-use crate::common::{SOON, mqtt, until, until_status, voter};
+use crate::common::{SOON, mqtt, until, until_status, voter, within};
 
 /// Each type within an error has a name, so that a program can match it and hand it on.
 fn ground(error: Error) -> Option<String> {
@@ -168,4 +173,65 @@ async fn what_was_set_is_read_back_at_once() {
     node.set_metric(f64::NAN).await.expect_err("no number");
     assert_eq!(node.metric(), 3.0);
     until_status(SOON, &node, |status| status.metric == 3.0).await;
+}
+
+#[tokio::test]
+async fn borrowed_text_is_written_and_read() {
+    let cluster = TestCluster::start(["a", "b", "c"]).await;
+    let (node, key) = (cluster.node("a"), format!("door/{}", 1));
+    assert_eq!(node.get_str(&key).await.expect("a leader"), None);
+    node.put_str(&key, &key[..4]).await.expect("a leader");
+    let value = node.get_str(&key).await.expect("a leader");
+    assert_eq!(value.as_deref(), Some("door"));
+
+    node.put("binary", vec![0xff]).await.expect("a leader");
+    let error = node.get_str("binary").await.expect_err("not text");
+    error.to_string().assert_contains("\"binary\" is not UTF-8");
+}
+
+#[tokio::test]
+async fn watches_and_presence_changes_are_streams_that_end_with_their_node() {
+    fn assert_shareable(_: &(impl Send + Sync + Unpin)) {}
+    let mut cluster = TestCluster::start(["a", "b", "c"]).await;
+    let node = cluster.node("a");
+    let doors = node
+        .kv()
+        .list_and_watch(KeyRange::Prefix("door/".into()))
+        .await;
+    let (_, mut doors) = doors.expect("a leader");
+    let (_, mut agreed) = AgreedMembers::watch(&node.kv()).await.expect("a leader");
+    let mut presence = node.presence_manager().changes();
+    assert_shareable(&(&doors, &agreed, &presence));
+
+    let d = cluster.add("d").await;
+    for door in ["door/1", "door/2"] {
+        d.put(door, "open").await.expect("a leader");
+    }
+    let keys = doors
+        .by_ref()
+        .take(2)
+        .map(|event| event.expect("a change").key().clone());
+    assert_eq!(
+        within(SOON, keys.collect::<Vec<_>>()).await,
+        ["door/1", "door/2"]
+    );
+    let is_arrival = |change| matches!(change, PresenceChange::Event(PresenceEvent::Arrived(it)) if it.name.as_str() == "d");
+    assert!(
+        within(
+            SOON,
+            presence.by_ref().any(|change| ready(is_arrival(change)))
+        )
+        .await
+    );
+    let has_d = agreed
+        .by_ref()
+        .any(|change| ready(change.expect("a change").name.as_str() == "d"));
+    assert!(within(SOON, has_d).await);
+
+    node.shutdown().await.expect("it stops");
+    let rest = within(SOON, doors.collect::<Vec<_>>()).await;
+    assert!(matches!(rest[..], [Err(Error::Closed)]), "{rest:?}");
+    within(SOON, agreed.count()).await;
+    within(SOON, presence.by_ref().count()).await;
+    assert_eq!(presence.next().await, None);
 }

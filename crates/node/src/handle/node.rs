@@ -326,6 +326,22 @@ impl RaftNode {
         Ok(reading.value.map(|value| value.0))
     }
 
+    /// Reads a key as text. Unlike [`get`](Self::get), it accepts any borrowed string.
+    ///
+    /// # Errors
+    /// See [`Kv::get_str`].
+    pub async fn get_str(&self, key: &str) -> Result<Option<String>> {
+        self.kv().get_str(key).await
+    }
+
+    /// Sets a key to a text. Unlike [`put`](Self::put), it accepts any borrowed strings.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn put_str(&self, key: &str, value: &str) -> Result<Written> {
+        self.kv().put_str(key, value).await
+    }
+
     /// Reads a key as it stands on this node: at once, without a leader, and perhaps behind.
     ///
     /// # Errors

@@ -1,9 +1,14 @@
 //! The nodes that are there, and changes of them.
 
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
+use futures_util::{Stream, StreamExt, stream};
 use replica::{ActiveNode, PresenceEvent};
-use tokio::sync::broadcast;
+use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::handle::shared::Shared;
 use crate::state::agreed::AgreedMembers;
@@ -39,16 +44,14 @@ impl PresenceManager {
 
     /// Arrivals, changes and departures of other nodes from now on.
     pub fn changes(&self) -> PresenceChanges {
-        PresenceChanges {
-            receiver: self.shared.presence(),
-        }
+        PresenceChanges::new(self.shared.presence())
     }
 }
 
 /// A stream of changes of presence.
-#[derive(Debug)]
 pub struct PresenceChanges {
-    receiver: broadcast::Receiver<PresenceEvent>,
+    /// As unwind safe as the receiver inside it.
+    changes: AssertUnwindSafe<Pin<Box<dyn Stream<Item = PresenceChange> + Send + Sync>>>,
 }
 
 /// A change of presence, or a gap.
@@ -63,12 +66,34 @@ pub enum PresenceChange {
 impl PresenceChanges {
     /// The next change; `None` once the node has stopped. Safe to cancel.
     pub async fn next(&mut self) -> Option<PresenceChange> {
-        match self.receiver.recv().await {
-            Ok(event) => Some(PresenceChange::Event(event)),
-            Err(broadcast::error::RecvError::Lagged(missed)) => {
-                Some(PresenceChange::Missed(missed))
-            }
-            Err(broadcast::error::RecvError::Closed) => None,
+        self.changes.0.next().await
+    }
+
+    fn new(receiver: broadcast::Receiver<PresenceEvent>) -> PresenceChanges {
+        let changes = stream::unfold(receiver, |mut receiver| async move {
+            let change = match receiver.recv().await {
+                Ok(event) => PresenceChange::Event(event),
+                Err(RecvError::Lagged(missed)) => PresenceChange::Missed(missed),
+                Err(RecvError::Closed) => return None,
+            };
+            Some((change, receiver))
+        });
+        PresenceChanges {
+            changes: AssertUnwindSafe(Box::pin(changes.fuse())),
         }
+    }
+}
+
+impl Stream for PresenceChanges {
+    type Item = PresenceChange;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<PresenceChange>> {
+        self.changes.0.as_mut().poll_next(cx)
+    }
+}
+
+impl fmt::Debug for PresenceChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PresenceChanges").finish_non_exhaustive()
     }
 }

@@ -1,5 +1,9 @@
 //! The nodes that are there as the cluster has agreed, and every change of them.
 
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
 use replica::{AgreedNode, KeyEvent, KeyRange, Name};
 
 use crate::error::Result;
@@ -63,27 +67,42 @@ impl AgreedChanges {
     /// As [`Watch::next`]: [`crate::Error::Compacted`] calls for [`AgreedMembers::watch`] anew.
     pub async fn next(&mut self) -> Result<AgreedChange> {
         loop {
-            let event = self.watch.next().await?;
-            let Some(name) = AgreedNode::name_in(event.key()) else {
-                continue;
-            };
-            let revision = event.revision();
-            let (node, arrived) = match &event {
-                KeyEvent::Put(put) => {
-                    let node = AgreedNode::read(&put.key, &put.value);
-                    if node.is_none() {
-                        continue; // Of a newer build.
-                    }
-                    (node, put.version == 1)
-                }
-                KeyEvent::Delete { .. } => (None, false),
-            };
-            return Ok(AgreedChange {
-                revision,
-                name,
-                node,
-                arrived,
-            });
+            if let Some(change) = AgreedChange::of(&self.watch.next().await?) {
+                return Ok(change);
+            }
         }
+    }
+}
+
+/// The stream ends after its first error.
+impl Stream for AgreedChanges {
+    type Item = Result<AgreedChange>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while let Some(event) = ready!(Pin::new(&mut self.watch).poll_next(cx)?) {
+            if let Some(change) = AgreedChange::of(&event) {
+                return Poll::Ready(Some(Ok(change)));
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+impl AgreedChange {
+    /// Returns `None` for a record that only a newer version can read.
+    fn of(event: &KeyEvent) -> Option<AgreedChange> {
+        let (node, arrived) = match event {
+            KeyEvent::Put(put) => (
+                Some(AgreedNode::read(&put.key, &put.value)?),
+                put.version == 1,
+            ),
+            KeyEvent::Delete { .. } => (None, false),
+        };
+        Some(AgreedChange {
+            revision: event.revision(),
+            name: AgreedNode::name_in(event.key())?,
+            node,
+            arrived,
+        })
     }
 }

@@ -2,11 +2,16 @@
 //! node and from a [`Client`](crate::Client).
 
 use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::Stream;
 use raft::Time;
 use replica::local::RenewalSlot;
 use replica::{
@@ -123,6 +128,18 @@ impl Asks {
             Asks::Client(client) => client.send(ask).await.is_ok(),
         };
         sent.then_some(()).ok_or(Error::Closed)
+    }
+
+    async fn watch(self, range: KeyRange, from: Cursor) -> Result<Watched> {
+        range.check_size()?;
+        let (answer, answered) = oneshot::channel();
+        self.send(Ask::Watch {
+            range,
+            from,
+            answer,
+        })
+        .await?;
+        answered.await.map_err(|_| Error::Closed)
     }
 }
 
@@ -301,6 +318,14 @@ impl Kv {
         self.put_with(key, value, None).await
     }
 
+    /// Sets a key to a text. Unlike [`put`](Self::put), it accepts any borrowed strings.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn put_str(&self, key: &str, value: &str) -> Result<Written> {
+        self.put(key.to_owned(), value.to_owned()).await
+    }
+
     /// Sets a key that goes when the lease ends.
     ///
     /// # Errors
@@ -383,6 +408,16 @@ impl Kv {
         Ok(self.range(request).await?.pairs.pop())
     }
 
+    /// Reads a key as text. Unlike [`get`](Self::get), it accepts any borrowed string.
+    ///
+    /// # Errors
+    /// [`Error::NotText`] if the value is not UTF-8, and the errors of [`Kv::get`].
+    pub async fn get_str(&self, key: &str) -> Result<Option<String>> {
+        let reading = self.read(key.to_owned()).await?;
+        let text = reading.value.map(|value| String::from_utf8(value.0.into()));
+        text.transpose().map_err(|_| Error::NotText(key.to_owned()))
+    }
+
     /// Reads a key linearizably, together with the revision of the whole state. Nodes of every version answer this.
     ///
     /// # Errors
@@ -435,7 +470,8 @@ impl Kv {
             range,
             cursor: Cursor::from(from),
             events: VecDeque::new(),
-            answer: None,
+            fetch: None,
+            has_stream_ended: false,
         }
     }
 
@@ -565,8 +601,8 @@ pub struct Watch {
     range: KeyRange,
     cursor: Cursor,
     events: VecDeque<KeyEvent>,
-    /// The answer to the request in progress. It is kept when the caller's future is dropped.
-    answer: Option<oneshot::Receiver<Watched>>,
+    fetch: Option<Fetch>,
+    has_stream_ended: bool,
 }
 
 impl Watch {
@@ -577,12 +613,7 @@ impl Watch {
     /// as far as they are no larger than 4 MiB. [`Error::Closed`], and [`Error::Refused`] at a
     /// witness, beyond 16,384 watches at a node, and beyond 256 ranges that one client watches.
     pub async fn next(&mut self) -> Result<KeyEvent> {
-        loop {
-            if let Some(event) = self.events.pop_front() {
-                return Ok(event);
-            }
-            self.fetch().await?;
-        }
+        poll_fn(|cx| self.poll_event(cx)).await
     }
 
     /// The next changes, all that one answer held, as soon as there are any. Safe to cancel.
@@ -591,7 +622,7 @@ impl Watch {
     /// As [`Watch::next`].
     pub async fn next_batch(&mut self) -> Result<Vec<KeyEvent>> {
         while self.events.is_empty() {
-            self.fetch().await?;
+            poll_fn(|cx| self.poll_fetch(cx)).await?;
         }
         Ok(std::mem::take(&mut self.events).into())
     }
@@ -605,24 +636,24 @@ impl Watch {
         self.cursor
     }
 
-    async fn fetch(&mut self) -> Result<()> {
-        self.range.check_size()?;
-        let answered = match &mut self.answer {
-            Some(answered) => answered,
-            None => {
-                let (answer, answered) = oneshot::channel();
-                let ask = Ask::Watch {
-                    range: self.range.clone(),
-                    from: self.cursor,
-                    answer,
-                };
-                self.kv.asks.send(ask).await?;
-                self.answer.insert(answered)
+    /// Polls for the next change. The request in progress is kept in `self`, which makes all callers cancel safe.
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<KeyEvent>> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Poll::Ready(Ok(event));
             }
-        };
-        let watched = answered.await;
-        self.answer = None;
-        match watched.map_err(|_| Error::Closed)? {
+            ready!(self.poll_fetch(cx))?;
+        }
+    }
+
+    fn poll_fetch(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        let fetch = self.fetch.get_or_insert_with(|| {
+            let (asks, range) = (self.kv.asks.clone(), self.range.clone());
+            Fetch(Box::pin(asks.watch(range, self.cursor)))
+        });
+        let watched = ready!(fetch.0.as_mut().poll(cx));
+        self.fetch = None;
+        Poll::Ready(match watched? {
             Watched::Events { events, next } => {
                 self.cursor = next;
                 self.events = events.into();
@@ -633,6 +664,29 @@ impl Watch {
             Watched::Unavailable => Err(Error::Refused(
                 "this node holds no state to watch".to_owned(),
             )),
+        })
+    }
+}
+
+/// The stream ends after its first error.
+impl Stream for Watch {
+    type Item = Result<KeyEvent>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_stream_ended {
+            return Poll::Ready(None);
         }
+        let event = ready!(self.poll_event(cx));
+        self.has_stream_ended = event.is_err();
+        Poll::Ready(Some(event))
+    }
+}
+
+/// A watch's request for its next changes.
+struct Fetch(Pin<Box<dyn Future<Output = Result<Watched>> + Send + Sync>>);
+
+impl fmt::Debug for Fetch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fetch").finish_non_exhaustive()
     }
 }
