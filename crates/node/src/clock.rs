@@ -6,8 +6,7 @@ use std::time::Duration;
 use raft::Time;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The time of the system's clock: microseconds since this machine started, those included in which
-/// it was suspended.
+/// Reads the clock on which leases are measured: microseconds since boot, including time in suspend.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub fn now() -> Time {
     static CLOCK: replica::SteadyClock = replica::SteadyClock::new();
@@ -19,8 +18,9 @@ pub fn now() -> Time {
     })
 }
 
-/// The time of the system's clock. The monotonic clock may stop during suspend and may be slewed:
-/// there, exclusivity is promised only within the limits that docs/timing.md states.
+/// Reads the clock on which leases are measured.
+///
+/// On this platform it may stop during suspend or be slewed. `docs/timing.md` states the resulting limits.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 pub fn now() -> Time {
     Time(nanos(ClockId::Monotonic).max(0).unsigned_abs() / 1_000)
@@ -45,7 +45,7 @@ pub fn nap(left: Duration) -> Duration {
     }
 }
 
-/// Waits until [`now`] shows `at`, however the system's timers are slewed.
+/// Waits until [`now`] reaches `at`, even if the system's timers are being slewed.
 pub async fn sleep_until(at: Time) {
     loop {
         let left = at.since(now());

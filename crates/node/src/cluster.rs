@@ -14,7 +14,7 @@ use crate::state::kv::Kv;
 /// How long a node may take to say that it leads, on a fast link.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 
-/// A cluster, reached through a node of this process or through a client. Clones are handles to the same node or client.
+/// Either a [`RaftNode`] or a [`Client`], for code that works with both. Cloning is cheap.
 ///
 /// ```no_run
 /// use raft_over_mqtt::Cluster;
@@ -26,13 +26,13 @@ const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// ```
 #[derive(Clone, Debug)]
 pub enum Cluster {
-    /// Through a node of this process.
+    /// A node in this process.
     Node(RaftNode),
-    /// Through a client's connection.
+    /// A client in this process.
     Client(Client),
 }
 
-/// The leader of a cluster.
+/// The leader of a cluster, from [`Cluster::leader`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Leader {
@@ -40,7 +40,7 @@ pub struct Leader {
     pub name: String,
     /// The term in which it leads.
     pub term: u64,
-    /// The leader's metric; 0 if none was set.
+    /// The leader's metric, or 0 if it has none.
     pub metric: f64,
 }
 
@@ -57,7 +57,7 @@ impl From<Client> for Cluster {
 }
 
 impl Cluster {
-    /// The replicated state.
+    /// Returns a handle to the key-value store.
     pub fn kv(&self) -> Kv {
         match self {
             Cluster::Node(node) => node.kv(),
@@ -65,12 +65,12 @@ impl Cluster {
         }
     }
 
-    /// Contends for a lock or an election: [`Kv::contend`].
+    /// Contends for a lock or an election. See [`Kv::contend`].
     pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
         self.kv().contend(claim, ttl)
     }
 
-    /// The members of the cluster and its settings, linearizably.
+    /// Reads the cluster's members and settings linearizably.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -97,10 +97,10 @@ impl Cluster {
         }
     }
 
-    /// The leader that the node knows, or the first node that tells the client that it leads. No quorum confirms this.
+    /// Returns the current leader, if one is known. No quorum confirms the answer, so it may be outdated.
     ///
     /// # Errors
-    /// [`Error::Closed`] once the client has ended.
+    /// [`Error::Closed`] once the client is closed.
     pub async fn leader(&self) -> Result<Option<Leader>> {
         Ok(match self {
             Cluster::Node(node) => {
@@ -122,7 +122,7 @@ impl Cluster {
         })
     }
 
-    /// Why there is no session with a broker; `None` while there is one.
+    /// Returns the reason why there is no connection to a broker, or `None` while there is one.
     pub fn broker_fault(&self) -> Option<String> {
         match self {
             Cluster::Node(node) => {
@@ -132,10 +132,10 @@ impl Cluster {
         }
     }
 
-    /// Waits until the node has stopped. A client does not stop by itself, so for a client this never returns.
+    /// Waits until the node has stopped. For a client, this never returns.
     ///
     /// # Errors
-    /// Why the node had to stop.
+    /// Returns the error that stopped the node.
     pub async fn stopped(&self) -> std::result::Result<(), Arc<Error>> {
         match self {
             Cluster::Node(node) => node.stopped().await,

@@ -34,59 +34,58 @@ pub use replica::{
 #[doc(inline)]
 pub use store::{OpenError, WriteError};
 
-/// The one error of this library. Messages are lower-case and say what to do next.
+/// The error type of this library. [`Error::kind`] groups its variants.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A name that cannot stand in a topic.
+    /// A name is not valid in an MQTT topic.
     #[error("{what} {name:?}: {source}")]
     Name {
         /// The kind of name: `"node id"`, `"voter"` or `"cluster"`.
         what: &'static str,
-        /// The text.
+        /// The invalid name.
         name: String,
         /// The rule that the name breaks.
         source: NameError,
     },
-    /// A prefix that cannot stand before a topic.
+    /// The topic prefix is invalid.
     #[error(transparent)]
     Prefix(#[from] PrefixError),
     /// Prefix, cluster and node names are too long together.
     #[error(transparent)]
     TopicLength(#[from] TopicLengthError),
-    /// A prefix of others' topics that cannot stand before one.
+    /// The topic prefix of an integration is invalid.
     #[error("{what} prefix {prefix:?}: {source}")]
     OtherPrefix {
         /// The kind of prefix: `"legacy"` or `"Home Assistant"`.
         what: &'static str,
-        /// The text.
+        /// The invalid prefix.
         prefix: String,
         /// The rule that the prefix breaks.
         source: OtherPrefixError,
     },
-    /// A metric that is no number.
+    /// The metric is NaN or infinite.
     #[error(transparent)]
     Metric(#[from] MetricError),
-    /// The node's tags.
+    /// The node's tags are invalid.
     #[error(transparent)]
     Tags(#[from] TagError),
-    /// Timing that cannot work.
+    /// The timeouts are out of range or contradict each other.
     #[error("{0}")]
     Timing(String),
-    /// Voters that cannot form a cluster.
+    /// The settings for voters or the tiebreaker are invalid.
     #[error("{0}")]
     Voters(String),
-    /// Direct paths that cannot work as they were given, or whose port cannot be opened.
+    /// The settings for direct connections are invalid, or their port cannot be opened.
     #[error("{0}")]
     Direct(String),
-    /// A frame version that this build does not speak, or one that does not have what the data
-    /// directory holds.
+    /// The frame version is unsupported, or too old for the data directory.
     #[error("{0}")]
     FrameVersion(String),
-    /// Something was not given that a node needs.
+    /// A required setting is missing.
     #[error("{0}")]
     Missing(&'static str),
-    /// Frames without a key, to a broker that others can reach.
+    /// A remote broker was given without a cluster key.
     #[error(
         "insecure mode is for a broker on this machine, and {broker} is not: make a cluster key with `mqraft keygen` and give it to every node"
     )]
@@ -94,7 +93,7 @@ pub enum Error {
         /// The broker.
         broker: String,
     },
-    /// A broker that is to stand for the cluster key, and is reached without TLS.
+    /// [`Mqtt::trust_broker`](crate::Mqtt::trust_broker) was called for a broker without TLS.
     #[error(
         "{broker} cannot replace the cluster key: without TLS anyone on the way could speak as any node. Use mqtts:// or wss://, or a key"
     )]
@@ -102,28 +101,28 @@ pub enum Error {
         /// The broker.
         broker: String,
     },
-    /// More brokers than a process can use at once.
+    /// More than four brokers were given.
     #[error("{0} brokers: at most 4 are used at once")]
     TooManyBrokers(usize),
-    /// The options for the broker contradict themselves, or a TLS file is unusable.
+    /// The broker options are invalid, or a TLS file is unusable.
     #[error(transparent)]
     Mqtt(#[from] mqtt::OptionsError),
-    /// The broker refused us for a reason that no retry mends.
+    /// The broker could not be reached, or refused the connection.
     #[error(transparent)]
     Connect(#[from] mqtt::DisconnectReason),
     /// The data directory cannot be opened.
     #[error(transparent)]
     Open(#[from] store::OpenError),
-    /// The disk failed to keep what the node has to remember: it has stopped.
+    /// A write to the data directory failed, and the node has stopped.
     #[error("the disk failed: {0}")]
     Disk(Arc<store::WriteError>),
     /// The data directory holds a formation record that this build cannot read.
     #[error("the formation record in the data directory cannot be read: {0}")]
     Formation(String),
-    /// A data directory that a restore was begun in and not finished.
+    /// The data directory holds an unfinished restore.
     #[error("{0}")]
     Unfinished(&'static str),
-    /// A new cluster could not be written into its data directory, which is left without one.
+    /// A restore or recovery could not write its new data directory.
     #[error("{} holds no cluster, since it could not be written: {why}", .data_dir.display())]
     NotWritten {
         /// The directory.
@@ -131,14 +130,14 @@ pub enum Error {
         /// The disk's error.
         why: String,
     },
-    /// A data directory that nothing can be recovered from.
+    /// Nothing can be recovered from the data directory.
     #[error(
         "nothing was recovered from {}: {why}. Keep it as it is, and try the directory of another node", .data_dir.display()
     )]
     NotRecovered {
         /// The directory.
         data_dir: PathBuf,
-        /// The fault of the directory.
+        /// The problem with the directory.
         why: String,
     },
     /// A file cannot be read or written.
@@ -154,26 +153,26 @@ pub enum Error {
     /// A file that a user wrote cannot be read as text.
     #[error(transparent)]
     Input(#[from] mqtt::input::InputError),
-    /// A file is no key file.
+    /// A key file is invalid.
     #[error("{}: {source}", .path.display())]
     KeyFile {
         /// The file.
         path: PathBuf,
-        /// The fault of the file.
+        /// The problem with the file.
         source: KeyFileError,
     },
-    /// A file is no snapshot, or a damaged one; or a node sent one that cannot be read.
+    /// A file is not a snapshot, or is damaged.
     #[error("{}: {source}", .path.display())]
     Snapshot {
         /// The file.
         path: PathBuf,
-        /// The fault of the snapshot.
+        /// The problem with the snapshot.
         source: SavedError,
     },
     /// A node sent a state that this build cannot read.
     #[error("the copy that the node sent cannot be used: {0}")]
     Copy(SavedError),
-    /// No cluster can be made of this.
+    /// No new cluster can be created from this snapshot or directory.
     #[error(transparent)]
     Found(#[from] FoundError),
     /// A new cluster needs an empty directory.
@@ -182,36 +181,34 @@ pub enum Error {
     /// The node had to stop.
     #[error(transparent)]
     Stopped(#[from] StopReason),
-    /// A write got no answer in time: it may have been applied or may yet be. Read, or use
-    /// compare-and-swap, before you write again.
+    /// A write got no answer in time. It may have been applied, or may still be. Read the key or use compare-and-swap
+    /// before you write again.
     #[error("outcome unknown: no answer in {0:?}; it may have been done or may yet be")]
     Unknown(Duration),
-    /// No answer in time, and nothing was changed: a read, or a write that found no leader to be
-    /// sent to.
+    /// A request timed out, and nothing was changed. It was either a read, or a write that found no leader.
     #[error("no answer in {0:?}: {TIMEOUT_GUESSES}")]
     TimedOut(Duration),
     /// The cluster is not formed: its first start needs all voters.
     #[error("the cluster is not formed after {waited:?}: it waits for {}", .missing.join(", "))]
     NotFormed {
-        /// The voters that are missing, by name; where they are expected by number, how many more.
+        /// The names of the missing voters, or their number if the voters are not named.
         missing: Vec<String>,
-        /// How long it was waited for them.
+        /// How long the call waited.
         waited: Duration,
     },
-    /// Key or value is too large; nothing was sent.
+    /// A key, value or transaction is too large. Nothing was sent.
     #[error(transparent)]
     TooLarge(RequestError),
-    /// Too many requests are under way, this client's or all together; nothing was changed.
+    /// Too many requests are in progress. Nothing was changed.
     #[error("too many requests under way: wait for some to finish")]
     Busy,
-    /// There is no such lease, or none any more; nothing was changed. A session ended.
+    /// The lease or session has ended, or never existed. Nothing was changed.
     #[error("the lease has ended, or there never was one")]
     NoSuchLease,
-    /// The state is at its bound; nothing was changed.
+    /// The store has reached its size limit. Nothing was changed.
     #[error("{}", replica::full(*.0))]
     Full(u64),
-    /// Changes that a watch has not seen are no longer kept: read the range anew, and watch from that
-    /// reading's revision.
+    /// A watch has fallen behind the changes that the cluster keeps. Read the range again, and watch from there.
     #[error(
         "the changes before revision {oldest} are no longer kept: read anew and watch from there"
     )]
@@ -222,22 +219,22 @@ pub enum Error {
     /// The value of this key was read as text, but is not UTF-8.
     #[error("the value of {0:?} is not UTF-8: read it as bytes, with `get`")]
     NotText(String),
-    /// The answer was of another kind than the question.
+    /// The response does not match the request.
     #[error("the cluster's answer does not fit the question: does a node run another version?")]
     Unexpected,
-    /// The leader does not do it; nothing was changed.
+    /// The request was refused for this reason. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// The leader could not do it in time; nothing was changed.
+    /// The leader could not carry out the request in time. Nothing was changed.
     #[error("not within {1:?}: {0}")]
     NotYet(String, Duration),
-    /// The node was shut down.
+    /// The node was shut down, or the client was closed.
     #[error("the node was shut down")]
     Closed,
-    /// The node had stopped by itself before, for this reason.
+    /// The node had already stopped because of this error.
     #[error("the node had stopped: {0}")]
     Ended(Arc<Error>),
-    /// The system gave no random bytes.
+    /// The operating system provided no random bytes.
     #[error("the system gives no random bytes: {0}")]
     Random(getrandom::Error),
 }
@@ -250,11 +247,11 @@ fn why(operation: &str, source: &std::io::Error) -> String {
     }
 }
 
-/// The class of an [`Error`]. Exit codes, the `error` of JSON answers and the codes of the packages follow from it.
+/// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// A setting or an argument cannot be used as it was given.
+    /// A setting or argument is invalid.
     Invalid,
     /// A file that holds settings, a password, a certificate or a key has unusable content.
     Configuration,
@@ -288,7 +285,7 @@ pub enum ErrorKind {
     Closed,
     /// The node had to stop.
     Stopped,
-    /// A defect, here or in another version.
+    /// A bug, or a node with an incompatible version.
     Unexpected,
 }
 
@@ -307,7 +304,7 @@ impl From<replica::FailoverError> for Error {
 const TIMEOUT_GUESSES: &str = "is there a leader (see `mqraft status`), and are cluster, prefix and cluster key the right ones?";
 
 impl Error {
-    /// The class of this error.
+    /// Returns the category of this error.
     pub fn kind(&self) -> ErrorKind {
         use mqtt::OptionsError::{PasswordFile, Tls};
         match self {
@@ -356,8 +353,9 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later, under a new lease if it had one. After [`Error::Unknown`], repeat only
-    /// a write that does no harm when it is applied twice.
+    /// Returns whether a retry may succeed. If a lease has ended, the retry needs a new one.
+    ///
+    /// After [`Error::Unknown`], retry only writes that are safe to apply twice.
     pub fn is_transient(&self) -> bool {
         use ErrorKind::{Busy, LeaseEnded, NotFormed, NotYet, TimedOut, Unknown};
         match self {
@@ -369,7 +367,7 @@ impl Error {
         }
     }
 
-    /// For [`Error::Ended`] the error that stopped the node; otherwise this error.
+    /// Returns the error inside an [`Error::Ended`], or this error otherwise.
     pub fn root_cause(&self) -> &Error {
         match self {
             Error::Ended(cause) => cause.root_cause(),
@@ -378,6 +376,7 @@ impl Error {
     }
 
     /// The part of the message that lists possible causes, for a caller that finds the real one and replaces it.
+    #[doc(hidden)]
     pub fn guesses(&self) -> Option<&'static str> {
         matches!(self.root_cause(), Error::TimedOut(_)).then_some(TIMEOUT_GUESSES)
     }
@@ -417,23 +416,23 @@ impl Error {
     }
 }
 
-/// The reason why a text is no key file, or why a step cannot be taken from it.
+/// An error in parsing a [`KeyFile`](crate::KeyFile) or rotating its key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyFileError {
-    /// A line is no key.
+    /// A line is not a valid key.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// A second key without a word that says what it is, or with another.
+    /// The second key is not marked `next` or `previous`.
     #[error(
         "it holds two keys, and the second is not followed by `next` or `previous`: delete the line of the one \
          that is not in use"
     )]
     Part,
-    /// More than two keys.
+    /// The file has more than two keys.
     #[error("a key file holds one key, and a second one while the first is being replaced")]
     TooMany,
-    /// A key is being replaced already.
+    /// A rotation is already in progress.
     #[error(
         "this key is being replaced already: promote the key that is marked `next`, or finish if the other one is marked `previous`"
     )]
@@ -448,7 +447,7 @@ pub enum KeyFileError {
         "there is no previous key to drop: if the file has a next key, promote that first. If not, no key is being replaced"
     )]
     NoPrevious,
-    /// The new key cannot be told from the old one by its id.
+    /// The new key has the same id as the old one.
     #[error("the new key has the id of the old one: draw another")]
     SameId,
 }

@@ -14,39 +14,39 @@ const FIRST_BOUND: Duration = Duration::from_micros(100);
 /// How many appends may wait to be committed and be measured; while more do, new ones are not.
 const MAX_TIMED: usize = 1_024;
 
-/// A node's counters and measurements since its start, and its present sizes.
+/// A node's counters and histograms, from [`RaftNode::metrics`](crate::RaftNode::metrics).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// How often another node, or this one, became leader.
+    /// The number of leader changes that this node has seen.
     pub leader_changes: u64,
-    /// As leader: from an entry's place in its log until a majority had it on disk.
+    /// The time from appending an entry until a majority had it on disk, measured while this node leads.
     pub commits: Durations,
-    /// Writes to the log on disk, with their sync.
+    /// The duration of log writes, including the sync to disk.
     pub syncs: Durations,
-    /// Messages that were not taken, or not sent, by cause.
+    /// The number of rejected or dropped messages, by cause.
     pub rejections: BTreeMap<String, u64>,
-    /// The node's copy of the state, and its watches.
+    /// The size of the node's state, and its number of watches.
     pub sizes: Sizes,
-    /// Requests of this process that wait for the node.
+    /// The number of local requests that are queued for the node.
     pub waiting_commands: usize,
-    /// Writes that wait for the disk.
+    /// The number of writes that are queued for the disk.
     pub waiting_writes: u64,
     /// The node's brokers, in the order in which they were given.
     pub brokers: Vec<BrokerMetrics>,
 }
 
-/// The session with one broker.
+/// The metrics of the connection to one broker.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BrokerMetrics {
     /// The broker's URL, without the password.
     pub url: String,
-    /// Whether there is a session.
+    /// Whether the node is connected to it.
     pub connected: bool,
-    /// How long the broker last took to answer; `None` before it was measured.
+    /// The last measured round trip to the broker, if any.
     pub round_trip: Option<Duration>,
-    /// Messages that wait to be sent.
+    /// The number of messages that are queued for the broker.
     pub waiting_messages: usize,
 }
 
@@ -54,11 +54,11 @@ pub struct BrokerMetrics {
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Durations {
-    /// For each upper bound the number of durations up to it.
+    /// Cumulative buckets: each upper bound, with the number of samples up to it.
     pub buckets: Vec<(Duration, u64)>,
-    /// The number of all.
+    /// The total number of samples.
     pub count: u64,
-    /// The sum of all durations.
+    /// The sum of all samples.
     pub sum: Duration,
 }
 

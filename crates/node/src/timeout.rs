@@ -12,7 +12,7 @@ const COMMAND_ROUND_TRIPS: u32 = 20;
 /// A shorter round trip may be a busy moment of this machine.
 const SLOW_LINK: Duration = Duration::from_millis(200);
 
-/// The time that asking a cluster may take. A [`Duration`] is [`Timeout::each`].
+/// The timeout of a [`Client`](crate::Client). A plain [`Duration`] converts to [`Timeout::each`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeout {
     limit: Duration,
@@ -21,7 +21,7 @@ pub struct Timeout {
 }
 
 impl Timeout {
-    /// The limit for connecting, and the same again for each request.
+    /// Allows `limit` for connecting, and again for each request.
     pub fn each(limit: Duration) -> Timeout {
         Timeout {
             limit,
@@ -30,8 +30,7 @@ impl Timeout {
         }
     }
 
-    /// The limit for all of it together, from now on: to connect, to ask, to ask again and to say
-    /// goodbye.
+    /// Allows `limit` in total, counted from now, for connecting and getting the first answer.
     pub fn overall(limit: Duration) -> Timeout {
         // So late that it cannot be told is never.
         let deadline = Instant::now().checked_add(limit);
@@ -42,7 +41,7 @@ impl Timeout {
         }
     }
 
-    /// Makes the limit a minimum: on a slow link it grows with the measured round trip.
+    /// Makes the limit a minimum, which grows with the measured round trip on a slow link.
     #[must_use]
     pub fn or_longer(self) -> Timeout {
         Timeout {
@@ -51,7 +50,7 @@ impl Timeout {
         }
     }
 
-    /// Whether the limit is only a minimum: [`Timeout::or_longer`].
+    /// Returns whether [`or_longer`](Self::or_longer) was called.
     pub fn follows_link(self) -> bool {
         self.follows_link
     }
@@ -70,12 +69,12 @@ impl Timeout {
         }
     }
 
-    /// The limit as it was given, for messages.
+    /// Returns the configured limit.
     pub fn limit(self) -> Duration {
         self.limit
     }
 
-    /// The time that is left for a request that begins now.
+    /// Returns the time available to a request that starts now.
     pub fn left(self) -> Duration {
         let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
         self.deadline.map_or(self.limit, left)

@@ -18,7 +18,7 @@ const SHORT_BACKOFF: Duration = Duration::from_secs(1);
 /// However rare pings are, a connection that has died silently is replaced this soon after one.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A broker to meet at, or several that are used at once.
+/// The address and connection options of an MQTT broker.
 ///
 /// ```
 /// use raft_over_mqtt::Mqtt;
@@ -29,9 +29,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Ok::<(), raft_over_mqtt::Error>(())
 /// ```
 ///
-/// With several, everything goes out on each of them and the first copy of it counts, so the end of
-/// one of two costs neither an election nor a write. They need know nothing of each other, and nodes may
-/// list them in different orders; but each node must share one with each other node.
+/// Several brokers can be used at once. Every message is then sent through all of them, so losing one costs neither an
+/// election nor a write. The brokers need not know of each other, but any two nodes must have one in common.
 ///
 /// ```
 /// # use raft_over_mqtt::Mqtt;
@@ -51,14 +50,15 @@ pub struct Mqtt {
 }
 
 impl Mqtt {
-    /// The broker at `url`: `mqtt://`, `mqtts://`, `ws://` or `wss://`, with a host, and where
-    /// they are not the usual ones a port and, for WebSockets, a path.
+    /// Parses a broker URL of the form `scheme://[user:password@]host[:port]`.
     ///
-    /// `direct://HOST:PORT` names the [`direct`](crate::NodeBuilder::direct) listener of a node, in place of a broker or
-    /// beside one. All nodes may have the same list, their own address included.
+    /// The scheme is `mqtt`, `mqtts`, `ws` or `wss`. A WebSocket URL may have a path.
+    ///
+    /// `direct://HOST:PORT` names another node's [`direct`](crate::NodeBuilder::direct) listener, instead of a broker
+    /// or in addition to one. All nodes may use the same list, including their own address.
     ///
     /// # Errors
-    /// When the URL is none of these.
+    /// Fails if the URL is invalid.
     pub fn new(url: &str) -> Result<Mqtt> {
         let url: BrokerUrl = url
             .parse()
@@ -72,7 +72,9 @@ impl Mqtt {
         })
     }
 
-    /// Adds other brokers. All are used at once; at most four.
+    /// Adds more brokers, up to four in total.
+    ///
+    /// Options such as [`credentials`](Self::credentials) apply to the brokers that were added before them.
     pub fn and(mut self, others: Mqtt) -> Mqtt {
         self.brokers.extend(others.brokers);
         self.client_id = self.client_id.or(others.client_id);
@@ -82,7 +84,7 @@ impl Mqtt {
         self
     }
 
-    /// Each of these brokers by itself, with what was said of all.
+    /// Splits a list of brokers into single ones, each with its options.
     pub fn split(self) -> impl Iterator<Item = Mqtt> {
         let (client_id, is_trusted) = (self.client_id, self.is_trusted);
         let has_keep_alive = self.has_keep_alive;
@@ -101,17 +103,16 @@ impl Mqtt {
         self
     }
 
-    /// User name and password; they win over those in the URL. As all that follows, for each of the
-    /// brokers given so far.
+    /// Sets the user name and password, overriding any in the URL.
     pub fn credentials(self, username: &str, password: &str) -> Mqtt {
         self.each(|options| options.credentials = Some(Credentials::new(username, password)))
     }
 
-    /// As [`Mqtt::credentials`], where either may be left to each broker's URL. A URL's password is used for that URL's
-    /// user only.
+    /// Like [`credentials`](Self::credentials), but takes a missing user name or password from each broker's URL. A
+    /// URL's password is used only with that URL's user.
     ///
     /// # Errors
-    /// When there is a password, and a broker has no user.
+    /// Fails if there is a password but no user name.
     pub fn login(mut self, username: Option<&str>, password: Option<&str>) -> Result<Mqtt> {
         for options in self.brokers.iter_mut().filter(|it| !it.is_direct()) {
             let in_url = options.broker.credentials();
@@ -128,18 +129,19 @@ impl Mqtt {
         Ok(self)
     }
 
-    /// Lets `choose` name the local address of each connection to a broker or proxy that is not on loopback, on a machine
-    /// whose addresses come and go. It gets the peer, and may block. `None` leaves the choice to the system, and an error
-    /// fails this attempt to connect.
+    /// Sets a function that chooses the local address for each connection that leaves this machine.
+    ///
+    /// `choose` receives the remote address, and may block. `None` leaves the choice to the operating system, and an
+    /// error fails this connection attempt.
     pub fn source_address(self, choose: fn(SocketAddr) -> std::io::Result<Option<IpAddr>>) -> Mqtt {
         self.each(|options| options.source_address = Some(choose))
     }
 
-    /// The MQTT client id, for brokers that know their clients by it. It is that of the session with the
-    /// first broker; the others have it with `-b2` to `-b4` behind it, and the second session of a node
-    /// that leads with `-out`. Give no two processes the same: each would end the other's sessions.
+    /// Sets the MQTT client id, for brokers that identify clients by it. By default it is random, and begins with the
+    /// node's name or with `client-`.
     ///
-    /// Without it ids are drawn for each session and begin with the name of a node, or `client-`.
+    /// Further connections append a suffix: `-b2` to `-b4` for other brokers, and `-out` for a leader's second
+    /// connection. Two processes with the same id keep disconnecting each other.
     pub fn client_id(mut self, id: impl Into<String>) -> Mqtt {
         self.client_id = Some(ClientId(id.into()));
         self
@@ -149,6 +151,7 @@ impl Mqtt {
     ///
     /// # Errors
     /// When the system gives no random bytes.
+    #[doc(hidden)]
     pub fn client_id_below(self, id: &str) -> Result<Mqtt> {
         let drawn = u32::from_be_bytes(random()?);
         Ok(self.client_id(format!("{id}-{drawn:08x}")))
@@ -158,6 +161,7 @@ impl Mqtt {
     ///
     /// # Errors
     /// As [`Mqtt::client_id_below`].
+    #[doc(hidden)]
     pub fn beside(self) -> Result<Mqtt> {
         match self.client_id.clone() {
             Some(ClientId(id)) => self.client_id_below(&id),
@@ -165,14 +169,17 @@ impl Mqtt {
         }
     }
 
-    /// A file with the password of the user that [`Mqtt::credentials`] or the URL names; it wins over both.
-    /// Like the certificates it is read again at each connect, so that a changed one costs no restart.
+    /// Reads the password from a file, overriding any other. The user name comes from the URL or from
+    /// [`credentials`](Self::credentials).
+    ///
+    /// Like the certificates, the file is read again on each connect, so it can change without a restart.
     pub fn password_file(self, file: impl Into<PathBuf>) -> Mqtt {
         let file = file.into();
         self.each(|options| options.password_file = Some(file.clone()))
     }
 
     /// Whether there are files that are read again at each connect.
+    #[doc(hidden)]
     pub fn has_files(&self) -> bool {
         let has_files = |options: &mqtt::Options| {
             options.password_file.is_some() || options.tls != TlsFiles::default()
@@ -180,17 +187,18 @@ impl Mqtt {
         self.brokers.iter().any(has_files)
     }
 
-    /// Whether the files with certificates, keys and the password can be used as they are now.
+    /// Checks that the certificate, key and password files are usable.
     ///
     /// # Errors
-    /// The first that cannot, with what to do about it.
+    /// Returns the problem with the first file that is not.
     pub fn check_files(&self) -> Result<()> {
         let mut brokers = self.brokers.iter().filter(|options| !options.is_direct());
         Ok(brokers.try_for_each(mqtt::Options::check_files)?)
     }
 
-    /// PEM files: the authority that the broker's certificate must come from, and this client's
-    /// certificate and key. Each may be the PEM text itself in place of a path; no message shows it.
+    /// Sets the CA certificate, client certificate and private key for mutual TLS.
+    ///
+    /// Each argument is the path of a PEM file, or the PEM text itself.
     pub fn load_certificates(
         self,
         authority: impl Into<PathBuf>,
@@ -204,8 +212,8 @@ impl Mqtt {
         )
     }
 
-    /// As [`Mqtt::load_certificates`], each file where it is needed: without an authority the
-    /// system's are trusted, without a certificate the broker must not ask for one.
+    /// Like [`load_certificates`](Self::load_certificates), but each file is optional. Without `authority`, the
+    /// system's root certificates are used.
     pub fn tls(
         self,
         authority: Option<PathBuf>,
@@ -220,15 +228,17 @@ impl Mqtt {
         self.each(|options| options.tls = files.clone())
     }
 
-    /// The time that the broker waits for a sign of life before it publishes the will, and the
-    /// client for the broker's before it connects anew. 1 s to 18 h, default 5 s.
+    /// Sets the MQTT keep-alive, from 1 s to 18 h. The default is 5 s.
+    ///
+    /// The broker reports a silent node as gone after about 1.5 times this interval, and a node reconnects when the
+    /// broker has been silent for it.
     pub fn keep_alive(mut self, keep_alive: Duration) -> Mqtt {
         self.has_keep_alive = true;
         self.each(|options| options.keep_alive = keep_alive)
     }
 
-    /// Lets reconnects and [`Kv::election_ttl`](crate::Kv::election_ttl) follow a failover time, and the keep-alive
-    /// unless it was set. For a client: [`NodeBuilder::failover`](crate::NodeBuilder::failover) does it for a node.
+    /// Derives a client's reconnect delay, default keep-alive and [`Kv::election_ttl`](crate::Kv::election_ttl) from a
+    /// failover time. For a node, use [`NodeBuilder::failover`](crate::NodeBuilder::failover).
     pub fn failover(mut self, failover: Failover) -> Mqtt {
         self.failover = Some(failover);
         let has_keep_alive = self.has_keep_alive;
@@ -254,7 +264,7 @@ impl Mqtt {
         }
     }
 
-    /// MQTT 5 only or 3.1.1 only; by default 5 is tried first.
+    /// Selects the MQTT version. By default, MQTT 5 is tried first and 3.1.1 second.
     pub fn version(self, version: Version) -> Mqtt {
         self.each(|options| options.version = version)
     }
@@ -268,19 +278,22 @@ impl Mqtt {
         })
     }
 
-    /// The application protocol to name in the TLS handshake (ALPN), for a port that serves several. By
-    /// default none, and on port 443 of AWS IoT Core `x-amzn-mqtt-ca`, or `mqtt` without a certificate.
+    /// Sets the ALPN protocol of the TLS handshake.
+    ///
+    /// By default there is none, except on port 443 of AWS IoT Core, where it is `x-amzn-mqtt-ca` with a client
+    /// certificate and `mqtt` without.
     pub fn alpn(self, name: impl Into<String>) -> Mqtt {
         let name = name.into();
         self.each(|options| options.alpn = Some(name.clone()))
     }
 
-    /// The HTTP proxy through which the brokers given so far are reached, `http://[user:password@]host[:port]`, or `none`.
-    /// By default it is that of `HTTPS_PROXY`, unless a broker is on this machine or `NO_PROXY` covers it; where that
-    /// proxy fails and the broker answers without it, it is left out.
+    /// Connects through the HTTP proxy at `http://[user:password@]host[:port]`, or directly if `url` is `none`.
+    ///
+    /// By default `HTTPS_PROXY` is used, unless the broker is on this machine or matches `NO_PROXY`. If that proxy
+    /// fails and the broker is reachable without it, it is bypassed.
     ///
     /// # Errors
-    /// When the text is neither.
+    /// Fails if `url` is invalid.
     pub fn proxy(self, url: &str) -> Result<Mqtt> {
         let proxy: mqtt::Proxy = url.parse().map_err(mqtt::OptionsError::Proxy)?;
         Ok(self.each(|options| options.proxy = proxy.clone()))
@@ -295,7 +308,7 @@ impl Mqtt {
         })
     }
 
-    /// The URL of the broker, or the URLs, without passwords.
+    /// Returns the broker URLs without passwords, separated by commas.
     pub fn url(&self) -> String {
         self.urls().join(", ")
     }
@@ -317,6 +330,7 @@ impl Mqtt {
     }
 
     /// These brokers without the `direct://` URLs, for work that needs a broker; `None` if there are only those.
+    #[doc(hidden)]
     pub fn only_brokers(self) -> Option<Mqtt> {
         Some(self.without_nodes()).filter(|mqtt| !mqtt.brokers.is_empty())
     }
@@ -349,13 +363,14 @@ impl Mqtt {
         self.brokers.iter().map(alone)
     }
 
-    /// Lets the brokers given so far stand for the cluster key, as where they know their clients by
-    /// certificates and restrict where each may publish. **A client that may publish below the cluster's
-    /// topics is a member then, and the brokers can read and write everything.** It takes effect with
-    /// [`NodeBuilder::insecure`](crate::NodeBuilder::insecure), or where a client is given no key.
+    /// Relies on the broker's authentication and access control instead of a cluster key.
+    ///
+    /// This allows [`NodeBuilder::insecure`](crate::NodeBuilder::insecure), or a client without a key, on a remote
+    /// broker. **Any client that may publish to the cluster's topics can then act as a member, and the broker can read
+    /// and forge every message.**
     ///
     /// # Errors
-    /// When one of them is reached without TLS: any machine on the way could speak as any node.
+    /// Fails if a broker is reached without TLS.
     pub fn trust_broker(mut self) -> Result<Mqtt> {
         let is_open = |options: &&mqtt::Options| !options.broker.scheme().is_tls();
         if let Some(open) = self.brokers.iter().find(is_open) {

@@ -44,8 +44,10 @@ const ASKS: usize = 1_024;
 /// queue.
 const SPARE_RANGES: usize = 32;
 
-/// A client of a cluster: no node, no disk, no vote. It reconnects and finds the leader by itself.
-/// Clones are handles to the same connection; when the last is dropped it ends.
+/// A connection to a cluster from a process that is not a node.
+///
+/// A client has no vote and no disk. It finds the leader and reconnects by itself. Clones share one connection, which
+/// closes when the last of them is dropped.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -78,13 +80,14 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the broker. Without a key: insecure mode, for a broker on this machine. `timeout`
-    /// bounds this and, unless said otherwise, each request; [`Timeout::overall`] this and the first answer
-    /// together, and each request from then on.
+    /// Connects to the cluster with this topic prefix and name. Their defaults are `"raft"` and `"default"`.
+    ///
+    /// `keys` is the cluster key. `None` is allowed only with a broker on this machine, or a
+    /// [trusted](Mqtt::trust_broker) one. `timeout` applies to connecting and to each request, and can be a plain
+    /// [`Duration`].
     ///
     /// # Errors
-    /// When something was given that cannot work, or no session came up in `timeout`; the reason
-    /// is the broker's last.
+    /// Fails if an argument is invalid, or if the broker could not be reached within `timeout`.
     pub async fn connect(
         mqtt: Mqtt,
         prefix: &str,
@@ -95,16 +98,18 @@ impl Client {
         Client::connecting(None, mqtt, prefix, cluster, keys.into(), timeout.into()).await
     }
 
-    /// A client that goes through a node in another process of this machine, which gives the other end of the socket
-    /// to [`RaftNode::serve_client`](crate::RaftNode::serve_client). It needs no session with a broker, its leases are
-    /// renewed together with the node's, and it follows the node into another cluster.
+    /// Connects through a node in another process, which passes its end of the socket to
+    /// [`RaftNode::serve_client`](crate::RaftNode::serve_client).
     ///
-    /// When the node ends, the client connects as [`Client::connect`] does with the other arguments. Sessions and
-    /// watches go on, and a write that was under way fails with [`Error::Unknown`]. A question to single nodes, such
-    /// as [`Client::statuses`], also makes it leave its node.
+    /// Such a client needs no broker connection. Its leases are renewed together with the node's, and it follows the
+    /// node into another cluster.
+    ///
+    /// If the node stops, the client connects to the broker as [`Client::connect`] does. Sessions and watches continue,
+    /// and a write in progress fails with [`Error::Unknown`]. Querying individual nodes, as [`Client::statuses`] does,
+    /// also makes it switch to the broker.
     ///
     /// # Errors
-    /// When something was given that cannot work, or the node did not answer in `timeout`.
+    /// Fails if an argument is invalid, or if the node did not answer within `timeout`.
     pub async fn through_node(
         socket: UnixStream,
         mqtt: Mqtt,
@@ -178,8 +183,8 @@ impl Client {
         })
     }
 
-    /// Makes a fixed [`Timeout::overall`] the deadline of all requests, not only of the first. For a task of several
-    /// steps. A timeout that [follows the link](Timeout::or_longer) stays as it is.
+    /// Makes a [`Timeout::overall`] the deadline for all requests instead of only the first. This has no effect after
+    /// [`Timeout::or_longer`].
     #[must_use]
     pub fn with_one_deadline(mut self) -> Client {
         if !self.timeout.follows_link() {
@@ -188,7 +193,7 @@ impl Client {
         self
     }
 
-    /// The replicated state.
+    /// Returns a handle to the key-value store.
     pub fn kv(&self) -> Kv {
         let kv = Kv::new(Asks::Client(self.asks.clone()), self.timeout);
         kv.with_first_answer(self.first_answer.clone())
@@ -199,7 +204,7 @@ impl Client {
             .with_failover(self.failover)
     }
 
-    /// The timeout that it was connected with, made longer if that [follows the link](Timeout::or_longer).
+    /// Returns the client's timeout, including any [extension for a slow link](Timeout::or_longer).
     pub fn timeout(&self) -> Timeout {
         self.timeout
     }
@@ -209,7 +214,7 @@ impl Client {
         self.kv().time_left()
     }
 
-    /// The members of the cluster and what it has settled, linearizably.
+    /// Reads the cluster's members and settings linearizably.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -217,18 +222,18 @@ impl Client {
         self.kv().members().await
     }
 
-    /// Changes members and settings; see [`crate::RaftNode::change`].
+    /// Changes members and settings.
     ///
     /// # Errors
-    /// As there.
+    /// See [`RaftNode::change`](crate::RaftNode::change).
     pub async fn change(&self, change: Change) -> Result<Members> {
         self.kv().change(change).await
     }
 
-    /// Hands the lead to `to`, or to the voter with the best metric; see [`crate::RaftNode::transfer`].
+    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader's name.
     ///
     /// # Errors
-    /// As there.
+    /// See [`RaftNode::transfer`](crate::RaftNode::transfer).
     pub async fn transfer(&self, to: Option<&str>) -> Result<String> {
         // Asked for twice, it must not go on to a third.
         let from = match to {
@@ -238,11 +243,12 @@ impl Client {
         self.kv().transfer(to, from).await
     }
 
-    /// Waits until another node leads, as far as this client hears of it, or `wait` is over. A
-    /// hint when to look; what is certain, [`Client::statuses`] tells.
+    /// Waits until this client hears of a new leader, or until `wait` has passed.
+    ///
+    /// This is only a hint. Call [`Client::statuses`] to find out who leads.
     ///
     /// # Errors
-    /// [`Error::Closed`] once the client has ended.
+    /// [`Error::Closed`] once the client is closed.
     pub async fn leader_changed(&self, wait: Duration) -> Result<()> {
         let mut contact = self.contact.clone();
         let before = contact.borrow_and_update().leader.clone();
@@ -253,24 +259,22 @@ impl Client {
         }
     }
 
-    /// Nodes that answered while the cluster is not formed, and the voters that each waits for.
+    /// Returns the nodes that have answered that the cluster is not formed yet, each with the voters that it waits for.
     pub fn not_formed(&self) -> BTreeMap<String, Vec<String>> {
         self.contact.borrow().not_formed.clone()
     }
 
-    /// Whether there is a session with a broker, with any of several. Without one a request that gets no
-    /// answer does not wait for a leader: [`Client::last_disconnect`] says why.
+    /// Returns whether the client is connected to at least one broker.
     pub fn is_connected(&self) -> bool {
         self.contact.borrow().connected
     }
 
-    /// The reason why the last session with a broker ended, if one did: it may have kept an answer
-    /// away.
+    /// Returns the reason why the last broker connection ended, if one has.
     pub fn last_disconnect(&self) -> Option<mqtt::DisconnectReason> {
         self.contact.borrow().last_disconnect.clone()
     }
 
-    /// [`Client::last_disconnect`] in words, while [`Client::is_connected`] is false; else `None`.
+    /// Returns the reason why there is no connection to a broker, or `None` while there is one.
     pub fn broker_fault(&self) -> Option<String> {
         let contact = self.contact.borrow();
         if contact.is_node_cut_off {
@@ -282,11 +286,10 @@ impl Client {
             .map(ToString::to_string)
     }
 
-    /// Changes the cluster keys: the first seals, all are accepted. See [`crate::KeyFile`] for the
-    /// order of steps.
+    /// Replaces the cluster keys. [`KeyFile`](crate::KeyFile) describes how to rotate a key.
     ///
     /// # Errors
-    /// When there is no key: a client does not become insecure.
+    /// Fails if `keys` is empty.
     pub async fn set_keys(&self, keys: impl Into<KeyRing>) -> Result<()> {
         let (taken, is_taken) = oneshot::channel();
         let keys = replacing(keys.into())?;
@@ -295,8 +298,7 @@ impl Client {
         is_taken.await.map_err(|_| Error::Closed)
     }
 
-    /// Ends the connection, for all handles, and waits until the broker knows. Without it the connection
-    /// ends soon after the last handle is dropped, if the runtime goes on.
+    /// Closes the connection for all clones, and waits until the broker has been told.
     pub async fn close(self) {
         if self.order(Order::Close).is_ok() {
             self.orders.closed().await;

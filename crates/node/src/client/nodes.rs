@@ -31,11 +31,12 @@ const STATUS_COMMITS: u32 = 4;
 const COPIES: usize = 3;
 
 impl Client {
-    /// The value of a key as it stands on `node`, or on whichever node answers first, with the name of
-    /// the node that answered. It may be behind, and needs no leader.
+    /// Reads a key from the local copy of `node`, or of whichever node answers first. Also returns that node's name.
+    ///
+    /// This needs no leader, but the value may be outdated.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] if no node answered in time; a name that is none.
+    /// [`Error::TimedOut`] if no node answered in time, and [`Error::Name`] for an invalid name.
     pub async fn get_stale(
         &self,
         key: impl Into<Bytes>,
@@ -59,13 +60,14 @@ impl Client {
         answer.await?.ok_or(Error::TimedOut(self.timeout.limit()))
     }
 
-    /// A copy of the cluster's state, as a file can hold it, with every write that was acknowledged before the
-    /// call. It comes from the node `from`, or else from an up-to-date one that does not lead, if there is one.
-    /// A `stale` copy may be behind, and needs no leader. The cluster goes on meanwhile.
+    /// Downloads a snapshot of the cluster's state while the cluster keeps running.
+    ///
+    /// The snapshot comes from the node `from`, or preferably from an up-to-date follower. It includes every write that
+    /// was acknowledged before the call. With `stale`, it may be outdated but needs no leader.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] if no answer, or no more of the copy, came in time; [`Error::Busy`] if the
-    /// node keeps a copy for another client; a name that is none.
+    /// [`Error::TimedOut`] if the download stalls, [`Error::Busy`] if the node is serving another one, and
+    /// [`Error::Name`] for an invalid name.
     pub async fn save_snapshot(&self, from: Option<&str>, stale: bool) -> Result<SavedSnapshot> {
         let from = from.map(|node| checked("node id", node)).transpose()?;
         // A linearizable read: every write acknowledged before has at most this revision.
@@ -187,11 +189,12 @@ impl Client {
         }
     }
 
-    /// The status of every node that answers within `wait`, by name. Once every voter has answered,
-    /// others get as long again and no longer.
+    /// Returns the status of every node that answers within `wait`, sorted by name.
+    ///
+    /// Once all voters have answered, the other nodes get only as much time again as that took.
     ///
     /// # Errors
-    /// [`Error::Closed`] once the client has ended.
+    /// [`Error::Closed`] once the client is closed.
     pub async fn statuses(&self, wait: Duration) -> Result<Vec<NodeStatus>> {
         let more = |statuses: &Statuses, elapsed| all_voters_are_in(statuses).then_some(elapsed);
         let statuses = self.collect(wait, more).await?;
@@ -203,6 +206,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::statuses`].
+    #[doc(hidden)]
     pub async fn statuses_after_first(
         &self,
         first: Duration,
@@ -225,44 +229,44 @@ impl Client {
         Ok(statuses.into_values().collect())
     }
 
-    /// The nodes that `node` has direct paths to, as of its last answer to [`Client::statuses`] or
-    /// [`Client::status_of`]. `None` for a node without [`direct`](crate::NodeBuilder::direct) paths.
+    /// Returns the nodes to which `node` had [direct](crate::NodeBuilder::direct) connections when it last answered
+    /// [`Client::statuses`] or [`Client::status_of`]. Returns `None` if it does not use direct connections.
     pub fn direct_peers(&self, node: &str) -> Option<Vec<String>> {
         self.contact.borrow().direct_peers.get(node).cloned()
     }
 
     /// How long to wait for a status: `least`, or on a slow link as much more as the timeout allows.
+    #[doc(hidden)]
     pub fn status_wait(&self, least: Duration) -> Duration {
         let needed = STATUS_COMMITS * self.commit_time.get();
         least.max(needed.min(self.time_left()))
     }
 
-    /// The status of one node; `None` if it did not answer within `wait`.
+    /// Returns the status of one node, or `None` if it does not answer within `wait`.
     ///
     /// # Errors
-    /// As [`Client::statuses`].
+    /// See [`Client::statuses`].
     pub async fn status_of(&self, node: &str, wait: Duration) -> Result<Option<NodeStatus>> {
         let more = |statuses: &Statuses, _| statuses.contains_key(node).then_some(Duration::ZERO);
         let mut statuses = self.collect(wait, more).await?;
         Ok(statuses.remove(node))
     }
 
-    /// The status of the first node that says that it leads, if one does within `wait`.
+    /// Returns the status of the first node that reports being the leader within `wait`.
     ///
     /// # Errors
-    /// As [`Client::statuses`].
+    /// See [`Client::statuses`].
     pub async fn leading(&self, wait: Duration) -> Result<Option<NodeStatus>> {
         let more = |statuses: &Statuses, _| statuses.values().any(leads).then_some(Duration::ZERO);
         let statuses = self.collect(wait, more).await?;
         Ok(statuses.into_values().find(leads))
     }
 
-    /// Waits until a node says that it leads, no longer than `timeout`, and returns its name.
+    /// Waits up to `timeout` for a leader, and returns its name.
     ///
     /// # Errors
-    /// [`Error::NotFormed`] names the voters that are missing at the cluster's first start;
-    /// [`Error::TimedOut`] if a majority of a formed cluster, or every node, is missing;
-    /// [`Error::Closed`] once the client has ended.
+    /// [`Error::NotFormed`] if voters are missing at the cluster's first start, [`Error::TimedOut`] if there is no
+    /// majority, and [`Error::Closed`] once the client is closed.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<String> {
         let mut inquiry = Inquiry::begin(self)?;
         let deadline = deadline_in(timeout);

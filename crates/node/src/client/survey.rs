@@ -49,6 +49,7 @@ impl Client {
     ///
     /// It uses a short session of its own, so it also works after [`Client::close`]. A broker that allows a user one
     /// session ends this client's for it, which then reconnects.
+    #[doc(hidden)]
     pub async fn survey(&self) -> Survey {
         let mut survey = self.surveyor.empty().clone();
         let Ok(mqtt) = self

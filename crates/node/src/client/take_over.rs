@@ -13,20 +13,20 @@ use crate::timeout::deadline_in;
 const ASK_AGAIN: std::time::Duration = std::time::Duration::from_millis(100);
 
 impl Client {
-    /// The status of a node's tiebreaker, as of its last answer to [`Client::statuses`] or [`Client::status_of`].
+    /// Returns the tiebreaker status that `node` last reported to [`Client::statuses`] or [`Client::status_of`], or
     /// `None` if it has no tiebreaker.
     pub fn pair_status(&self, node: &str) -> Option<PairStatus> {
         self.contact.borrow().pairs.get(node).cloned()
     }
 
-    /// Lets the node that gave this status go on without its peer, where no tiebreaker can decide
-    /// ([`PairStatus::awaits_operator`]). Returns once it leads.
+    /// Lets the node that reported `seen` continue without its peer, and returns once it leads. Use this when the
+    /// tiebreaker cannot decide ([`PairStatus::awaits_operator`]).
     ///
-    /// **Writes that only the peer holds are lost to the cluster, and if the peer still runs, so may every service.**
+    /// **Writes that only the peer has are lost. If the peer is still running, services may run twice.**
     ///
     /// # Errors
-    /// [`Error::Refused`] if the node does not wait for an operator, or has been restarted since it gave the status;
-    /// [`Error::Unknown`] if it did not answer in time.
+    /// [`Error::Refused`] if the node is not waiting for an operator or has restarted since, and [`Error::Unknown`] if
+    /// it did not answer in time.
     pub async fn take_over(&self, seen: &NodeStatus) -> Result<()> {
         let node = checked("node id", &seen.node)?;
         let order = ClientInput::TakeOver {

@@ -11,7 +11,7 @@ use super::{Severity, Timeouts};
 pub struct Report {
     /// The broker's URL, without a password.
     pub broker: String,
-    /// In the order in which it was found.
+    /// The findings, in the order in which they were made.
     pub findings: Vec<Finding>,
 }
 
@@ -38,26 +38,25 @@ impl Report {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Finding {
-    /// A session came up.
+    /// The connection succeeded.
     Connected {
         /// `"5"` or `"3.1.1"`.
         version: &'static str,
-        /// From the first byte to the broker's word that we are in.
+        /// The time until the broker accepted the connection.
         took: Duration,
     },
-    /// The broker left a CONNECT of MQTT 5 without an answer for this long, and answered one of 3.1.1: each new
-    /// process waits so, unless it is told the version.
+    /// The broker ignored an MQTT 5 CONNECT for this long, but accepted 3.1.1. Each new process has this delay unless
+    /// the version is set.
     SilentToVersion5(Duration),
-    /// No session came up, or it ended during the examination.
+    /// The connection failed, or was lost during the test.
     NotConnected(DisconnectReason),
-    /// Nothing was tried: the broker may allow a user one session, and a node may be logged in as the same
-    /// user, whose session would have ended.
+    /// The test was skipped, because logging in might have disconnected a running node with the same user.
     NotLoggedIn,
     /// The broker as the tiebreaker of a pair.
     Tiebreaker(AsTiebreaker),
     /// A second session of this user ends its first.
     OneSession,
-    /// The largest packet that the broker takes is smaller than a node's largest. Nodes keep below.
+    /// The broker's packet limit is below a node's largest packet. Nodes adapt to it.
     PacketLimit {
         /// In bytes.
         max: usize,
@@ -81,32 +80,33 @@ pub enum Finding {
     NoStatusForAuto,
     /// The broker ends the session for a message on this topic, on which every node publishes.
     EndsSessions(String),
-    /// Whether the broker keeps retained messages, and lets them go.
+    /// Whether the broker stores and clears retained messages.
     Retain {
-        /// A retained message was there for a later subscription.
+        /// Whether a later subscription received the retained message.
         kept: bool,
-        /// An empty one removed it. `None`: not tried, since a node's own status stands there.
+        /// Whether an empty message cleared it. `None` if that was not tried, because a running node's status is on the
+        /// topic.
         cleared: Option<bool>,
     },
     /// Retained messages reach only subscriptions without wildcards.
     RetainedWithoutWildcards,
-    /// The time from an ungraceful end until the will was heard; `None`: it was not.
+    /// The time from an unclean disconnect until the Last Will arrived, or `None` if it did not.
     Will(Option<Duration>),
-    /// The broker did not let a session in that had a will as a node's.
+    /// The broker refused a connection with a node's Last Will.
     WillRefused(DisconnectReason),
-    /// The time from the last word of a client that fell silent with an open connection until its
-    /// will was heard; only with [`super::Doctor::thorough`].
+    /// The time from a client falling silent until its Last Will arrived. Measured only with
+    /// [`Doctor::thorough`](super::Doctor::thorough).
     SilentWill {
         /// The keep-alive that the client asked for.
         keep_alive: Duration,
-        /// `None`: it was not heard in time.
+        /// The delay, or `None` if the Last Will did not arrive in time.
         after: Option<Duration>,
     },
-    /// The way to the broker and back.
+    /// The round trip to the broker.
     RoundTrip(RoundTrip),
-    /// The round trip for a client that, other than ours on Linux, leaves acknowledging to its kernel.
+    /// The round trip for a client that uses delayed TCP acknowledgements, which this library avoids on Linux.
     Nagle {
-        /// The median, of the second of two messages in a row.
+        /// The median round trip of the second of two consecutive messages.
         second_of_two: Duration,
         /// The median of our own messages.
         ours: Duration,
@@ -120,9 +120,9 @@ pub enum Finding {
         /// How long the largest took.
         took: Duration,
     },
-    /// Frames at QoS 0, all at once.
+    /// A burst of frames at QoS 0.
     Burst {
-        /// How many.
+        /// The number that were sent.
         sent: usize,
         /// The size of each message, in bytes.
         size: usize,
@@ -131,7 +131,7 @@ pub enum Finding {
     },
     /// The node's timing, given this broker.
     Timeouts(Timeouts),
-    /// No time was left for a check, nor for those after it.
+    /// The timeout ended before this check and those after it.
     NoTime(&'static str),
     /// The examination was stopped before its end.
     Interrupted,
@@ -147,11 +147,11 @@ pub enum Purpose {
     Broadcast,
     /// Frames to one other voter.
     Peer,
-    /// Questions for this node's life, and its answers.
+    /// Liveness checks of this node, and its answers.
     OwnRoll,
-    /// Questions for the life of every node.
+    /// Liveness checks of all nodes.
     Roll,
-    /// This node's birth and will.
+    /// This node's status and Last Will.
     Status,
     /// The leader's name.
     Leader,
@@ -195,14 +195,13 @@ pub enum Outcome {
     /// The message did not come back. MQTT 3.1.1 does not tell whether writing or reading is
     /// forbidden.
     Lost,
-    /// A node only publishes there, or only reads, and whether it may cannot be found out without the
-    /// other: MQTT 3.1.1 does not tell, or publishing is forbidden where a node only reads.
+    /// The node only publishes or only subscribes to this topic, and the permission cannot be tested.
     NotTold,
-    /// Not tried: running nodes would hear it, and remark on it in their logs.
+    /// The topic was not tested, because running nodes would log the test message.
     Untried,
 }
 
-/// The way to the broker and back, of small frames one after the other.
+/// The round trip to the broker, measured with small frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoundTrip {
     /// The number of messages that came back.
@@ -247,7 +246,7 @@ pub enum AsTiebreaker {
     Flags {
         /// The topic of this node's flag.
         topic: String,
-        /// It did.
+        /// Whether it did.
         work: bool,
     },
     /// The broker is known to be a cluster.
@@ -256,11 +255,11 @@ pub enum AsTiebreaker {
     OneProcess(String),
     /// The broker does not say what it is.
     Unknown,
-    /// The broker has so many bridges to others.
+    /// The broker has this number of bridges.
     Bridged(usize),
     /// The broker runs on this machine, and fails with it.
     Local,
-    /// The broker kept the order that a pair relies on, in so many rounds.
+    /// The broker kept the order that a pair relies on for this number of rounds.
     InOrder(usize),
     /// The broker did not keep that order.
     OutOfOrder(Disorder),
@@ -296,7 +295,7 @@ impl AsTiebreaker {
 }
 
 impl Finding {
-    /// The weight of the finding.
+    /// Returns how serious the finding is.
     pub fn severity(&self) -> Severity {
         use Severity::{Advice, Fault, Fine, Warning};
         match self {

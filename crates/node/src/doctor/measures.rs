@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-/// The weight of a finding.
+/// How serious a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// As it should be.
+    /// There is no problem.
     Fine,
-    /// A node works, and something could be better or could not be told.
+    /// A node works, but something could be improved or could not be tested.
     Advice,
-    /// A node works, and is slower or less dependable than it could be.
+    /// A node works, but is slower or less reliable than it could be.
     Warning,
-    /// A node does not work as it should.
+    /// A node does not work correctly.
     Fault,
 }
 
 /// The speed of a broker, as far as timeouts depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// The longest way of a small frame to the broker and back.
+    /// The longest round trip of a small frame.
     pub round_trip: Duration,
     /// The round trip of the largest frame, if it came back.
     pub large_frame: Option<Duration>,

@@ -89,7 +89,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(250);
 /// How long to listen for the cluster of a process that has our name.
 const CLUSTER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// An examination of one broker, with what a node would be given.
+/// A test of one broker, with the settings that a node would use.
 ///
 /// ```no_run
 /// use raft_over_mqtt::Mqtt;
@@ -127,7 +127,7 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// An examination of `mqtt` for the node `id` of `cluster` below `prefix`, with the cluster's keys.
+    /// Prepares a test of `mqtt` for the node `id` of `cluster`, with the cluster's topic prefix and keys.
     pub fn new(
         mqtt: Mqtt,
         prefix: &str,
@@ -158,13 +158,13 @@ impl Doctor {
         }
     }
 
-    /// The voters, to each of which the node must be able to publish.
+    /// Sets the voters, to each of which the node must be able to publish.
     pub fn voters<T: Into<String>>(mut self, voters: impl IntoIterator<Item = T>) -> Doctor {
         self.voters = voters.into_iter().map(Into::into).collect();
         self
     }
 
-    /// The node's election timeout (default 1 s) and heartbeat interval (default two fifths of it).
+    /// Sets the node's election timeout (1 s by default) and heartbeat interval (two fifths of it by default).
     pub fn timing(mut self, election_timeout: Duration, heartbeat: Option<Duration>) -> Doctor {
         self.election_timeout = election_timeout;
         self.is_timing_set = true;
@@ -196,16 +196,17 @@ impl Doctor {
         self
     }
 
-    /// Also measures how late the broker tells of a silent client: 1.5 times the keep alive and, with
-    /// Mosquitto, some seconds. Default: no.
+    /// Also measures how long the broker takes to report a silent client. That takes 1.5 times the keep-alive, and a
+    /// few seconds more on Mosquitto. Off by default.
     pub fn thorough(mut self, on: bool) -> Doctor {
         self.thorough = on;
         self
     }
 
-    /// The node's data directory, which shows whether the node runs. Some brokers allow a user one session,
-    /// and with a node's user the doctor would end the node's: where that may be it does not log in, and
-    /// finds [`Finding::NotLoggedIn`].
+    /// Sets the node's data directory, which shows whether the node is running.
+    ///
+    /// Some brokers allow only one session per user. If logging in could disconnect the node, the doctor reports
+    /// [`Finding::NotLoggedIn`] instead.
     pub fn data_dir(mut self, path: impl AsRef<Path>) -> Doctor {
         self.node_runs = login::is_in_use(path.as_ref());
         self
@@ -224,35 +225,34 @@ impl Doctor {
         self
     }
 
-    /// The time that the whole may take; default 10 s. A check that it does not suffice for is
-    /// named.
+    /// Sets the timeout of the whole test. The default is 10 s. The report names checks that did not fit.
     pub fn timeout(mut self, timeout: Duration) -> Doctor {
         self.timeout = timeout;
         self.is_timeout_set = true;
         self
     }
 
-    /// Sets a minimum timeout: a broker that is far away gets more.
+    /// Sets a minimum timeout, which grows for a distant broker.
     pub fn timeout_or_longer(mut self, least: Duration) -> Doctor {
         (self.timeout, self.is_timeout_set) = (least, false);
         self
     }
 
-    /// Examines the broker.
+    /// Tests the broker.
     ///
-    /// If the future is dropped before its end, a status that says this node is offline may stay
-    /// behind; to stop early, use [`Doctor::examine_until`].
+    /// Dropping the future may leave a retained status that shows this node as offline. To stop early, use
+    /// [`examine_until`](Self::examine_until).
     ///
     /// # Errors
-    /// When something was given that cannot work. What is wrong with the broker stands in the report.
+    /// Fails only if a setting is invalid. Problems with the broker are in the report.
     pub async fn examine(self) -> Result<Report> {
         self.examine_until(std::future::pending()).await
     }
 
-    /// [`Doctor::examine`], but ends at `stop`. Retained messages are restored then too.
+    /// Like [`examine`](Self::examine), but stops early and cleans up when `stop` completes.
     ///
     /// # Errors
-    /// As [`Doctor::examine`].
+    /// See [`Doctor::examine`].
     pub async fn examine_until(self, stop: impl Future<Output = ()>) -> Result<Report> {
         let (until_dropped, stopped) = oneshot::channel();
         let mut examining = self.examining(stopped);

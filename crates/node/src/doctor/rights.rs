@@ -13,24 +13,24 @@ use crate::error::Result;
 /// The kind of access to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// To subscribe to it.
+    /// Subscribing.
     Read,
-    /// To publish there.
+    /// Publishing.
     Write,
     /// Both.
     ReadWrite,
 }
 
-/// One line of an access list: what is not listed is forbidden.
+/// One rule of a broker's access list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Right {
     /// The kind of access.
     pub access: Access,
-    /// On which topics.
+    /// The topic filter.
     pub filter: String,
 }
 
-/// The rights that one cluster's topics ask for.
+/// Generates the access list that a cluster needs on its broker.
 #[derive(Clone, Debug)]
 pub struct Rights {
     topics: Topics,
@@ -42,10 +42,10 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// On the topics of `cluster` below `prefix`.
+    /// Creates the rules for `cluster` under the topic prefix `prefix`.
     ///
     /// # Errors
-    /// When one of them cannot stand in a topic.
+    /// Fails if either is not valid in a topic.
     pub fn new(prefix: &str, cluster: &str) -> Result<Rights> {
         Ok(Rights {
             topics: Topics::new(prefix, &checked("cluster", cluster)?)?,
@@ -80,7 +80,7 @@ impl Rights {
         }
     }
 
-    /// The common name of a fleet of node-raft-over-mqtt, if nodes keep one. Default: none.
+    /// Sets the common name of the node-raft-over-mqtt 1.2.1 nodes, if there are any.
     pub fn legacy(self, prefix: Option<String>) -> Rights {
         Rights {
             legacy: prefix,
@@ -93,11 +93,10 @@ impl Rights {
         self.topics.root()
     }
 
-    /// The rights of the node `id`. Any voter may come to lead, and any node to vote, so all have
-    /// the same rights but for their name.
+    /// Returns the rules for the node `id`. All nodes have the same rules, except for their names.
     ///
     /// # Errors
-    /// When it is no node's name.
+    /// Fails if the name is invalid.
     pub fn node(&self, id: &str) -> Result<Vec<Right>> {
         let me = checked("node id", id)?;
         Ok(self.node_called(me.as_str()))
@@ -143,7 +142,7 @@ impl Rights {
         rights
     }
 
-    /// The rights of a client of the cluster, which holds the cluster key and is no node.
+    /// Returns the rules for a [`Client`](crate::Client).
     pub fn client(&self) -> Vec<Right> {
         let root = self.topics.root();
         vec![
@@ -153,8 +152,7 @@ impl Rights {
         ]
     }
 
-    /// The rights of any MQTT client that only reads: the leader, the nodes that are there, the
-    /// services and the mirror.
+    /// Returns the rules for an MQTT client that only reads the leader, presence, services and mirrored keys.
     pub fn reader(&self) -> Vec<Right> {
         let mut rights = vec![read(self.topics.leader()), read(self.statuses())];
         rights.push(read(format!("{}/+", self.topics.services())));
@@ -164,10 +162,10 @@ impl Rights {
         rights
     }
 
-    /// The rights of a client that sends requests under this name and reads its own answers.
+    /// Returns the rules for an MQTT client that sends JSON requests under this name.
     ///
     /// # Errors
-    /// When the name cannot stand in a topic.
+    /// Fails if the name is not valid in a topic.
     pub fn asker(&self, name: &str) -> Result<Vec<Right>> {
         let name: Name = checked("asker", name)?;
         let root = self.topics.root();

@@ -19,21 +19,19 @@ const DEFAULT: Duration = Duration::from_secs(1);
 /// No node takes less.
 const SHORTEST: Duration = Duration::from_millis(50);
 
-/// A node's timing beside the speed of the broker.
+/// A node's timeouts, compared with the broker's measured speed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// The election timeout that was asked about.
+    /// The configured election timeout.
     pub election_timeout: Duration,
     /// The heartbeat interval that goes with it.
     pub heartbeat_interval: Duration,
-    /// The speed that was measured. Where it was too low, it was measured twice, and this is the
-    /// better.
+    /// The measured speed. If it was too low, this is the better of two measurements.
     pub pace: Pace,
-    /// The shortest election timeout that would be comfortable: ten times the longest round trip, four
-    /// times the largest frame's, at least 50 ms; rounded up to two digits.
+    /// The shortest safe election timeout: ten times the longest round trip, four times that of the largest frame, and
+    /// at least 50 ms.
     pub shortest: Duration,
-    /// The election timeout to recommend: the default of 1 s, or a comfortable one if that is
-    /// longer.
+    /// The recommended election timeout: the default of 1 s, or `shortest` if that is longer.
     pub recommended: Duration,
 }
 
@@ -56,8 +54,8 @@ impl Timeouts {
         }
     }
 
-    /// A fault where leaders would be deposed in ordinary operation; a warning where a rare pause, a large
-    /// write, or a follower that catches up may do it.
+    /// Returns a fault if leaders would be lost in normal operation, and a warning if a pause or a large write could
+    /// cause that.
     pub fn severity(&self) -> Severity {
         if self.election_timeout < self.least() {
             Severity::Fault

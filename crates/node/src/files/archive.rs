@@ -22,10 +22,10 @@ use crate::error::{Error, Result};
 /// A file that is being written is never left alone for so long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// Reads a saved snapshot and checks that it is whole.
+/// Reads and verifies a snapshot file.
 ///
 /// # Errors
-/// [`Error::File`] when it cannot be read, [`Error::Snapshot`] when it is no snapshot or damaged.
+/// [`Error::File`] if it cannot be read, and [`Error::Snapshot`] if it is damaged or not a snapshot.
 pub fn read_snapshot(path: impl AsRef<Path>) -> Result<SavedSnapshot> {
     let path = path.as_ref();
     let read = File::open(path).and_then(|mut file| {
@@ -72,11 +72,10 @@ pub fn check_snapshot_path(path: impl AsRef<Path>) -> Result<()> {
     Ok(())
 }
 
-/// Writes a snapshot to a file, see [`replace_file`]: one of that name stays until the new one is
-/// complete on disk. Returns its size in bytes.
+/// Writes a snapshot to a file atomically, and returns its size in bytes.
 ///
 /// # Errors
-/// [`Error::File`], also if the file is something else than a snapshot: [`check_snapshot_path`].
+/// [`Error::File`] if the write fails, or if it would replace a file that is neither a snapshot nor empty.
 pub fn write_snapshot(path: impl AsRef<Path>, snapshot: &SavedSnapshot) -> Result<u64> {
     check_snapshot_path(&path)?;
     let bytes = snapshot.to_bytes();
@@ -235,7 +234,7 @@ fn file_error(path: &Path, operation: &'static str) -> impl FnOnce(io::Error) ->
     }
 }
 
-/// A cluster that was made of another's state: one data directory, with one voter.
+/// A cluster that [`restore_snapshot`] or [`recover`] has created. It has one data directory and one voter.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NewCluster {
@@ -243,21 +242,22 @@ pub struct NewCluster {
     pub id: String,
     /// The cluster's name.
     pub cluster: String,
-    /// The digest of its formation record, by which its id differs from the source's.
+    /// The digest of its formation record, which gives it a different id than the original cluster.
     pub formation: [u8; 32],
-    /// The term that it begins with, and so the least of its fencing tokens.
+    /// Its first term, from which its fencing tokens start.
     pub term: u64,
     /// The index at which its log begins.
     pub index: u64,
-    /// The revision that it begins with.
+    /// Its first revision.
     pub revision: u64,
 }
 
-/// Makes of a snapshot a data directory of a new cluster, whose only voter is `id`. `cluster`: its
-/// name; the source's where it is `None`. Other nodes start with empty directories and are added.
+/// Creates the data directory of a new cluster from a snapshot, with `id` as the only voter.
+///
+/// If `cluster` is `None`, the original name is kept. Add further nodes with empty data directories.
 ///
 /// # Errors
-/// When the directory is not empty or cannot be written, or a name is none.
+/// Fails if the directory is not empty or cannot be written, or if a name is invalid.
 pub fn restore_snapshot(
     snapshot: &SavedSnapshot,
     data_dir: impl AsRef<Path>,
@@ -269,46 +269,46 @@ pub fn restore_snapshot(
     write_cluster(data_dir.as_ref(), id, cluster, founding)
 }
 
-/// The contents of one node's data directory, and the cluster that was made of them.
+/// A report of what [`recover`] found and created.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Recovery {
-    /// The name of the node whose directory it was.
+    /// The name of the node that owned the directory.
     pub node: String,
-    /// Whether that node was a voter, in the newest configuration that it had.
+    /// Whether that node was a voter in its latest configuration.
     pub was_voter: bool,
     /// The voters of that configuration.
     pub voters: Vec<String>,
     /// The digest of the former cluster's formation record.
     pub formation: [u8; 32],
-    /// The newest term that the node had taken part in.
+    /// The node's latest term.
     pub term: u64,
-    /// The index of the last entry that it held.
+    /// The index of its last log entry.
     pub last_index: u64,
     /// The term of that entry.
     pub last_term: u64,
-    /// Up to here the entries were committed for certain; a log does not tell it of later ones.
+    /// The last index known to be committed. Later entries may or may not have been.
     pub committed_index: u64,
-    /// The revision that all entries together come to.
+    /// The revision after applying all entries.
     pub revision: u64,
-    /// The keys that they come to.
+    /// The number of keys after applying all entries.
     pub keys: usize,
-    /// Whether a write that a power cut had left unfinished was left out.
+    /// Whether a write that a power cut had interrupted was discarded.
     pub torn: bool,
     /// The new cluster.
     pub new: NewCluster,
 }
 
-/// Makes of what one node of a cluster left a data directory of a new cluster, whose only voter is
-/// `id`; the node's former name where it is `None`. Every entry in it is applied, also those that
-/// were perhaps never committed. The node's own directory is only read.
+/// Creates the data directory of a new cluster from that of one surviving node, which is only read.
 ///
-/// **What only others had is lost**, acknowledged or not. For a cluster whose majority is gone for
-/// good; one that still runs goes on beside the new one.
+/// The only voter is `id`, or the node's old name if that is `None`. All log entries are applied, including those that
+/// may never have been committed.
+///
+/// **Writes that only other nodes had are lost, even acknowledged ones.** Use this only when the majority is gone for
+/// good. If the old cluster is still running, it continues beside the new one.
 ///
 /// # Errors
-/// When a process runs on the directory, when it cannot be read or holds nothing, or when the new
-/// one is not empty or cannot be written.
+/// Fails if the old directory is in use, unreadable or empty, or if the new one is not empty or cannot be written.
 pub fn recover(
     from: impl AsRef<Path>,
     data_dir: impl AsRef<Path>,

@@ -16,7 +16,11 @@ use replica::{ClusterKey, KeyRing};
 
 use crate::error::{Error, KeyFileError, Result};
 
-/// The cluster keys of a file: one, or two while one follows on the other.
+/// The contents of a cluster key file, as `mqraft keygen` writes it.
+///
+/// The file holds one key, or two during a rotation. To rotate the key without downtime, call
+/// [`add_next`](Self::add_next), [`promote`](Self::promote) and [`finish`](Self::finish). Deploy the result of each
+/// step to all nodes and clients before you take the next.
 #[derive(Clone, Debug)]
 pub struct KeyFile {
     /// Lines that begin with `#`. They are kept when a step writes the file anew.
@@ -33,10 +37,10 @@ enum Part {
 }
 
 impl KeyFile {
-    /// Reads the key file at `path`, as editors and Windows save it too.
+    /// Reads a key file. Byte order marks and Windows line endings are accepted.
     ///
     /// # Errors
-    /// When the file cannot be read or is no key file; the error names it.
+    /// Fails if the file cannot be read or is invalid.
     pub fn read(path: &Path) -> Result<KeyFile> {
         KeyFile::parse(&input::read_text(path)?).map_err(|source| Error::KeyFile {
             path: path.to_owned(),
@@ -44,11 +48,10 @@ impl KeyFile {
         })
     }
 
-    /// Reads a key file's text: the key that seals, and perhaps on a second line another one that is
-    /// accepted. Empty lines count for nothing, nor do quotes around the text or a line.
+    /// Parses the text of a key file. Empty lines and surrounding quotes are ignored.
     ///
     /// # Errors
-    /// [`KeyFileError`] says what is wrong with it.
+    /// Fails if the text is not a valid key file.
     pub fn parse(text: &str) -> std::result::Result<KeyFile, KeyFileError> {
         let lines = input::value(text).lines().map(input::value);
         let (comments, lines): (Vec<&str>, Vec<&str>) = lines
@@ -77,7 +80,7 @@ impl KeyFile {
         }
     }
 
-    /// The file's text.
+    /// Returns the text to write to the file.
     pub fn to_text(&self) -> String {
         let other = self.other.as_ref().map(|(key, part)| {
             let part = match part {
@@ -95,7 +98,7 @@ impl KeyFile {
         format!("{comments}{}\n{other}", self.seals.to_text())
     }
 
-    /// The keys as a process uses them.
+    /// Returns the keys in the form that [`NodeBuilder::keys`](crate::NodeBuilder::keys) takes.
     pub fn ring(&self) -> KeyRing {
         let ring = KeyRing::of(self.seals.clone());
         match &self.other {
@@ -104,10 +107,10 @@ impl KeyFile {
         }
     }
 
-    /// The first step: `key` is accepted from now on.
+    /// The first step of a rotation: accepts messages that are encrypted with `key`.
     ///
     /// # Errors
-    /// When a key is being replaced already, or the two cannot be told apart.
+    /// Fails if a rotation is already in progress, or if both keys have the same id.
     pub fn add_next(self, key: ClusterKey) -> std::result::Result<KeyFile, KeyFileError> {
         if self.other.is_some() {
             return Err(KeyFileError::UnderWay);
@@ -121,10 +124,10 @@ impl KeyFile {
         })
     }
 
-    /// The second step: the next key seals, the one before is still accepted.
+    /// The second step of a rotation: encrypts with the new key, and still accepts the old one.
     ///
     /// # Errors
-    /// When there is no next key.
+    /// Fails if there is no next key.
     pub fn promote(self) -> std::result::Result<KeyFile, KeyFileError> {
         match self.other {
             Some((next, Part::Next)) => Ok(KeyFile {
@@ -136,10 +139,10 @@ impl KeyFile {
         }
     }
 
-    /// The last step: the previous key is accepted no more.
+    /// The last step of a rotation: removes the old key.
     ///
     /// # Errors
-    /// When there is no previous key.
+    /// Fails if there is no previous key.
     pub fn finish(self) -> std::result::Result<KeyFile, KeyFileError> {
         match self.other {
             Some((_, Part::Previous)) => Ok(KeyFile {

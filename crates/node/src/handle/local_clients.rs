@@ -28,10 +28,10 @@ const MAX_CALLS: usize = 1_024;
 const DISK_HANGS: &str = "this node's disk hangs, so its state may be old: check the disk";
 
 impl RaftNode {
-    /// Serves one [`Client::through_node`](crate::Client::through_node), until it or this node ends.
+    /// Serves one [`Client::through_node`](crate::Client::through_node) until the client or this node stops.
     ///
-    /// The process at the other end can do all that a holder of the cluster key can: the caller checks who it is.
-    /// A witness refuses watches, since it holds no state.
+    /// The process at the other end gets all the rights of the cluster key, so check who it is first. A witness refuses
+    /// watches, because it holds no state.
     pub async fn serve_client(&self, socket: UnixStream) {
         let server = Server {
             node: self,

@@ -17,12 +17,11 @@ use crate::error::Result;
 /// Thousands of observers may come at once: a broker that is busy with the others is not down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A process that is among those that the cluster has agreed on and does nothing else: no vote, no
-/// state, no disk. For fleets of thousands, where a node that holds the whole state would cost too
-/// much. It is there while this handle lives; when it is dropped the session ends without a word, and
-/// the cluster learns it from the broker, as it does when the process dies.
+/// A process that only announces its presence. It has no vote, no state and no disk.
 ///
-/// An observer has one session: of several brokers it uses the first.
+/// Use it for fleets of thousands, where full nodes would cost too much. It appears among the
+/// [`AgreedMembers`](crate::AgreedMembers) until it is dropped or its process dies. If several brokers are given, it
+/// uses only the first.
 ///
 /// ```no_run
 /// use raft_over_mqtt::{Mqtt, Observer};
@@ -41,13 +40,13 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Starts it on the current tokio runtime. The broker need not be there yet: it tries until it is.
-    /// `name` is for its owner to keep unique: of two processes of one name the first stays. `tags` are
-    /// seen by all nodes, as those of [`crate::NodeBuilder::tag`]. Without a key: insecure mode, for a
-    /// broker on this machine.
+    /// Starts an observer on the current tokio runtime. It connects in the background, and retries until it succeeds.
+    ///
+    /// `name` must be unique: of two processes with the same name, the first stays. All nodes see the `tags`. Passing
+    /// `None` for `keys` is allowed only with a broker on this machine.
     ///
     /// # Errors
-    /// When something was given that cannot work.
+    /// Fails if an argument is invalid.
     pub fn start(
         mqtt: Mqtt,
         prefix: &str,

@@ -13,58 +13,61 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use crate::handle::shared::Shared;
 use crate::state::agreed::AgreedMembers;
 
-/// The nodes that are there, from births, wills and answers: see
-/// [`crate::RaftNode::presence_manager`].
+/// One node's view of which nodes are online.
 ///
-/// A node counts as active from the birth that proved fresh until its session ended, or until it
-/// no longer answered.
+/// Created by [`RaftNode::presence_manager`](crate::RaftNode::presence_manager). A node is online from the time it
+/// announces itself until its broker session ends or it stops answering. While this node has no connection, the view
+/// stays as it last was.
 #[derive(Clone, Debug)]
 pub struct PresenceManager {
     pub(crate) shared: Arc<Shared>,
 }
 
 impl PresenceManager {
-    /// The nodes that are there, this one among them, by name; also the nodes of a legacy fleet
-    /// that this node keeps, in the role [`crate::LEGACY_ROLE`].
+    /// Returns the nodes that are online, including this one, sorted by name.
+    ///
+    /// With [`NodeBuilder::legacy`](crate::NodeBuilder::legacy), the list includes nodes of node-raft-over-mqtt 1.2.1.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
         self.shared.nodes()
     }
 
-    /// The number of nodes that are there, this one and a legacy fleet's included.
+    /// Returns the length of [`active_nodes`](Self::active_nodes).
     pub fn active_nodes_count(&self) -> usize {
         self.shared.node_count()
     }
 
-    /// The nodes that are there as the cluster has agreed, by this node's copy of the state: the
-    /// same on every node at the same revision. Empty at a witness, which has no copy, and before
-    /// any leader has written it. To follow it: [`AgreedMembers::watch`].
+    /// Returns this node's copy of the list on which the cluster has agreed.
+    ///
+    /// It is empty on a witness, and until a leader has written it. Use [`AgreedMembers::watch`] to follow its changes.
     pub fn agreed(&self) -> Arc<AgreedMembers> {
         self.shared.agreed()
     }
 
-    /// Arrivals, changes and departures of other nodes from now on.
+    /// Subscribes to the arrivals, changes and departures of other nodes. Earlier events are not replayed.
     pub fn changes(&self) -> PresenceChanges {
         PresenceChanges::new(self.shared.presence())
     }
 }
 
-/// A stream of changes of presence.
+/// The presence changes of other nodes, from [`PresenceManager::changes`].
+///
+/// Call [`next`](Self::next), or use it as a [`Stream`].
 pub struct PresenceChanges {
     /// As unwind safe as the receiver inside it.
     changes: AssertUnwindSafe<Pin<Box<dyn Stream<Item = PresenceChange> + Send + Sync>>>,
 }
 
-/// A change of presence, or a gap.
+/// An item of [`PresenceChanges`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum PresenceChange {
-    /// A node came, changed or went.
+    /// A node arrived, changed or departed.
     Event(PresenceEvent),
-    /// The reader was too slow and missed this many: read [`PresenceManager::active_nodes`] anew.
+    /// The reader fell behind and missed this many events. Call [`PresenceManager::active_nodes`] to catch up.
     Missed(u64),
 }
 
 impl PresenceChanges {
-    /// The next change; `None` once the node has stopped. Safe to cancel.
+    /// Waits for the next change, or returns `None` once the node has stopped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<PresenceChange> {
         self.changes.0.next().await
     }

@@ -5,28 +5,29 @@ use std::time::SystemTime;
 use raft::Role;
 use replica::PairStatus;
 
-/// The state of a node. Every change is seen through [`crate::RaftNode::watch_status`].
+/// A snapshot of a node's state, from [`RaftNode::status`](crate::RaftNode::status) or
+/// [`RaftNode::watch_status`](crate::RaftNode::watch_status).
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Status {
-    /// Whether the node has a session with its broker, or with one of several.
+    /// Whether the node is connected to at least one broker.
     pub connected: bool,
     /// The node's brokers, in the order in which they were given.
     pub brokers: Vec<Broker>,
-    /// The node's role in consensus; `None` while the cluster is not formed.
+    /// The node's Raft role, or `None` until the cluster is formed.
     pub role: Option<Role>,
-    /// Whether it was started as a witness.
+    /// Whether the node was started as a witness.
     pub witness: bool,
-    /// The newest term that it has taken part in.
+    /// The node's current Raft term.
     pub term: u64,
-    /// The leader's name, as far as the node knows.
+    /// The leader's name, if the node knows one.
     pub leader: Option<String>,
     /// The node's metric.
     pub metric: f64,
-    /// The leader's metric, as it last said.
+    /// The metric that the leader last reported.
     pub leader_metric: Option<f64>,
-    /// Whether this node was the only leader for certain when the status was made. For the answer
-    /// at this moment ask [`crate::RaftNode::is_leader`].
+    /// Whether this node was the exclusive leader when the snapshot was taken. For the current answer, call
+    /// [`RaftNode::is_leader`](crate::RaftNode::is_leader).
     pub is_leader: bool,
     /// The last index of the node's log.
     pub last_index: u64,
@@ -34,17 +35,17 @@ pub struct Status {
     pub commit_index: u64,
     /// The last index that the node has applied.
     pub applied_index: u64,
-    /// A checksum over all that it has applied: equal on nodes with equal `applied_index`.
+    /// A checksum of all applied entries. It is equal on nodes with the same `applied_index`.
     pub applied_digest: u32,
-    /// The voters of the cluster it is of.
+    /// The names of the cluster's voters.
     pub voters: Vec<String>,
-    /// The voters it still waits for before the cluster can be formed.
+    /// The voters that must still start before the cluster can be formed.
     pub missing_voters: Vec<String>,
     /// The status of the node's tiebreaker, if it was started with one.
     pub pair: Option<PairStatus>,
-    /// A problem for an operator, in words; `None` while there is none.
+    /// A description of a problem that needs an operator, if there is one.
     pub trouble: Option<String>,
-    /// The legacy fleet, where the node was started to keep one: [`crate::NodeBuilder::legacy`].
+    /// The status of the 1.2.1 nodes, if [`NodeBuilder::legacy`](crate::NodeBuilder::legacy) is set.
     pub legacy: Option<LegacyStatus>,
 }
 
@@ -54,27 +55,27 @@ pub struct Status {
 pub struct Broker {
     /// The broker's URL, without the password.
     pub url: String,
-    /// Whether the node has a session with it.
+    /// Whether the node is connected to it.
     pub connected: bool,
 }
 
-/// A fleet of node-raft-over-mqtt 1.2.1 as this node sees it.
+/// The status of the nodes that run node-raft-over-mqtt 1.2.1.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct LegacyStatus {
-    /// The number of its nodes that were heard in the last 9 s.
+    /// The number of such nodes that were heard in the last 9 s.
     pub nodes: usize,
-    /// Whether none of them stood for election or led in the last 10 s.
+    /// Whether none of them has been a candidate or leader in the last 10 s.
     pub follows: bool,
-    /// The last of them that led, as far as this process has heard; `None`: none.
+    /// The last of them that this process has seen leading, if any.
     pub leader: Option<LegacyLed>,
 }
 
-/// A node of a legacy fleet that led it.
+/// A 1.2.1 node that acted as leader.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LegacyLed {
     /// The leader's name.
     pub node: String,
-    /// The time when it was last heard to lead, to the second.
+    /// The time when it was last seen leading, to the second.
     pub heard_at: SystemTime,
 }

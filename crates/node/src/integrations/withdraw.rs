@@ -18,13 +18,13 @@ pub(crate) const HOME_ASSISTANT: &str = "Home Assistant";
 
 const THROTTLED_PAUSE: Duration = Duration::from_millis(550);
 
-/// Removes the cluster's device, announced below `discovery_prefix`, from Home Assistant, and what its
-/// entities read from the broker. Nodes that run with [`crate::NodeBuilder::home_assistant`] hear it and
-/// do not announce the device again before they are started anew.
+/// Removes the cluster's device from Home Assistant, and its retained messages from the broker.
+///
+/// Running nodes do not announce the device again until they restart.
 ///
 /// # Errors
-/// When something was given that cannot work, no session with the broker came up in `timeout`, or its
-/// ACL forbids it, which brokers tell by MQTT 5 only.
+/// Fails if an argument is invalid, if the broker cannot be reached within `timeout`, or if an MQTT 5 broker reports
+/// that its access list forbids the removal.
 pub async fn remove_from_home_assistant(
     mqtt: Mqtt,
     prefix: &str,

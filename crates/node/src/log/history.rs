@@ -9,27 +9,27 @@ use tokio::sync::watch;
 /// How many lines are kept.
 const MAX_LINES: usize = 256;
 
-/// A line of the node's log, from `info` on.
+/// A line of a node's log, at level `info` or above.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct LogLine {
-    /// The line's number, from 1 since the node was started.
+    /// The line's number, counted from 1 at the node's start.
     pub number: u64,
-    /// When it was logged.
+    /// The time when it was logged.
     pub at: SystemTime,
     /// `error`, `warn` or `info`.
     pub level: &'static str,
-    /// The subject: `leader`, `transfer`, `voter`, `claim`, `members`, `problem`, and others.
+    /// The subject, such as `leader`, `transfer`, `voter`, `claim`, `members` or `problem`.
     pub kind: String,
-    /// The line.
+    /// The message.
     pub message: String,
-    /// The term that it names.
+    /// The term that the line refers to.
     pub term: Option<u64>,
-    /// The leader that it names.
+    /// The leader that the line refers to.
     pub leader: Option<String>,
-    /// The other node that it is about.
+    /// The other node that the line refers to.
     pub peer: Option<String>,
-    /// For a `transfer`, why it began. For a `voter` that has left in order, `stopped`.
+    /// The reason for a `transfer`, or `stopped` for a `voter` that shut down cleanly.
     pub reason: Option<String>,
 }
 

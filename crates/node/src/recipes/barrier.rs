@@ -25,13 +25,14 @@ use crate::state::kv::Kv;
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 impl Session {
-    /// Comes to a barrier and waits until `parties` sessions have come; returns the revision at which it
-    /// opened. One that is open lets all through at once. A session that ends before the barrier opens
-    /// counts no longer. Safe to cancel: a session that no longer waits still counts until it ends.
+    /// Waits until `parties` sessions have reached the barrier, and returns the revision at which it opened.
+    ///
+    /// An open barrier lets everyone pass until it is [reset](Kv::reset_barrier). A session counts until it ends, even
+    /// if this future is dropped.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a name that is too long, empty or holds `/`; [`Error::NoSuchLease`] if the
-    /// session ended meanwhile; what [`Kv::propose`] says.
+    /// [`Error::Refused`] if the name is empty, too long or contains `/`, [`Error::NoSuchLease`] if the session has
+    /// ended, and the errors of [`Kv::propose`].
     pub async fn barrier(&self, name: &str, parties: u32) -> Result<u64> {
         let (kv, names) = (self.kv(), Names::of(name)?);
         let key = Bytes::from(format!("{}{:016x}", names.waiting, self.lease().0));
@@ -98,11 +99,10 @@ impl Session {
 }
 
 impl Kv {
-    /// Closes a barrier: sessions that reach it from then on wait until it is complete again. Those that
-    /// reached it before count only if they come again.
+    /// Closes a barrier again. Sessions that had reached it count only if they reach it again.
     ///
     /// # Errors
-    /// As [`Kv::propose`]; [`Error::Refused`] for a name that is none.
+    /// [`Error::Refused`] for an invalid name, and the errors of [`Kv::propose`].
     pub async fn reset_barrier(&self, name: &str) -> Result<()> {
         let names = Names::of(name)?;
         let open = Action::Delete(KeyRange::Key(names.open.into()));

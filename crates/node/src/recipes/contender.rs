@@ -28,23 +28,25 @@ const ELECTION_TTL: Duration = Duration::from_secs(5);
 /// A lock or an election to contend for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// A place in a lock or a semaphore: [`Session::semaphore`].
+    /// A lock, or one permit of a semaphore. See [`Session::semaphore`].
     Lock {
         /// The lock's name.
         name: String,
-        /// How many may hold it at once.
+        /// The number of holders that are allowed at once.
         permits: u32,
     },
-    /// The win of a named election: [`Session::campaign`].
+    /// A named election. See [`Session::campaign`].
     Election {
         /// The election's name.
         name: String,
-        /// The value that others see of the winner.
+        /// The value that others see while this candidate is the winner.
         value: Bytes,
     },
 }
 
-/// Contends for a [`Claim`], each time under a new [`Session`] that ends when the [`Held`] is dropped.
+/// Acquires a lock or wins an election again and again, and keeps waiting through outages.
+///
+/// Created by [`Kv::contend`]. Each attempt uses a new [`Session`], which ends when the [`Held`] is dropped.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -83,12 +85,12 @@ pub enum Progress {
     Begun(Session),
     /// The claim is held.
     Held(Held),
-    /// Others hold the claim. Only [`Contender::try_step`] gives this.
+    /// Others hold the claim. Only [`Contender::try_step`] returns this.
     Occupied,
 }
 
 impl Contender {
-    /// Makes the time to live a minimum that grows on a slow link: [`Kv::ttl_or_longer`].
+    /// Makes the TTL a minimum, which grows on a slow link. See [`Kv::ttl_or_longer`].
     #[must_use]
     pub fn or_longer(self) -> Contender {
         Contender {
@@ -97,8 +99,9 @@ impl Contender {
         }
     }
 
-    /// Makes [`Contender::next`] return transient errors too, until a place in the queue has been lost once. So a
-    /// cluster that was never reached is reported, and an outage during the wait is outlasted.
+    /// Makes [`next`](Self::next) return transient errors too, until it has lost a place in the queue once.
+    ///
+    /// This reports a cluster that was never reachable, but still waits through later outages.
     #[must_use]
     pub fn failing_at_first(self) -> Contender {
         Contender {
@@ -107,33 +110,36 @@ impl Contender {
         }
     }
 
-    /// Makes the election a service: priorities, fitness and an operator's orders decide who wins it. A lock stays as it
-    /// is, and so does [`Contender::try_step`].
+    /// Makes the election a [service](crate::service), whose winner depends on priorities, health and an operator's
+    /// orders. This affects neither locks nor [`try_step`](Self::try_step).
     #[must_use]
     pub fn as_candidate(self, candidate: &Candidate) -> Contender {
         let candidate = Some(candidate.clone());
         Contender { candidate, ..self }
     }
 
-    /// Renews each session so many times within its time to live, 3 to 20; the default is 3, and up to 6 for an
-    /// election under a short failover time. With more renewals a claim outlasts a longer outage, and costs more messages.
+    /// Sets the number of renewals per TTL, from 3 to 20. More renewals survive a longer outage, but cost more
+    /// messages.
+    ///
+    /// The default is 3, or up to 6 for an election with a short failover time.
     #[must_use]
     pub fn with_renewals(self, renewals: u32) -> Contender {
         let renewals = renewals.clamp(RENEWALS, MAX_RENEWALS);
         Contender { renewals, ..self }
     }
 
-    /// Sets the time to live of the following sessions.
+    /// Sets the TTL of future sessions.
     pub fn set_ttl(&mut self, ttl: Duration) {
         self.ttl = ttl;
     }
 
-    /// Waits until the claim is held. After an outage it joins the queue again. Safe to cancel: a call that is dropped
-    /// leaves the queue.
+    /// Waits until the claim is held, and joins the queue again after an outage.
+    ///
+    /// This method is cancel safe: dropping the future leaves the queue.
     ///
     /// # Errors
-    /// Errors that are not [transient](Error::is_transient): [`Error::Refused`] for a wrong name or number of permits,
-    /// [`Error::Full`], and [`Error::Closed`] once the node or client has ended.
+    /// Only errors that are not [transient](Error::is_transient): [`Error::Refused`] for an invalid name or number of
+    /// permits, [`Error::Full`], and [`Error::Closed`] once the node or client has stopped.
     pub async fn next(&mut self) -> Result<Held> {
         loop {
             match self.step().await {
@@ -146,19 +152,19 @@ impl Contender {
         }
     }
 
-    /// One step of [`Contender::next`], for callers that report sessions and errors: begins a session, or waits in the
-    /// queue under it.
+    /// Performs one step of [`next`](Self::next), for callers that report progress: it either begins a session or waits
+    /// in the queue.
     ///
     /// # Errors
-    /// Why this attempt failed. The next step begins another one, after a pause.
+    /// Returns the reason why this attempt failed. The next step starts another attempt after a pause.
     pub async fn step(&mut self) -> Result<Progress> {
         self.advance(true).await
     }
 
-    /// As [`Contender::step`], but does not wait for other holders.
+    /// Like [`step`](Self::step), but does not wait for other holders.
     ///
     /// # Errors
-    /// As [`Contender::step`].
+    /// See [`Contender::step`].
     pub async fn try_step(&mut self) -> Result<Progress> {
         self.advance(false).await
     }
@@ -216,13 +222,13 @@ impl Session {
 }
 
 impl Kv {
-    /// The `ttl` with which another candidate wins within the failover time of this [node](crate::NodeBuilder::failover)
-    /// or [client](crate::Mqtt::failover), as under `mqraft run`. Without a failover time it is 5 s.
+    /// Returns the TTL with which an election fails over within the failover time of this
+    /// [node](crate::NodeBuilder::failover) or [client](crate::Mqtt::failover). Without a failover time, it is 5 s.
     pub fn election_ttl(&self) -> Duration {
         self.failover.map_or(ELECTION_TTL, Failover::claim_ttl)
     }
 
-    /// Contends for a lock or an election. If this process vanishes, the others wait for `ttl` at most.
+    /// Returns a [`Contender`] for a lock or an election. If this process dies, the others wait for at most `ttl`.
     pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
         let renewals = match (&claim, self.failover) {
             (Claim::Election { .. }, Some(failover)) => failover.claim_renewals(ttl),
@@ -242,13 +248,13 @@ impl Kv {
         }
     }
 
-    /// Runs `work` while this process is the winner of a named election: begins when it has won, drops the
-    /// future that `work` gave when that is no longer certain, and stands again, until one such future comes
-    /// to its end. Then the next one wins at once.
+    /// Runs `work` while this process is the winner of a named election.
     ///
-    /// A cluster has any number of elections, and the winner of one need not lead the cluster: for what the
-    /// leader is to do there is [`RaftNode::while_leader`](crate::RaftNode::while_leader). `value` is what
-    /// others see of the winner in [`Kv::elected`]. If this process vanishes, they wait for `ttl` at most.
+    /// The work starts when the election is won. If the win is no longer guaranteed, the future is dropped and the
+    /// process stands again. When the work finishes, the next candidate wins at once and the result is returned.
+    ///
+    /// A cluster can have any number of elections, and their winners need not be its leader. Others see `value` in
+    /// [`Kv::elected`]. If this process dies, they wait for at most `ttl`.
     ///
     /// ```no_run
     /// # async fn collect(token: raft_over_mqtt::LockToken) {}
@@ -263,7 +269,7 @@ impl Kv {
     /// ```
     ///
     /// # Errors
-    /// As [`Contender::next`]. While no leader answers it goes on trying.
+    /// See [`Contender::next`]. It keeps trying while there is no leader.
     pub async fn while_elected<F, W, T>(
         &self,
         name: &str,
@@ -281,9 +287,10 @@ impl Kv {
             .await
     }
 
-    /// [`Kv::while_elected`] for a [`Candidate`] of a service, whose machine is what others see of the winner. The
-    /// future of `work` is also dropped when the candidate has to give way, and the next one starts after that.
-    /// Work that ends with an error should call [`Candidate::crashed`] first, so that a crash loop gets no failback.
+    /// Like [`Kv::while_elected`], but as a [`Candidate`] of a service.
+    ///
+    /// The future is also dropped when the candidate has to give way, before its successor starts. Work that fails
+    /// should call [`Candidate::crashed`] before it returns, so that the service does not fail back into a crash loop.
     ///
     /// ```no_run
     /// use raft_over_mqtt::{Candidacy, Candidate};
@@ -298,7 +305,7 @@ impl Kv {
     /// ```
     ///
     /// # Errors
-    /// As [`Kv::while_elected`].
+    /// See [`Kv::while_elected`].
     pub async fn while_elected_as<F, W, T>(
         &self,
         name: &str,

@@ -29,11 +29,10 @@ const SLOW_COMMIT: Duration = Duration::from_millis(500);
 /// How soon to try again where no answer came, at least.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// A lease that is kept alive until it is ended, dropped or lost. Clones are handles to the same.
+/// A lease that renews itself until it is ended, dropped or lost. Clones share the same lease.
 ///
-/// Locks, elections and keys under a session are certain only while [`Session::is_alive`]: from the last keep-alive
-/// that a quorum confirmed, counted from when it was asked for, on a clock that counts suspend. Once that time has
-/// passed the session stays ended, even if the lease still lives.
+/// Locks, elections and keys under a session are guaranteed only while [`is_alive`](Self::is_alive) is true. That lasts
+/// for one TTL from the last renewal that a quorum confirmed. An expired session never comes back, so begin a new one.
 #[derive(Clone, Debug)]
 pub struct Session {
     inner: Arc<Inner>,
@@ -53,11 +52,13 @@ struct Inner {
 }
 
 impl Session {
-    /// Begins a session whose lease lives `ttl` unless it is kept alive, which happens at least
-    /// three times in that time. 100 ms to a year; below a second, a busy broker or disk ends it.
+    /// Begins a session, whose lease is renewed at least three times per `ttl`.
+    ///
+    /// `ttl` is how long others have to wait if this process dies. It can be from 100 ms to a year, but below a second
+    /// a busy broker or disk may end the session.
     ///
     /// # Errors
-    /// As [`Kv::grant`].
+    /// See [`Kv::grant`].
     pub async fn begin(kv: &Kv, ttl: Duration) -> Result<Session> {
         Session::with_renewals(kv, ttl, RENEWALS).await
     }
@@ -88,42 +89,43 @@ impl Session {
         })
     }
 
-    /// The lease that it keeps alive.
+    /// Returns the id of the session's lease.
     pub fn lease(&self) -> LeaseId {
         self.inner.lease
     }
 
-    /// The time that the lease lives without being kept alive.
+    /// Returns the lease's TTL.
     pub fn ttl(&self) -> Duration {
         self.inner.ttl
     }
 
-    /// The state that it is a session of. Should the node's cluster end and the node join another one, this
-    /// fails with [`Error::NoSuchLease`]: the session has ended with its cluster.
+    /// Returns a handle to the store that this session belongs to.
+    ///
+    /// If the node later joins another cluster, requests through it fail with [`Error::NoSuchLease`].
     pub fn kv(&self) -> &Kv {
         &self.inner.kv
     }
 
-    /// The time until which it certainly lives, on the clock of [`crate::now`]; `None` once it has
-    /// ended.
+    /// Returns the time until which the session is guaranteed to live, on the clock of [`now`](crate::now), or `None`
+    /// if it has ended.
     pub fn until(&self) -> Option<Time> {
         let until = *self.inner.until.borrow();
         until.filter(|until| clock::now() < *until)
     }
 
-    /// Every change of that, to come. What was certain may have passed meanwhile: compare with
-    /// [`crate::now`].
+    /// Watches [`until`](Self::until). A received time may already have passed, so compare it with [`now`](crate::now).
     pub fn watch_until(&self) -> watch::Receiver<Option<Time>> {
         self.inner.until.subscribe()
     }
 
-    /// Whether it certainly lives at this moment.
+    /// Returns whether the session is guaranteed to be alive right now.
     pub fn is_alive(&self) -> bool {
         self.until().is_some()
     }
 
-    /// Waits until it no longer certainly lives. After a suspend of the machine this returns a little
-    /// late, while [`Session::is_alive`] is right at once.
+    /// Waits until the session has ended or expired.
+    ///
+    /// After a suspend this may return slightly late, whereas [`is_alive`](Self::is_alive) is always accurate.
     pub async fn ended(&self) {
         let mut changes = self.watch_until();
         while let Some(until) = self.until() {
@@ -134,11 +136,10 @@ impl Session {
         }
     }
 
-    /// Ends it: what is held under it goes at once. From the call on, no handle takes it for alive.
+    /// Ends the session for all clones, and releases everything that is held under it.
     ///
     /// # Errors
-    /// As [`Kv::revoke`], but for a lease that had ended before; the lease then ends when its time is
-    /// over.
+    /// Fails if the lease could not be revoked, in which case it expires after its TTL. See [`Kv::revoke`].
     pub async fn end(&self) -> Result<()> {
         self.inner.stop();
         match self.inner.kv.revoke(self.inner.lease).await {

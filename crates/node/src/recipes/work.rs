@@ -18,19 +18,21 @@ use crate::recipes::lock::late_after;
 use crate::recipes::session::Session;
 use crate::state::kv::{Kv, Watch};
 
-/// The shards that are one's own at one revision of the members.
+/// The shards that are assigned to one member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The revision at which the members were these: shown to whatever a shard protects.
+    /// The revision of the group's membership. Use it as a fencing token, because a member that has not seen a change
+    /// yet may still work on a shard that has moved.
     pub revision: u64,
-    /// The members that share the work.
+    /// The names of the group's members.
     pub members: BTreeSet<String>,
-    /// The shards that are this member's own, in order.
+    /// This member's shards, in the order in which they were given.
     pub mine: Vec<String>,
 }
 
-/// The shards that are one's own, whenever they change. A member of a group leaves it when this is
-/// dropped.
+/// A member's share of a group's shards, from [`Session::work`] or [`Kv::node_work`].
+///
+/// When a member joins or leaves, only the shards that it gains or loses move. Dropping this value leaves the group.
 #[derive(Debug)]
 pub struct Work {
     kv: Kv,
@@ -56,11 +58,12 @@ struct Membership {
 }
 
 impl Session {
-    /// Shares `shards` with all that do so under the same `group`, as `me`; all must name the same
-    /// shards. Membership hangs on the session.
+    /// Joins `group` under the name `me`, and divides `shards` among its members.
+    ///
+    /// All members must pass the same shards. The membership ends with the session.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a name that is too long, empty or holds `/`; what [`Kv::propose`] says.
+    /// [`Error::Refused`] if a name is empty, too long or contains `/`, and the errors of [`Kv::propose`].
     pub async fn work(
         &self,
         group: &str,
@@ -100,8 +103,7 @@ impl Session {
 }
 
 impl Kv {
-    /// Shares `shards` among the nodes that are there, by the cluster's agreed presence; `me` is the
-    /// name of one of them.
+    /// Divides `shards` among the nodes that are online, and follows the share of the node named `me`.
     pub fn node_work(&self, me: &str, shards: impl IntoIterator<Item = impl Into<String>>) -> Work {
         let range = KeyRange::Prefix(bytes::Bytes::from_static(replica::NODES));
         Work::new(self, range, me, shards)
@@ -128,11 +130,12 @@ impl Work {
         }
     }
 
-    /// The next assignment: at once the first time, then whenever the members change. Safe to cancel.
+    /// Returns the current assignment on the first call, and afterwards waits for the members to change. This method is
+    /// cancel safe.
     ///
     /// # Errors
-    /// [`Error::NoSuchLease`] once the session has ended: nothing is one's own any more. What
-    /// [`Kv::get`] says.
+    /// [`Error::NoSuchLease`] once the session has ended, after which this member has no shards. Also the errors of
+    /// [`Kv::get`].
     pub async fn next(&mut self) -> Result<Assignment> {
         loop {
             let session = self

@@ -8,8 +8,10 @@ use tokio::sync::{Notify, watch};
 
 use crate::clock;
 
-/// A candidate of a service: an election with priorities, health and an operator's orders. It is given to
-/// [`Contender::as_candidate`](crate::Contender::as_candidate). Clones are handles to the same candidate.
+/// This machine's candidacy for a service, through which the program reports its health.
+///
+/// Pass it to [`Kv::while_elected_as`](crate::Kv::while_elected_as) or
+/// [`Contender::as_candidate`](crate::Contender::as_candidate). Clones share the same candidate.
 ///
 /// ```no_run
 /// use raft_over_mqtt::{Candidacy, Candidate, Claim, Cluster};
@@ -54,72 +56,75 @@ impl Shared {
 }
 
 impl Candidate {
-    /// A candidate that is fit, and has not joined yet.
+    /// Creates a candidate that is fit and has not joined an election yet.
     pub fn new(candidacy: Candidacy) -> Candidate {
         Candidate::of(Machine::new(candidacy, None))
     }
 
-    /// Declares this machine unfit, with the reason that operators see, or with `None` fit again. An unfit machine gets
-    /// no claim, and is asked to give up the one that it holds.
+    /// Marks this machine as unfit for a reason that operators see, or as fit again with `None`.
+    ///
+    /// An unfit machine does not get the service, and is asked to give it up if it has it.
     pub fn set_unfit(&self, why: Option<&str>) {
         self.update(|placement, _| placement.set_unfit(why));
     }
 
-    /// Asks for the claim to be given up, and lets other machines come first for a minute. If there is none, this one
-    /// wins again.
+    /// Gives up the service, and lets other machines go first for a minute. If there are none, this one wins again.
     pub fn step_down(&self) {
         self.update(Placement::step_down);
     }
 
-    /// Tells operators why the holder's files are no longer copied, or with `None` that they are again.
+    /// Reports why the holder's files are not being copied, or clears the report with `None`.
     pub fn set_files_fault(&self, why: Option<&str>) {
         self.update(|placement, _| placement.set_files_fault(why));
     }
 
-    /// The holder has done what [`Candidacy::prepares`] announces, and starts the program.
+    /// Reports that the preparation announced by [`Candidacy::prepares`] is done, and the program is starting.
     pub fn prepared(&self) {
         self.update(Placement::prepared);
     }
 
-    /// The program has passed its check.
+    /// Reports that the program has passed its health check.
     pub fn healthy(&self) {
         self.update(Placement::healthy);
     }
 
-    /// The program has ended with an error. After three such ends in a row, a fit machine takes over.
+    /// Reports that the program has ended with an error. After three crashes in a row, a fit machine takes over.
     pub fn crashed(&self, why: &str) {
         self.update(|placement, now| placement.crashed(why, now));
     }
 
-    /// The program has failed its check. A fit machine takes over, if there is one.
+    /// Reports that the program has failed its health check. A fit machine takes over, if there is one.
     pub fn unhealthy(&self, why: &str) {
         self.update(|placement, now| placement.unhealthy(why, now));
     }
 
-    /// The program was started again after [`Candidate::crashed`] or [`Candidate::unhealthy`].
+    /// Reports that the program was restarted after [`crashed`](Self::crashed) or [`unhealthy`](Self::unhealthy).
     pub fn restarted(&self) {
         self.update(Placement::restarted);
     }
 
-    /// Tells the other machines that this one is about to end, so that they can name the reason of the move. The future
-    /// ends once they have been told, or the claim has ended; the telling does not wait for it.
+    /// Tells the other machines that this one is shutting down, so that they can report why the service moved.
     ///
-    /// After [`Candidate::crashed`], or within 5 s of the start, this counts as a crash of the candidate, as the death of
-    /// its process does. From the second in a row, the machine's failback is delayed.
+    /// The message is sent even if the future is dropped. The future completes once it has been sent or the claim has
+    /// ended.
+    ///
+    /// After [`crashed`](Self::crashed), or within 5 s of the start, this counts as a crash. From the second crash in a
+    /// row, failback to this machine is delayed.
     pub fn shut_down(&self) -> impl Future<Output = ()> + use<> {
         self.update(Placement::shut_down_at);
         let mut has_announced = self.shared.has_announced.subscribe();
         async move { drop(has_announced.wait_for(|has_announced| *has_announced).await) }
     }
 
-    /// The program with this fencing token was left running when its claim ended; `None` once it has ended. Such a
-    /// candidate comes first, unless it is [superseded](Candidate::superseded).
+    /// Reports that the program with this fencing token kept running after its claim ended, or with `None` that it has
+    /// stopped. Such a candidate goes first, unless it is [superseded](Candidate::superseded).
     pub fn set_kept(&self, token: Option<u64>) {
         self.update(|placement, _| placement.set_kept(token));
         self.shared.superseded.send_replace(false);
     }
 
-    /// Waits until a program that was left running has to end: another one has a higher token, or it may not run here.
+    /// Waits until a program that kept running must stop, because another has a higher token or it may no longer run
+    /// here.
     pub async fn superseded(&self) {
         let mut superseded = self.shared.superseded.subscribe();
         let _ = superseded.wait_for(|superseded| *superseded).await;

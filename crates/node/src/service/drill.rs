@@ -12,7 +12,7 @@ use crate::state::kv::Kv;
 /// The pause before keys that could not be read are read again.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// A drill that the cluster has stored: [`Kv::drill`]. It goes on when this is dropped.
+/// A drill in progress, from [`Kv::drill`]. The drill continues if this is dropped.
 #[derive(Debug)]
 pub struct GivenDrill {
     kv: Kv,
@@ -22,12 +22,13 @@ pub struct GivenDrill {
 }
 
 impl GivenDrill {
-    /// The drill as it is, and at further calls once it has changed. It outlasts outages, so give it a time limit. Safe
-    /// to cancel.
+    /// Returns the drill's status on the first call, and afterwards waits for it to change.
+    ///
+    /// It waits through outages, so use a timeout. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the service was removed or drilled again; errors of [`Kv::get`] that are not
-    /// [transient](Error::is_transient).
+    /// [`Error::Refused`] if the service was removed or another drill began, and those errors of [`Kv::get`] that are
+    /// not [transient](Error::is_transient).
     pub async fn next(&mut self) -> Result<DrillStatus> {
         loop {
             match self.follow().await {
@@ -64,12 +65,13 @@ impl GivenDrill {
 }
 
 impl Kv {
-    /// Moves a service to each standby in turn, and back. The program has to work on each for 5 s, and at a failure the
-    /// service returns at once. The machines carry that out by themselves.
+    /// Tests a service's failover by moving it to each standby in turn, and then back.
+    ///
+    /// The program must work on each machine for 5 s. After a failure, the service returns at once.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a service that is unknown, does not work, is paused or in a drill, has no standby that could
-    /// take it, or has a machine with an earlier version; as [`Kv::propose`].
+    /// [`Error::Refused`] if the service is unknown, not working, paused or already in a drill, has no usable standby,
+    /// or has a machine with an older version. Also the errors of [`Kv::propose`].
     pub async fn drill(&self, name: &str) -> Result<GivenDrill> {
         loop {
             let planned = self.known_service(name).await?.plan_drill(wall_ms());

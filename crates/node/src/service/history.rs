@@ -18,18 +18,19 @@ use crate::state::kv::{Kv, Watch};
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
 
-/// The events of all services, as they are stored: [`Kv::watch_history`].
+/// The events of all services, from [`Kv::watch_history`].
 #[derive(Debug)]
 pub struct HistoryWatch {
     watch: Watch,
 }
 
 impl HistoryWatch {
-    /// The next event, and the name of its service. An event comes again when it gets its time without work, a better
-    /// cause or a higher count. Safe to cancel.
+    /// Waits for the next event, and returns it with the name of its service. This method is cancel safe.
+    ///
+    /// An event is returned again when its downtime, cause or count is updated.
     ///
     /// # Errors
-    /// As [`Watch::next`].
+    /// See [`Watch::next`].
     pub async fn next(&mut self) -> Result<(String, ServiceEvent)> {
         loop {
             if let KeyEvent::Put(pair) = self.watch.next().await?
@@ -42,10 +43,10 @@ impl HistoryWatch {
 }
 
 impl Kv {
-    /// The last hundred events of a service, the oldest first.
+    /// Returns the last 100 events of a service, oldest first.
     ///
     /// # Errors
-    /// [`Error::Refused`](crate::Error::Refused) for an unknown service; as [`Kv::get`].
+    /// [`Error::Refused`](crate::Error::Refused) for an unknown service, and the errors of [`Kv::get`].
     pub async fn history(&self, name: &str) -> Result<Vec<ServiceEvent>> {
         // An earlier version removes a service without its events.
         if self
@@ -62,10 +63,10 @@ impl Kv {
         ))
     }
 
-    /// The events of all services from now on.
+    /// Watches all services for new events.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn watch_history(&self) -> Result<HistoryWatch> {
         let now = self.read(HISTORY).await?.revision;
         let watch = self.watch(KeyRange::Prefix(HISTORY.into()), now + 1);

@@ -7,22 +7,22 @@ use super::order::Following;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
-/// An order to restart, pause or resume that the cluster has stored: [`Kv::maintain`].
+/// A pending restart, pause or resume, from [`Kv::maintain`].
 #[derive(Debug)]
 pub struct GivenMaintenance {
     following: Following,
 }
 
 impl GivenMaintenance {
-    /// The service, as [`GivenMaintenance::settled`] last saw it.
+    /// Returns the service's state as [`settled`](Self::settled) last saw it.
     pub fn report(&self) -> Option<&OrderReport> {
         self.following.reports.first()
     }
 
-    /// As [`GivenOrder::settled`](crate::GivenOrder::settled).
+    /// Waits until the order has been carried out or has failed.
     ///
     /// # Errors
-    /// As that function.
+    /// See [`GivenOrder::settled`](crate::GivenOrder::settled).
     pub async fn settled(&mut self) -> Result<()> {
         self.following.settled().await
     }

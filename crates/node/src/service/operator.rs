@@ -14,20 +14,20 @@ use super::replace_record;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
-/// All services, kept current: [`Kv::watch_services`].
+/// A view of all services that stays up to date, from [`Kv::watch_services`].
 #[derive(Debug)]
 pub struct Services {
     feed: Feed,
 }
 
 impl Services {
-    /// The services as last heard of, in the order of their names. A watch stays silent while the cluster has no
-    /// leader, so only a cluster that answers vouches for them.
+    /// Returns the last known status of each service, sorted by name. It is not updated while the cluster has no
+    /// leader.
     pub fn list(&self) -> Vec<ServiceStatus> {
         self.feed.keys.statuses()
     }
 
-    /// The machines that are drained.
+    /// Returns the names of the drained machines.
     pub fn drained(&self) -> BTreeSet<String> {
         self.feed.keys.drained()
     }
@@ -42,39 +42,40 @@ impl Services {
 }
 
 impl Kv {
-    /// All services, in the order of their names.
+    /// Returns the status of all services, sorted by name.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn services(&self) -> Result<Vec<ServiceStatus>> {
         Ok(self.watch_services().await?.list())
     }
 
-    /// One service, if there is one of this name.
+    /// Returns the status of one service, or `None` if it does not exist.
     ///
     /// # Errors
-    /// As [`Kv::get`]; [`Error::Refused`] for a name that no election can have.
+    /// [`Error::Refused`] for an invalid name, and the errors of [`Kv::get`].
     pub async fn service(&self, name: &str) -> Result<Option<ServiceStatus>> {
         let view = self.service_view(name).await?;
         Ok(view.exists().then(|| view.status(name)))
     }
 
-    /// All services, and their changes from now on.
+    /// Reads all services, and watches them for changes.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn watch_services(&self) -> Result<Services> {
         let feed = Feed::open(self, None).await?;
         Ok(Services { feed })
     }
 
-    /// Moves a service to this machine, or to the next standby, and returns the machine's name. The holder ends its
-    /// program and demotes before the other starts. From then on the service runs on that machine whenever it is fit,
-    /// until the next move or [`Kv::clear_move`].
+    /// Moves a service to the machine `to`, or to the next standby, and returns that machine's name.
+    ///
+    /// The old holder stops before the new one starts. The service then prefers that machine whenever it is fit, until
+    /// the next move or [`Kv::clear_move`].
     ///
     /// # Errors
-    /// [`Error::Refused`] for an unknown service, a stopped or paused one, one whose files are no longer copied, and a machine
-    /// that cannot take it; as [`Kv::propose`].
+    /// [`Error::Refused`] if the service is unknown, stopped or paused, if its files are not being copied, or if the
+    /// machine cannot take it. Also the errors of [`Kv::propose`].
     pub async fn move_service(&self, name: &str, to: Option<&str>) -> Result<String> {
         let order = self.give_order(name, |order, status| {
             if order.stopped {
@@ -108,10 +109,10 @@ impl Kv {
         self.amend_order(name, |order| order.stopped = true).await
     }
 
-    /// As [`Kv::stop_service`], for a fault that an operator has to see to, such as a failed demotion.
+    /// Stops a service like [`Kv::stop_service`], and records a fault for an operator, such as a failed demotion.
     ///
     /// # Errors
-    /// As [`Kv::clear_move`].
+    /// See [`Kv::clear_move`].
     pub async fn block_service(&self, name: &str, why: &str) -> Result<()> {
         let block = |order: &mut ServiceOrder| {
             (order.stopped, order.blocked) = (true, Some(why.to_owned()));
@@ -119,10 +120,10 @@ impl Kv {
         self.amend_order(name, block).await
     }
 
-    /// Lets a stopped or blocked service run again, and forgives all machines their failures.
+    /// Lets a stopped or blocked service run again, and clears the failure counts of all machines.
     ///
     /// # Errors
-    /// As [`Kv::clear_move`].
+    /// See [`Kv::clear_move`].
     pub async fn start_service(&self, name: &str) -> Result<()> {
         let start = |order: &mut ServiceOrder| (order.stopped, order.blocked) = (false, None);
         // The fault of a directory that was replaced names a stop and a start as the way back to the copy.
@@ -131,20 +132,21 @@ impl Kv {
         self.amend_order(name, start).await
     }
 
-    /// Lets a service start on the stored copy of its files although that is too old, or without one on a machine's own
-    /// files. That holds until the service starts again or the copy has caught up. The newer files are set aside when their
-    /// machine next gets the service. Returns `false` if the copy is current, so that there is nothing to accept.
+    /// Lets a service start from an outdated copy of its files, or from a machine's own files if there is no copy.
+    ///
+    /// The permission lasts until the service starts or the copy catches up. The newer files are set aside when their
+    /// machine next gets the service. Returns `false` if the copy is already current.
     ///
     /// # Errors
-    /// As [`Kv::clear_move`].
+    /// See [`Kv::clear_move`].
     pub async fn accept_copy(&self, name: &str) -> Result<bool> {
         self.accept_copy_if(name, |_, _| true).await
     }
 
-    /// Forgets a service that no machine offers any more, its history and the copy of its files.
+    /// Removes a service that no machine offers any more, with its history and the copy of its files.
     ///
     /// # Errors
-    /// [`Error::Refused`] for an unknown service, and for one that still has a candidate; as [`Kv::propose`].
+    /// [`Error::Refused`] if the service is unknown or still has a candidate, and the errors of [`Kv::propose`].
     pub async fn remove_service(&self, name: &str) -> Result<()> {
         let status = self.known_service(name).await?.status(name);
         let online = status

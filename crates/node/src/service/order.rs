@@ -12,7 +12,7 @@ use crate::state::kv::Kv;
 /// The pause before keys that could not be read are read again.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// An order that the cluster has stored: [`Kv::order`].
+/// A pending order, from [`Kv::order`].
 #[derive(Debug)]
 pub struct GivenOrder {
     order: Order,
@@ -30,21 +30,22 @@ pub(super) struct Following {
 }
 
 impl GivenOrder {
-    /// The order. A move names the machine that was chosen.
+    /// Returns the order. For a move, it names the machine that was chosen.
     pub fn order(&self) -> &Order {
         &self.order
     }
 
-    /// The services that the order concerns, as [`GivenOrder::settled`] last saw them.
+    /// Returns the state of the affected services as [`settled`](Self::settled) last saw it.
     pub fn reports(&self) -> &[OrderReport] {
         &self.following.reports
     }
 
-    /// Waits until the order has been carried out, or has failed, for each service that it concerns. It outlasts
-    /// outages, so give it a time limit. Safe to cancel.
+    /// Waits until the order has been carried out or has failed for each affected service.
+    ///
+    /// It waits through outages, so use a timeout. This method is cancel safe.
     ///
     /// # Errors
-    /// Errors of [`Kv::get`] that are not [transient](crate::Error::is_transient).
+    /// Those errors of [`Kv::get`] that are not [transient](crate::Error::is_transient).
     pub async fn settled(&mut self) -> Result<()> {
         self.following.settled().await
     }
@@ -99,10 +100,10 @@ impl Following {
 }
 
 impl Kv {
-    /// Gives an order, as [`Kv::move_service`] and its siblings do, and returns a handle to wait for its result.
+    /// Gives an order, and returns a handle to wait for its result.
     ///
     /// # Errors
-    /// As those functions.
+    /// The same as the method for that order, such as [`Kv::move_service`].
     pub async fn order(&self, order: Order) -> Result<GivenOrder> {
         let before = Feed::open(self, None).await?.keys;
         let order = self.store_order(order).await?;

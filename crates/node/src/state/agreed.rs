@@ -9,25 +9,25 @@ use replica::{AgreedNode, KeyEvent, KeyRange, Name};
 use crate::error::Result;
 use crate::state::kv::{Kv, Watch};
 
-/// The nodes that are there, as the cluster has agreed at one revision.
+/// The nodes that are online, as the cluster has agreed at one revision.
 ///
-/// The leader adds a node once the node has proved that it lives, and removes it: at once where its
-/// session ended, else when it has been asked in vain. A node that was cut off for a while may go and
-/// come again.
+/// The leader adds a node once that has proved to be alive. It removes the node when its broker session ends or it
+/// stops answering. A node that is cut off for a while may therefore depart and arrive again.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AgreedMembers {
-    /// The revision of the state.
+    /// The revision at which the list was read.
     pub revision: u64,
-    /// The nodes by name, each with its role, metric and tags.
+    /// The nodes, sorted by name.
     pub nodes: Vec<AgreedNode>,
 }
 
 impl AgreedMembers {
-    /// Reads it from the leader, linearizably, and every change from then on. With some hundreds of
-    /// nodes and more it takes several answers, between which one may change: the changes tell.
+    /// Reads the list linearizably, and watches it for all later changes.
+    ///
+    /// A list of several hundred nodes is read in pages. The watch reports any change that happens between them.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn watch(kv: &Kv) -> Result<(AgreedMembers, AgreedChanges)> {
         let nodes = KeyRange::Prefix(replica::NODES.into());
         let list = kv.list(nodes.clone()).await?;
@@ -41,30 +41,32 @@ impl AgreedMembers {
     }
 }
 
-/// One change of the nodes that are there.
+/// A change of the [`AgreedMembers`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgreedChange {
-    /// The revision at which it happened; several may share it.
+    /// The revision of the change. Several changes can share one.
     pub revision: u64,
     /// The name of the node.
     pub name: Name,
-    /// The node from then on; `None` once it is gone.
+    /// The node's new record, or `None` if it has departed.
     pub node: Option<AgreedNode>,
-    /// Whether its name was not there before.
+    /// Whether the name is new in the list.
     pub arrived: bool,
 }
 
-/// Changes of the nodes that are there, in the order of revisions, none left out and none told twice.
+/// The changes of the [`AgreedMembers`], in order and exactly once.
+///
+/// Call [`next`](Self::next), or use it as a [`Stream`].
 #[derive(Debug)]
 pub struct AgreedChanges {
     watch: Watch,
 }
 
 impl AgreedChanges {
-    /// The next change. Safe to cancel.
+    /// Waits for the next change. This method is cancel safe.
     ///
     /// # Errors
-    /// As [`Watch::next`]: [`crate::Error::Compacted`] calls for [`AgreedMembers::watch`] anew.
+    /// See [`Watch::next`]. After [`Error::Compacted`](crate::Error::Compacted), call [`AgreedMembers::watch`] again.
     pub async fn next(&mut self) -> Result<AgreedChange> {
         loop {
             if let Some(change) = AgreedChange::of(&self.watch.next().await?) {

@@ -11,10 +11,10 @@ use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
 impl Kv {
-    /// Sets a key that is deleted after `ttl`, 100 ms to a year. Setting it again in this way starts the time anew.
+    /// Sets a key that is deleted after `ttl`, from 100 ms to a year. Calling this again restarts the time.
     ///
     /// # Errors
-    /// As [`Kv::propose`]; [`Error::Refused`] for a time beyond these bounds.
+    /// [`Error::Refused`] if `ttl` is out of range, and the errors of [`Kv::propose`].
     pub async fn put_with_ttl(
         &self,
         key: impl Into<Bytes>,

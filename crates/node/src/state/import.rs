@@ -13,17 +13,17 @@ use replica::{
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
-/// What an import has done so far.
+/// The progress of [`Kv::import`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Imported {
-    /// Keys that did not exist.
+    /// The number of keys that were created.
     pub created: usize,
-    /// Keys that were overwritten.
+    /// The number of keys that were overwritten.
     pub replaced: usize,
-    /// Keys that were there already with this value.
+    /// The number of keys that already had the imported value.
     pub unchanged: usize,
-    /// The state's revision after it.
+    /// The store's revision after the import.
     pub revision: u64,
 }
 
@@ -31,10 +31,10 @@ pub struct Imported {
 type Step<'a> = (&'a KeyLine, u64);
 
 impl Kv {
-    /// The keys of a range, as [`Kv::list`] reads them. A key under a lease has the time that the lease has left.
+    /// Reads a range for [`Kv::import`]. A key with a lease is exported with the lease's remaining time.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn export(&self, range: KeyRange) -> Result<Vec<KeyLine>> {
         // `None`: the lease has ended meanwhile, and its keys are gone.
         let mut times = BTreeMap::new();
@@ -61,12 +61,14 @@ impl Kv {
         Ok(lines)
     }
 
-    /// Writes keys, many in each transaction, and counts them in `done`, also if it fails midway. Keys that have their
-    /// value already are left alone, so it can be repeated. Only with `overwrite` does it change an existing key.
+    /// Writes many keys in batches, and counts them in `done` even if it fails midway.
+    ///
+    /// Keys that already have the right value are skipped, so an import can be repeated. Other existing keys are
+    /// changed only if `overwrite` is true.
     ///
     /// # Errors
-    /// As [`Kv::propose`]. [`Error::Refused`] before anything is written if a line cannot be imported or would overwrite
-    /// a key, and midway if another client creates one of the keys.
+    /// [`Error::Refused`] before anything is written if a line is invalid or would overwrite a key, and midway if
+    /// another client creates one of the keys. Also the errors of [`Kv::propose`].
     pub async fn import(
         &self,
         lines: &[KeyLine],

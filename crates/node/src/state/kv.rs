@@ -35,14 +35,15 @@ const REQUEST_COMMITS: u32 = 6;
 /// How many commit times a session needs: two for its grant, two for a renewal, and the rest for jitter.
 const TTL_COMMITS: u32 = 7;
 
-/// The replicated state. Clones are handles to the same; one from a node keeps that node running.
+/// A handle to the replicated key-value store.
 ///
-/// Keys have at most 1 KiB, values 64 KiB, all together 60 MiB. A revision counts changes: what one
-/// write or transaction changes has one revision, the same on every node. Keys that begin with `_/`
-/// belong to the cluster; no range holds them that does not begin so itself.
+/// Cloning is cheap. A handle that comes from a node keeps that node running.
 ///
-/// A key or a value is given as anything that becomes [`Bytes`]: a literal, a `String`, a `Vec<u8>`. Text that
-/// is only borrowed is copied for it, as in `kv.get(name.to_owned())`.
+/// Each write or transaction that changes something gets a new *revision*, which is the same on every node. Keys that
+/// begin with `_/` are reserved for the cluster, and a range includes them only if it also begins with `_/`.
+///
+/// Keys and values are anything that converts into [`Bytes`], such as a literal, a `String` or a `Vec<u8>`. For a
+/// borrowed `&str`, use [`get_str`](Self::get_str) and [`put_str`](Self::put_str), or pass `key.to_owned()`.
 ///
 /// ```no_run
 /// use raft_over_mqtt::{KeyEvent, KeyRange, Kv};
@@ -249,7 +250,7 @@ impl Kv {
         awaited.map_or(timeout, |first| first.due.left().min(timeout))
     }
 
-    /// Sets how long a request may take; default 10 s.
+    /// Sets the request timeout of this handle. The default is 10 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Kv {
         Kv {
@@ -259,7 +260,7 @@ impl Kv {
         }
     }
 
-    /// Sets a timeout that is `timeout` on a fast link, and grows with [`Kv::commit_time`] on a slow one.
+    /// Sets a minimum request timeout, which grows with [`Kv::commit_time`] on a slow link.
     #[must_use]
     pub fn with_timeout_or_longer(self, timeout: Duration) -> Kv {
         Kv {
@@ -277,19 +278,19 @@ impl Kv {
         }
     }
 
-    /// How long a message to another node and its answer take, as lately measured; on a node, with a write to its disk.
-    /// A request takes about twice as long. Zero until something was measured.
+    /// Returns the recently measured round trip to another node. On a node, this includes a disk write.
+    ///
+    /// A request takes about twice as long. The value is zero until there is a measurement.
     pub fn commit_time(&self) -> Duration {
         self.commit_time.get()
     }
 
-    /// A time to live for a [`Session`](crate::Session): `least`, or on a slow link or disk as much as the grant and the
-    /// first renewal need.
+    /// Returns a TTL for a [`Session`](crate::Session): `least`, or more if the link or disk is too slow for it.
     pub fn ttl_or_longer(&self, least: Duration) -> Duration {
         least.max(TTL_COMMITS * self.commit_time())
     }
 
-    /// The time that a request may take.
+    /// Returns the current request timeout.
     pub fn timeout(&self) -> Duration {
         match self.follows_link {
             true => self.timeout.max(REQUEST_COMMITS * self.commit_time()),
@@ -297,12 +298,12 @@ impl Kv {
         }
     }
 
-    /// Changes the state. Done once a majority has it on disk; a retry on the way is applied once.
+    /// Applies a write, and returns once a majority has it on disk. Internal retries never apply it twice.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if no answer came in time: the write may have been applied or may yet be.
-    /// [`Error::TimedOut`], [`Error::TooLarge`], [`Error::Busy`], [`Error::Full`],
-    /// [`Error::NoSuchLease`], [`Error::Refused`], [`Error::NotYet`]: nothing was changed.
+    /// [`Error::Unknown`] if no answer came in time, in which case the write may have been applied or may still be.
+    /// After [`Error::TimedOut`], [`Error::TooLarge`], [`Error::Busy`], [`Error::Full`], [`Error::NoSuchLease`],
+    /// [`Error::Refused`] and [`Error::NotYet`], nothing has changed.
     pub async fn propose(&self, write: Write) -> Result<Written> {
         match self.request(Operation::Write(write)).await? {
             Done::Written(written) => Ok(written),
@@ -326,10 +327,10 @@ impl Kv {
         self.put(key.to_owned(), value.to_owned()).await
     }
 
-    /// Sets a key that goes when the lease ends.
+    /// Sets a key that is deleted when `lease` ends.
     ///
     /// # Errors
-    /// As [`Kv::propose`].
+    /// See [`Kv::propose`].
     pub async fn put_with(
         &self,
         key: impl Into<Bytes>,
@@ -340,19 +341,21 @@ impl Kv {
         self.propose(Write::Put { key, value, lease }).await
     }
 
-    /// Removes a key; `applied` says whether it was there.
+    /// Deletes a key. [`Written::applied`] tells whether it existed.
     ///
     /// # Errors
-    /// As [`Kv::propose`].
+    /// See [`Kv::propose`].
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Written> {
         self.propose(Write::Delete { key: key.into() }).await
     }
 
-    /// Sets a key, or removes it for a `value` of `None`, if it has the expected value, where `None`
-    /// expects it to be absent; `applied` says whether it had.
+    /// Sets a key only if its current value is `expected`.
+    ///
+    /// An `expected` of `None` requires the key to be absent, and a `value` of `None` deletes it. [`Written::applied`]
+    /// tells whether the comparison succeeded.
     ///
     /// # Errors
-    /// As [`Kv::propose`].
+    /// See [`Kv::propose`].
     pub async fn compare_and_swap(
         &self,
         key: impl Into<Bytes>,
@@ -363,11 +366,10 @@ impl Kv {
         self.propose(write).await
     }
 
-    /// If all conditions hold carries out `then`, else `otherwise`: all of it at one revision, or
-    /// nothing.
+    /// Runs a transaction atomically: its `then` actions if all conditions hold, and its `otherwise` actions if not.
     ///
     /// # Errors
-    /// As [`Kv::propose`].
+    /// See [`Kv::propose`].
     pub async fn transact(&self, transaction: Transaction) -> Result<Transacted> {
         let write = Write::Transaction(transaction);
         match self.request(Operation::Write(write)).await? {
@@ -376,11 +378,12 @@ impl Kv {
         }
     }
 
-    /// Adds to a key whose value is a decimal number, or sets it if it is absent, and returns the sum.
-    /// However many add at once, none is lost.
+    /// Atomically adds `delta` to a counter, and returns the sum.
+    ///
+    /// The value is stored as a decimal number. A missing key counts as zero.
     ///
     /// # Errors
-    /// As [`Kv::propose`]; [`Error::Refused`] if the value is no number or the sum does not fit.
+    /// [`Error::Refused`] if the value is not a number or the sum overflows, and the errors of [`Kv::propose`].
     pub async fn add(&self, key: impl Into<Bytes>, delta: i64) -> Result<i64> {
         let key = key.into();
         let done = self.act([], [Action::Add { key, delta }]).await?;
@@ -399,7 +402,9 @@ impl Kv {
             .await
     }
 
-    /// Reads a key, linearizably: what was written before the call is seen.
+    /// Reads a key. The read is linearizable: it sees every write that completed before the call.
+    ///
+    /// For a borrowed key, use [`get_str`](Self::get_str) or pass `key.to_owned()`.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -418,10 +423,10 @@ impl Kv {
         text.transpose().map_err(|_| Error::NotText(key.to_owned()))
     }
 
-    /// Reads a key linearizably, together with the revision of the whole state. Nodes of every version answer this.
+    /// Reads a key linearizably, together with the store's current revision.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Reading> {
         match self.request(Operation::Get(key.into())).await? {
             Done::Read(reading) => Ok(reading),
@@ -429,10 +434,10 @@ impl Kv {
         }
     }
 
-    /// Reads a range, linearizably, as much as one answer holds: about 64 KiB.
+    /// Reads one page of a range linearizably. A page holds about 64 KiB.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn range(&self, request: RangeRequest) -> Result<RangeReading> {
         match self.request(Operation::Range(request)).await? {
             Done::Range(reading) => Ok(reading),
@@ -440,11 +445,13 @@ impl Kv {
         }
     }
 
-    /// Reads a whole range, answer by answer: each is linearizable, but a key may change between two.
-    /// The revision is that of the first answer; a watch from the next revision on misses nothing.
+    /// Reads a whole range, page by page.
+    ///
+    /// Each page is linearizable, but keys may change between pages. The result has the revision of the first page, so
+    /// a watch from the next revision misses nothing.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn list(&self, range: KeyRange) -> Result<RangeReading> {
         self.all_pages(RangeRequest::all(range)).await
     }
@@ -463,7 +470,7 @@ impl Kv {
         Ok(all)
     }
 
-    /// Every change of a range from a revision on, itself included.
+    /// Watches a range for changes, beginning with revision `from`.
     pub fn watch(&self, range: KeyRange, from: u64) -> Watch {
         Watch {
             kv: self.clone(),
@@ -482,10 +489,10 @@ impl Kv {
         }
     }
 
-    /// A range as it stands, and every change from then on.
+    /// Reads a whole range, and watches it for all later changes.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn list_and_watch(&self, range: KeyRange) -> Result<(Vec<KeyValue>, Watch)> {
         let list = self.list(range.clone()).await?;
         Ok((list.pairs, self.watch(range, list.revision + 1)))
@@ -493,20 +500,22 @@ impl Kv {
 
     // Leases. [`Session`](crate::Session) is a lease that keeps itself alive.
 
-    /// Begins a lease that lives `ttl`, 100 ms to a year, unless it is kept alive.
+    /// Creates a lease that expires after `ttl`, from 100 ms to a year, unless it is renewed.
+    ///
+    /// A [`Session`](crate::Session) is a lease that renews itself.
     ///
     /// # Errors
-    /// As [`Kv::propose`].
+    /// See [`Kv::propose`].
     pub async fn grant(&self, ttl: Duration) -> Result<Granted> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let operation = Operation::Write(Write::Grant { ttl_ms });
         self.granted(operation).await
     }
 
-    /// Lets a lease live for its whole time again from now on.
+    /// Renews a lease for its full TTL.
     ///
     /// # Errors
-    /// [`Error::NoSuchLease`] if it has ended; [`Error::TimedOut`] if no leader answered in time.
+    /// [`Error::NoSuchLease`] if it has ended, and [`Error::TimedOut`] if no leader answered in time.
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<Granted> {
         self.granted(Operation::KeepAlive(lease)).await
     }
@@ -519,18 +528,18 @@ impl Kv {
         }
     }
 
-    /// Ends a lease and removes what goes with it.
+    /// Ends a lease and deletes its keys.
     ///
     /// # Errors
-    /// As [`Kv::propose`]; [`Error::NoSuchLease`] if it had ended.
+    /// [`Error::NoSuchLease`] if it has already ended, and the errors of [`Kv::propose`].
     pub async fn revoke(&self, lease: LeaseId) -> Result<Written> {
         self.propose(Write::Revoke(lease)).await
     }
 
-    /// The state of a lease.
+    /// Returns the status of a lease.
     ///
     /// # Errors
-    /// [`Error::NoSuchLease`] if there is none, or none any more; [`Error::TimedOut`].
+    /// [`Error::NoSuchLease`] if it does not exist, and [`Error::TimedOut`] if no leader answered in time.
     pub async fn lease(&self, lease: LeaseId) -> Result<LeaseStatus> {
         match self.request(Operation::Lease(lease)).await? {
             Done::Lease(status) => Ok(status),
@@ -538,7 +547,7 @@ impl Kv {
         }
     }
 
-    /// All leases, in order.
+    /// Returns the ids of all leases, in ascending order.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -572,29 +581,32 @@ impl Kv {
     }
 }
 
-/// A lease as it was granted or kept alive.
+/// A lease that was just granted or renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Granted {
-    /// The lease and its time to live.
+    /// The lease's id and TTL.
     pub grant: LeaseGrant,
-    /// The time at which it was asked for.
+    /// The time at which the request was sent.
     pub asked_at: Time,
 }
 
 impl Granted {
-    /// The lease's id.
+    /// Returns the lease's id.
     pub fn lease(&self) -> LeaseId {
         self.grant.lease
     }
 
-    /// The time until which it certainly lives, on this machine's clock that counts suspend: all of
-    /// its time from when it was asked for, less what clocks may drift.
+    /// Returns the time until which the lease is guaranteed to live, on the clock of [`now`](crate::now).
+    ///
+    /// This is the TTL counted from the request, minus an allowance for clock drift.
     pub fn until(&self) -> Time {
         self.asked_at + self.grant.certain()
     }
 }
 
-/// Changes of a range, in order, none left out and none told twice, whatever node answers.
+/// The changes of a range of keys, in order and exactly once, even when the leader changes.
+///
+/// Created by [`Kv::watch`] and [`Kv::list_and_watch`]. Call [`next`](Self::next), or use it as a [`Stream`].
 #[derive(Debug)]
 pub struct Watch {
     kv: Kv,
@@ -606,20 +618,20 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// The next change, as soon as there is one. Safe to cancel.
+    /// Waits for the next change. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if changes that were not seen are no longer kept: the newest 10,000 are,
-    /// as far as they are no larger than 4 MiB. [`Error::Closed`], and [`Error::Refused`] at a
-    /// witness, beyond 16,384 watches at a node, and beyond 256 ranges that one client watches.
+    /// [`Error::Compacted`] if the watch has fallen behind by more than 10,000 changes or 4 MiB. [`Error::Closed`] once
+    /// the node or client has stopped. [`Error::Refused`] on a witness, beyond 16,384 watches on one node, and beyond
+    /// 256 ranges on one client.
     pub async fn next(&mut self) -> Result<KeyEvent> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
 
-    /// The next changes, all that one answer held, as soon as there are any. Safe to cancel.
+    /// Waits for changes, and returns all that arrived together. This method is cancel safe.
     ///
     /// # Errors
-    /// As [`Watch::next`].
+    /// See [`Watch::next`].
     pub async fn next_batch(&mut self) -> Result<Vec<KeyEvent>> {
         while self.events.is_empty() {
             poll_fn(|cx| self.poll_fetch(cx)).await?;

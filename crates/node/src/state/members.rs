@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
 impl Kv {
-    /// The members of the cluster and what it has settled, linearizably.
+    /// Reads the cluster's members and settings linearizably.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -25,7 +25,7 @@ impl Kv {
         }
     }
 
-    /// The cluster's settings and the source of their lease, linearizably.
+    /// Reads the cluster's settings linearizably, including who chose the leader's lease.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -33,11 +33,13 @@ impl Kv {
         self.request_settings(Operation::Members).await
     }
 
-    /// Changes the cluster's settings, and returns those in force afterwards. Unlike [`crate::RaftNode::change`], it can
-    /// fix the lease at the length that it has already, or leave it to the leaders again.
+    /// Changes the cluster's settings, and returns the result.
+    ///
+    /// Unlike [`RaftNode::change`](crate::RaftNode::change), this can fix the lease at its current length, or make it
+    /// automatic again.
     ///
     /// # Errors
-    /// As [`crate::RaftNode::change`].
+    /// See [`RaftNode::change`](crate::RaftNode::change).
     pub async fn change_settings(
         &self,
         mut settings: Settings,

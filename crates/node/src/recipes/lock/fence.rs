@@ -5,8 +5,9 @@ use replica::{Action, Condition, Transacted};
 use crate::error::{Error, Result};
 use crate::recipes::session::Session;
 
-/// A claim as a condition of writes: [`Held::fence`](crate::Held::fence). The cluster checks it when it applies a write,
-/// so it also stops a holder that was paused, and a write that was delayed.
+/// Makes writes conditional on a claim. Created by [`Held::fence`](crate::Held::fence).
+///
+/// The cluster checks the condition when it applies a write, so it also stops paused holders and delayed writes.
 #[derive(Clone, Debug)]
 pub struct Fence {
     pub(super) session: Session,
@@ -14,7 +15,7 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// The session under which the claim is held.
+    /// Returns the session under which the claim is held.
     pub fn session(&self) -> &Session {
         &self.session
     }
@@ -28,15 +29,15 @@ impl Fence {
         }
     }
 
-    /// The condition that holds as long as the claim does.
+    /// Returns a transaction condition that holds as long as the claim does.
     pub fn condition(&self) -> Condition {
         self.condition.clone()
     }
 
-    /// Carries out the actions at one revision, if the claim is still held.
+    /// Applies the actions atomically, if the claim is still held.
     ///
     /// # Errors
-    /// [`Error::NoSuchLease`] if the claim has ended; as [`Kv::propose`](crate::Kv::propose).
+    /// [`Error::NoSuchLease`] if the claim has ended, and the errors of [`Kv::propose`](crate::Kv::propose).
     pub async fn write(&self, actions: impl Into<Vec<Action>>) -> Result<Transacted> {
         let done = self.session.kv().act([self.condition()], actions).await?;
         done.succeeded.then_some(done).ok_or(Error::NoSuchLease)

@@ -34,14 +34,15 @@ pub const MAX_LOCK_NAME: usize = replica::MAX_LOCK_NAME;
 /// and watches few.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// A fencing token of a lock: for one name it only ever grows from holder to holder. Whatever the
-/// lock protects is to remember the greatest token it has seen, and refuse a lesser one. It is
-/// another type than [`LeadershipToken`](crate::LeadershipToken): the two are not to be compared.
+/// The fencing token of a lock or an election. Each holder of a name gets a higher one than the last.
+///
+/// The protected resource should remember the highest token that it has seen, and reject lower ones. Lock tokens cannot
+/// be compared with a [`LeadershipToken`](crate::LeadershipToken).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockToken(u64);
 
 impl LockToken {
-    /// The token as a number.
+    /// Returns the token as a number.
     pub fn value(self) -> u64 {
         self.0
     }
@@ -53,8 +54,9 @@ impl fmt::Display for LockToken {
     }
 }
 
-/// A place in a lock, a semaphore or an election that is one's own. Dropped, it is left soon;
-/// [`Held::release`] says when.
+/// A lock, semaphore permit or election that this process holds.
+///
+/// Dropping it releases it in the background. Call [`release`](Self::release) to wait for that.
 #[derive(Debug)]
 pub struct Held {
     entry: Entry,
@@ -84,7 +86,7 @@ impl Held {
         }
     }
 
-    /// A handle for writes that succeed only while this claim is held.
+    /// Returns a handle for writes that succeed only while this claim is held.
     pub fn fence(&self) -> Fence {
         Fence {
             session: self.session().clone(),
@@ -111,18 +113,18 @@ impl Held {
         Ok(None)
     }
 
-    /// The fencing token.
+    /// Returns the fencing token.
     pub fn token(&self) -> LockToken {
         self.token
     }
 
-    /// The term of the leader that logged it.
+    /// Returns the Raft term in which the claim was logged.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// The time until which it is certainly held, on the clock of [`crate::now`], as long as the
-    /// session is kept alive; `None` once it is not.
+    /// Returns the time until which the claim is guaranteed, on the clock of [`now`](crate::now), or `None` if it is
+    /// lost. Each renewal of the session extends it.
     pub fn until(&self) -> Option<Time> {
         self.entry
             .session
@@ -130,13 +132,14 @@ impl Held {
             .filter(|_| !*self.removed.borrow())
     }
 
-    /// Whether it is certainly held at this moment. Work that outlasts the call needs the token.
+    /// Returns whether the claim is guaranteed right now. Work that takes longer should also use the
+    /// [`token`](Self::token).
     pub fn is_held(&self) -> bool {
         self.until().is_some()
     }
 
-    /// Waits until the work under it has to end: it has [ended](Held::ended), or the holder of a service is
-    /// [dismissed](Held::dismissed).
+    /// Waits until the protected work must stop, because the claim has [ended](Held::ended) or the holder of a service
+    /// is [dismissed](Held::dismissed).
     pub async fn lost(&self) {
         tokio::select! {
             () = self.ended() => {}
@@ -144,8 +147,9 @@ impl Held {
         }
     }
 
-    /// Waits until the holder of a service is asked to give way. The claim stays certain until it is released or
-    /// dropped, so the work can end in order. Never returns for a lock or a plain election.
+    /// Waits until the holder of a service is asked to give way. For a lock or a plain election, this never returns.
+    ///
+    /// The claim stays valid until it is released or dropped, so the work can stop cleanly.
     pub async fn dismissed(&self) -> MoveReason {
         if let Some((_, dismissal)) = &self.service
             && let Ok(Some(reason)) = dismissal
@@ -159,8 +163,8 @@ impl Held {
         std::future::pending().await
     }
 
-    /// Waits until it is no longer certainly held: the session has ended, or another client has removed
-    /// the key, which shows as soon as a watch tells.
+    /// Waits until the claim is no longer guaranteed, because its session has ended or another client has deleted its
+    /// key.
     pub async fn ended(&self) {
         let mut removed = self.removed.clone();
         tokio::select! {
@@ -169,45 +173,48 @@ impl Held {
         }
     }
 
-    /// The session that it is held under.
+    /// Returns the session under which the claim is held.
     pub fn session(&self) -> &Session {
         &self.entry.session
     }
 
-    /// Leaves it to the next.
+    /// Releases the claim to the next in line.
     ///
     /// # Errors
-    /// As [`Kv::propose`]. It is then left, as where this is cancelled, as soon as that can be done, or
-    /// else when the session ends.
+    /// See [`Kv::propose`]. After an error or cancellation, the release is retried in the background until the session
+    /// ends.
     pub async fn release(mut self) -> Result<()> {
         self.entry.leave().await
     }
 }
 
 impl Session {
-    /// Waits for a lock. First come, first served. Safe to cancel: a call that is dropped leaves the
-    /// queue.
+    /// Waits for a lock. Locks are granted first come, first served.
+    ///
+    /// This method is cancel safe: dropping the future leaves the queue.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a name that is too long, empty or holds `/`; [`Error::NoSuchLease`] if
-    /// the session ended meanwhile; what [`Kv::propose`] says.
+    /// [`Error::Refused`] if the name is empty, too long or contains `/`, [`Error::NoSuchLease`] if the session has
+    /// ended, and the errors of [`Kv::propose`].
     pub async fn lock(&self, name: &str) -> Result<Held> {
         self.semaphore(name, 1).await
     }
 
-    /// Takes a lock if it is free; `None` if it is held.
+    /// Takes a lock if it is free, and returns `None` otherwise.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// See [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Held>> {
         self.try_semaphore(name, 1).await
     }
 
-    /// Waits for one of `permits` places. All users of a name must give the same number: a call that
-    /// finds another number ahead of it in the queue is refused.
+    /// Waits for one of a semaphore's `permits`.
+    ///
+    /// All users of a name must pass the same number. A call that finds another number ahead of it in the queue is
+    /// refused.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// See [`Session::lock`].
     pub async fn semaphore(&self, name: &str, permits: u32) -> Result<Held> {
         let value = permits.to_string();
         let prefix = queue(Queue::Lock, name)?;
@@ -217,10 +224,10 @@ impl Session {
         Ok(Held::new(place))
     }
 
-    /// Takes one of `permits` places if one is free.
+    /// Takes one of a semaphore's `permits` if one is free, and returns `None` otherwise.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// See [`Session::lock`].
     pub async fn try_semaphore(&self, name: &str, permits: u32) -> Result<Option<Held>> {
         let value = permits.to_string();
         let prefix = queue(Queue::Lock, name)?;
@@ -235,11 +242,12 @@ impl Session {
         Held::if_among_first(Place::take(self, prefix, value, 1, Waits::No).await?, 1).await
     }
 
-    /// Stands in a named election and waits until it is won; `value` is what others see of the winner.
-    /// First come, first served; it is won until it is released or the session ends.
+    /// Joins a named election, and waits to win it. Candidates win first come, first served.
+    ///
+    /// Others see the winner's `value` in [`Kv::elected`]. The win lasts until it is released or the session ends.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// See [`Session::lock`].
     pub async fn campaign(&self, name: &str, value: impl Into<Bytes>) -> Result<Held> {
         let prefix = queue(Queue::Election, name)?;
         let mut place = Place::take(self, prefix, value.into(), 1, Waits::Yes).await?;
@@ -249,27 +257,27 @@ impl Session {
 }
 
 impl Kv {
-    /// The winner of a named election: the value that it stood with, and its token.
+    /// Returns the value and token of a named election's winner, if there is one.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn elected(&self, name: &str) -> Result<Option<(Bytes, LockToken)>> {
         self.first_of(queue(Queue::Election, name)?).await
     }
 
-    /// The token of the client that holds a lock; of a semaphore, of the first that holds a place.
+    /// Returns the token of a lock's holder, or of a semaphore's first holder.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn lock_holder(&self, name: &str) -> Result<Option<LockToken>> {
         let first = self.first_of(queue(Queue::Lock, name)?).await?;
         Ok(first.map(|(_, token)| token))
     }
 
-    /// Every change of a named election's candidates, from now on: look with [`Kv::elected`] at each.
+    /// Watches the candidates of a named election. Call [`Kv::elected`] after each change to get the winner.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// See [`Kv::get`].
     pub async fn watch_election(&self, name: &str) -> Result<crate::Watch> {
         let range = KeyRange::Prefix(queue(Queue::Election, name)?);
         Ok(self.list_and_watch(range).await?.1)

@@ -9,8 +9,10 @@ use service::files::{Content, Manifest, parent};
 /// The endings by which the files beside a database extend its name.
 pub(super) const JOURNALS: [&str; 4] = ["-wal", "-shm", "-journal", ".wal"];
 
-/// A pattern as in `.gitignore`: `*.log` matches at any depth, `log/` only folders, `/cache` and `a/b` from the top of
-/// the directory, and `!keep.log` takes back what an earlier pattern has left out.
+/// A pattern in the syntax of `.gitignore`.
+///
+/// `*.log` matches at any depth, `log/` matches only folders, `/cache` and `a/b` are relative to the directory, and
+/// `!keep.log` includes a file again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExcludePattern {
     pub(super) text: String,

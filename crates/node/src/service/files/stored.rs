@@ -23,7 +23,7 @@ const SHORT_CLAIM: Duration = Duration::from_secs(1);
 pub struct StoredFiles {
     /// The machine that stored it.
     pub machine: String,
-    /// When it was taken, by that machine's clock. An unchanged directory is not stored again.
+    /// The time when the copy was taken, by that machine's clock. An unchanged directory is not stored again.
     pub taken: SystemTime,
     /// The entries, in the order of their paths.
     pub files: Vec<StoredFile>,
@@ -46,11 +46,11 @@ pub struct StoredFile {
 pub enum StoredFileKind {
     /// A folder.
     Folder,
-    /// A regular file of so many bytes.
+    /// A regular file, with its size in bytes.
     File(u64),
     /// A symbolic link with this target.
     Symlink(PathBuf),
-    /// A further name of this file.
+    /// A hard link to the file with this path.
     HardLink(PathBuf),
 }
 
@@ -71,11 +71,12 @@ impl StoredFiles {
         StoredFiles::read(cluster, download(service)?, Some(to)).await
     }
 
-    /// As [`StoredFiles::list`], or with a directory as [`StoredFiles::fetch`], for the copy that the last takeover found. It
-    /// is kept until the next takeover, unless the current copy of any service needs its space.
+    /// Lists or fetches the copy that the last takeover found, like [`list`](Self::list) and [`fetch`](Self::fetch).
+    ///
+    /// That copy is kept until the next takeover, unless a current copy needs its space.
     ///
     /// # Errors
-    /// As those functions.
+    /// See [`StoredFiles::fetch`].
     pub async fn previous(
         cluster: &Cluster,
         service: &str,

@@ -31,8 +31,9 @@ pub(super) struct Tried {
 }
 
 impl SyncedDir {
-    /// While the program runs: stores each change in time. `report` is told why the copy is older than it may be, and
-    /// `None` when it is current.
+    /// Stores changes continuously. Run this while the program runs.
+    ///
+    /// `report` receives the reason when the copy falls behind, and `None` when it is current again.
     pub async fn keep_copying(
         &mut self,
         cluster: &Cluster,
@@ -79,8 +80,8 @@ impl SyncedDir {
         }
     }
 
-    /// While the program runs on after its claim has ended: notes in the directory that the copy falls behind, so that these
-    /// files count also after a power cut.
+    /// Records in the directory that it is newer than the copy, so that this is known even after a power cut. Run this
+    /// while the program keeps running after its claim has ended.
     pub async fn outlast_claim(&mut self) -> Infallible {
         let Some(custodian) = &mut self.custodian else {
             return std::future::pending().await;
@@ -92,11 +93,14 @@ impl SyncedDir {
         }
     }
 
-    /// After the program has ended, and before the claim is released: reads every file, and stores the last changes. If they
-    /// cannot be stored, the service waits for this machine.
+    /// Reads every file and stores the last changes. Call this after the program has ended and before the claim is
+    /// released.
+    ///
+    /// If the changes cannot be stored, the service waits for this machine.
     ///
     /// # Errors
-    /// [`Error::File`]; [`Error::Refused`] for a directory that is too large or has been emptied; as [`Fence::write`].
+    /// [`Error::File`], [`Error::Refused`] if the directory is too large or has been emptied, and the errors of
+    /// [`Fence::write`].
     pub async fn hand_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
         self.copy_once(cluster, fence, None, || {}).await.result
     }

@@ -33,20 +33,21 @@ use crate::service::replace_record;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SyncSettings {
-    /// The directory. It is made if it is missing.
+    /// The directory, which is created if it is missing.
     pub path: PathBuf,
-    /// The files that stay on their machine. A pattern counts only while all machines of the service have it.
+    /// The files that are not copied. A pattern applies only while all machines of the service have it.
     pub exclude: Vec<ExcludePattern>,
-    /// How old the stored copy may be; default 5 s.
+    /// The maximum age of the stored copy. The default is 5 s.
     pub age: Duration,
-    /// The program may start on a copy of any age, as suits a cache. By default it waits for the newest files.
+    /// Whether the program may start from a copy of any age, as suits a cache. By default it waits for the newest
+    /// files.
     pub accepts_stale: bool,
-    /// The program also runs on a standby, and may keep its files open. They are then restored in place.
+    /// Whether the program also runs on standbys and may keep its files open. They are then restored in place.
     pub is_warm: bool,
 }
 
 impl SyncSettings {
-    /// The default settings for this directory.
+    /// Returns the default settings for this directory.
     pub fn new(path: impl Into<PathBuf>) -> SyncSettings {
         SyncSettings {
             path: path.into(),
@@ -58,8 +59,9 @@ impl SyncSettings {
     }
 }
 
-/// A directory of at most 32 MiB and 10,000 entries, of which the holder of a claim keeps a copy in the replicated state.
-/// All its futures are safe to cancel.
+/// A directory that moves with its service. The holder of the claim keeps a copy of it in the replicated state.
+///
+/// It can hold 32 MiB and 10,000 entries. All its methods are cancel safe.
 ///
 /// ```no_run
 /// use std::{sync::Arc, time::Duration};

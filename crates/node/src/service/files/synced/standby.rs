@@ -26,10 +26,10 @@ const FIRST_EXAMINATION: Duration = Duration::from_millis(500);
 const HANGING: Duration = Duration::from_secs(30);
 
 impl SyncedDir {
-    /// Whether the program would start without files here: the directory has none, and no copy is stored.
+    /// Returns whether the directory is empty and no copy is stored.
     ///
     /// # Errors
-    /// [`Error::File`]; as [`Kv::get`](crate::Kv::get).
+    /// [`Error::File`], and the errors of [`Kv::get`](crate::Kv::get).
     pub async fn would_start_empty(&mut self, cluster: &Cluster) -> Result<bool> {
         let copy = self.fetch_outline(cluster).await?;
         if copy.is_none() {
@@ -57,11 +57,11 @@ impl SyncedDir {
         Ok(copy)
     }
 
-    /// On a standby, once its program has ended: keeps in memory what the directory lacks of the copy, so that a takeover need
-    /// not wait for it, and [reports](SyncedDir::report_to) whether it could take over.
+    /// Prefetches the copy into memory for a fast takeover, and [reports](SyncedDir::report_to) whether this machine
+    /// could take over. Run this on a standby, once its program has ended.
     ///
     /// # Errors
-    /// As [`SyncedDir::take_over`].
+    /// See [`SyncedDir::take_over`].
     pub async fn follow(&mut self, cluster: &Cluster) -> Result<Infallible> {
         if let Some(custodian) = self.custodian.take() {
             custodian.seal().await;

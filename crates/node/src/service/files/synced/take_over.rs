@@ -27,12 +27,13 @@ use crate::service::files::upload::Upload;
 const FIRST_COPY: Duration = Duration::from_millis(500);
 
 impl SyncedDir {
-    /// Before the program starts: puts the copy into the directory, unless the files there are newer. Files that differ
-    /// are moved into its folder `.mqraft`.
+    /// Restores the copy into the directory, unless the local files are newer. Call this before the program starts.
+    ///
+    /// Local files that differ are moved to the subfolder `.mqraft`.
     ///
     /// # Errors
-    /// [`Error::File`]; [`Error::Refused`] for a damaged copy, and for one that is known to be too old, until
-    /// [`Kv::accept_copy`](crate::Kv::accept_copy); as [`Fence::write`]. The program must not start then: release the claim.
+    /// [`Error::File`], the errors of [`Fence::write`], and [`Error::Refused`] if the copy is damaged, or outdated and
+    /// not [accepted](crate::Kv::accept_copy). After an error, release the claim instead of starting the program.
     pub async fn take_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
         (self.custodian, self.fault) = (None, None);
         self.await_last_seal().await?;
