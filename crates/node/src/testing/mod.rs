@@ -138,8 +138,13 @@ impl TestCluster {
             configure: Box::new(configure),
             dir: TempDir::with_prefix("raft-over-mqtt-").expect("cannot create a directory"),
         };
-        for name in &names {
-            cluster.add(name).await;
+        names.iter().for_each(|name| cluster.add_machine(name));
+        // Creating a data directory takes several syncs, so all nodes do it at once.
+        let launches: Vec<_> = (0..names.len())
+            .map(|index| cluster.launch(index))
+            .collect();
+        for (machine, launch) in cluster.machines.iter_mut().zip(launches) {
+            machine.process = Some(launch.await);
         }
         let is_formed = || cluster.is_formed().then_some(());
         cluster.wait_for("the cluster to form", is_formed).await;
@@ -189,14 +194,7 @@ impl TestCluster {
 
     /// Starts another node, and returns it. It joins without a vote, unless the nodes choose their voters themselves.
     pub async fn add(&mut self, name: &str) -> RaftNode {
-        let is_new = self.machines.iter().all(|machine| machine.name != name);
-        assert!(is_new, "the cluster already has a node {name:?}");
-        let link = self.network.add_link();
-        self.machines.push(Machine {
-            name: name.to_owned(),
-            link: link.expect("cannot open a loopback port"),
-            process: None,
-        });
+        self.add_machine(name);
         self.restart(name).await
     }
 
@@ -216,18 +214,8 @@ impl TestCluster {
     pub async fn restart(&mut self, name: &str) -> RaftNode {
         self.kill(name);
         let index = self.index(name);
-        let builder = self.builder(&self.machines[index].link.url, name);
-        let builder = builder.data_dir(self.dir.path().join(index.to_string()));
-        let runtime = Background::start(format!("test-node-{index}"));
-        let runtime = runtime.expect("cannot start a thread");
-        let started = runtime.handle().spawn(builder.start()).await;
-        let node = started.expect("starting a node does not panic");
-        let node = node.unwrap_or_else(|error| panic!("cannot start node {name:?}: {error}"));
-        self.machines[index].process = Some(Process {
-            node: node.clone(),
-            runtime: Some(runtime),
-        });
-        node
+        let process = self.launch(index).await;
+        self.machines[index].process.insert(process).node.clone()
     }
 
     /// Cuts a node off from the broker. The node keeps running.
@@ -254,6 +242,34 @@ impl TestCluster {
     pub async fn start_broker(&mut self) {
         let started = self.network.start_broker().await;
         started.expect("cannot start the broker");
+    }
+
+    fn add_machine(&mut self, name: &str) {
+        let is_new = self.machines.iter().all(|machine| machine.name != name);
+        assert!(is_new, "the cluster already has a node {name:?}");
+        let link = self.network.add_link();
+        self.machines.push(Machine {
+            name: name.to_owned(),
+            link: link.expect("cannot open a loopback port"),
+            process: None,
+        });
+    }
+
+    /// Begins to start a machine's node at once. The future waits for the result.
+    fn launch(&self, index: usize) -> impl Future<Output = Process> + use<> {
+        let Machine { name, link, .. } = &self.machines[index];
+        let builder = self.builder(&link.url, name);
+        let builder = builder.data_dir(self.dir.path().join(index.to_string()));
+        let runtime = Background::start(format!("test-node-{index}"));
+        let runtime = runtime.expect("cannot start a thread");
+        let (starting, name) = (runtime.handle().spawn(builder.start()), name.clone());
+        async move {
+            let node = starting.await.expect("starting a node does not panic");
+            Process {
+                node: node.unwrap_or_else(|error| panic!("cannot start node {name:?}: {error}")),
+                runtime: Some(runtime),
+            }
+        }
     }
 
     /// The test's builder, with defaults for what it left open.
