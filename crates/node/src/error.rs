@@ -34,6 +34,8 @@ pub use replica::{
 #[doc(inline)]
 pub use store::{OpenError, WriteError};
 
+use crate::state_machine::fault::Fault;
+
 /// The error type of this library. [`Error::kind`] groups its variants.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -237,6 +239,14 @@ pub enum Error {
     /// The operating system provided no random bytes.
     #[error("the system gives no random bytes: {0}")]
     Random(getrandom::Error),
+    /// A [state machine](crate::state_machine) rejected a command or has stopped.
+    #[error("state machine {name:?}: {fault}")]
+    StateMachine {
+        /// The machine's name.
+        name: String,
+        /// What went wrong.
+        fault: Fault,
+    },
 }
 
 /// The system's error; for a read, with a remedy.
@@ -350,6 +360,12 @@ impl Error {
             Error::Closed => ErrorKind::Closed,
             Error::Stopped(_) | Error::Ended(_) | Error::Random(_) => ErrorKind::Stopped,
             Error::Unexpected => ErrorKind::Unexpected,
+            Error::StateMachine { fault, .. } => match fault {
+                Fault::InvalidCommand(_) => ErrorKind::Invalid,
+                Fault::CommandTooLarge(_) => ErrorKind::TooLarge,
+                Fault::StateTooLarge(_) => ErrorKind::Full,
+                _ => ErrorKind::Stopped,
+            },
         }
     }
 

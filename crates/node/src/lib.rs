@@ -39,6 +39,7 @@
 //! | connect with TLS, a password or a cluster key | [`Mqtt`], [`NodeBuilder`], [`config`] |
 //! | see which nodes are online | [`presence`] |
 //! | store and watch keys | [`kv`] |
+//! | replicate your own data type | [`state_machine`] |
 //! | use locks, named elections, barriers or shards | [`coordination`] |
 //! | use the cluster from a process that is not a node | [`Client`] |
 //! | test what your program does when nodes fail | `testing` |
@@ -65,6 +66,7 @@ pub mod error;
 pub mod kv;
 pub mod presence;
 pub mod service;
+pub mod state_machine;
 #[cfg(feature = "testing")]
 pub mod testing;
 

@@ -21,6 +21,7 @@ mod released;
 mod services;
 #[cfg(feature = "broker")]
 mod state;
+mod state_machine;
 mod testing;
 mod through_node;
 mod two_clusters;
