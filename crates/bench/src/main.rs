@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `commits` | latency and throughput at the leader, at a follower, from other processes |
 //! | `failover` | a leader is killed, or hands over: the first commit and the next exclusive leader |
+//! | `election` | `RaftNode::elect`: the time until the right node leads, event by event |
 //! | `silence` | a leader vanishes without a word: the first commit after its last heartbeat |
 //! | `brokers` | one of two brokers is killed: how long nothing is committed |
 //! | `volume` | bytes that the leader sends for each byte committed |
@@ -40,6 +41,7 @@ mod counters;
 #[allow(unused_imports, reason = "its own tests are none here")]
 #[path = "../../mqraft/src/settings/duration.rs"]
 mod duration;
+mod election;
 mod etcd;
 mod failover;
 mod floor;
@@ -64,6 +66,7 @@ use service::speed::Speed;
 use testkit::TempDir;
 
 fn main() -> ExitCode {
+    election::events::become_node_if_asked();
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if let ["client", url, frames, clients, millis] = words.as_slice() {
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
     match words[0] {
         "commits" => commits::print(dir.path(), rounds.unwrap_or(5), after(&words, "--only")),
         "failover" => failover::print(rounds.unwrap_or(200)),
+        "election" => election::print(rounds.unwrap_or(5)),
         "silence" => silence::print(dir.path(), rounds.unwrap_or(100)),
         "brokers" => brokers::print(dir.path(), rounds.unwrap_or(20)),
         "volume" => volume::print(),

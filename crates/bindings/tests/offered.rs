@@ -29,6 +29,8 @@ builder.rs    direct_addresses    - for `mqraft`, which knows the floating addre
 builder.rs    election_timeout    electionTimeout
 builder.rs    heartbeat_interval  heartbeatInterval
 builder.rs    hand_over           handOver
+builder.rs    stall_timeout       stallTimeout
+builder.rs    stderr_warnings     - warnings go to the language's own stderr
 builder.rs    autopilot           autopilot
 builder.rs    request_timeout     requestTimeout
 builder.rs    keys                clusterKeyFile
@@ -74,6 +76,7 @@ node.rs       log                 - programs for node-raft-over-mqtt 1.2.1 have 
 node.rs       log_function        - as `log`
 node.rs       set_log_function    - as `log`
 node.rs       take_log_function   - as `log`
+node.rs       set_stderr_warnings - as `stderr_warnings`
 node.rs       log_lines           log
 node.rs       watch_log           log
 node.rs       members             members
@@ -86,8 +89,11 @@ leadership.rs is_held             isHeld
 leadership.rs remaining           - a time that a pause of the event loop makes wrong; the token does not go wrong
 leadership.rs lost                signal
 leadership.rs leadership          leadership
-leadership.rs lead                whileLeader
-leadership.rs while_leader        whileLeader
+lead.rs       lead                whileLeader
+lead.rs       while_leader        whileLeader
+lead.rs       step_down           stepDown
+lead.rs       report_failure      - whileLeader calls it when its work throws
+lead.rs       resume_work         - whileLeader calls it when it begins
 kv.rs         with_timeout        timeout
 kv.rs         timeout             timeout
 kv.rs         with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link

@@ -313,6 +313,13 @@ impl From<replica::FailoverError> for Error {
 
 const TIMEOUT_GUESSES: &str = "is there a leader (see `mqraft status`), and are cluster, prefix and cluster key the right ones?";
 
+/// Lets [`RaftNode::elect`](crate::RaftNode::elect) take an [`Mqtt`](crate::Mqtt), whose conversion cannot fail.
+impl From<std::convert::Infallible> for Error {
+    fn from(never: std::convert::Infallible) -> Error {
+        match never {}
+    }
+}
+
 impl Error {
     /// Returns the category of this error.
     pub fn kind(&self) -> ErrorKind {

@@ -7,6 +7,7 @@ mod brokers;
 mod cluster;
 mod common;
 mod dots;
+mod elect;
 mod examples;
 mod forbidden;
 mod homeassistant;

@@ -134,7 +134,7 @@ impl Raft {
 
     /// r·δ and up to half a δ of jitter, so that equal ranks differ. A witness lets all other voters
     /// try first.
-    fn ranked_delay(&mut self) -> Duration {
+    pub(crate) fn ranked_delay(&mut self) -> Duration {
         let delta = self.rank_delay();
         let after_all_others = match self.is_witness() {
             true => self.campaign_timeout(),
@@ -295,7 +295,8 @@ impl Raft {
         self.election.spent = following.sessions;
         following.heard_at = None;
         // Without a committed entry this node cannot win. A new term would only depose a leader that reconnects.
-        self.election.without_pre_vote = self.log.last().index >= following.leader_commit;
+        let may_win = self.log.last().index >= following.leader_commit;
+        self.election.without_pre_vote = may_win && !self.options.rides_out_outages;
         self.election.campaign_at = self.now + self.delay_after_a_will();
         self.reconsider_held_request();
     }

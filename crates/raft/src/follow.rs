@@ -42,6 +42,8 @@ pub(crate) struct Following {
     pub(crate) ended: Sessions,
     /// When the leader was last heard; `None` once it is given up.
     pub(crate) heard_at: Option<Time>,
+    /// The same, but kept after the leader is given up.
+    pub(crate) last_heard_at: Option<Time>,
     /// The log equals this term's leader's up to here; at first no more is known than what is
     /// committed.
     pub(crate) verified: Index,
@@ -190,6 +192,7 @@ impl Raft {
             following.round = round;
             following.sessions = sessions;
             following.ended = following.ended.intersection(&sessions);
+            following.last_heard_at = Some(self.now);
             if let Some(before) = following.heard_at.replace(self.now) {
                 self.probe_if_silent(before);
             }

@@ -55,6 +55,8 @@ pub(crate) struct Leadership {
     pub(crate) exclusive_from: Time,
     /// This leader hands leadership over, and claims no more to be the only leader.
     pub(crate) withdrawn: bool,
+    /// When this leader last lost its broker, if it rides out outages.
+    pub(crate) cut_off_at: Option<Time>,
     pub(crate) transfer: Option<Transfer>,
     /// The last node that was asked to take over and did not.
     pub(crate) asked_in_vain: Option<NodeKey>,
@@ -128,6 +130,7 @@ impl Raft {
             epoch_opened: last + 1,
             exclusive_from: self.now + wait,
             withdrawn: false,
+            cut_off_at: None,
             transfer: None,
             asked_in_vain: None,
             change: None,
@@ -405,7 +408,7 @@ impl Raft {
         let round = append.round;
         self.note_asked(&append);
         self.broadcast(Body::Append(append));
-        let interval = self.heartbeat_interval();
+        let interval = self.time_to_heartbeat();
         let now = self.now;
         let State::Leader(leadership) = &mut self.state else {
             return;

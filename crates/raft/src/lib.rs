@@ -42,6 +42,7 @@ mod lease;
 mod lease_source;
 mod log;
 pub mod message;
+mod outage;
 mod pace;
 mod raft;
 mod reads;

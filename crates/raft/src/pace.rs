@@ -90,7 +90,10 @@ impl Raft {
     /// How long a leader goes on without a quorum. While its own probe is under way, a slow link cannot be told from
     /// silent voters. Its claim ends with the lease in either case.
     pub fn quorum_timeout(&self) -> Duration {
-        let timeout = self.election_timeout().max(self.quorum_patience);
+        let mut timeout = self.election_timeout().max(self.quorum_patience);
+        if self.is_recovering() {
+            timeout = timeout.max(self.lease_claim());
+        }
         let longest = PROBE_TIMEOUTS * self.options.election_timeout;
         let is_recent = |at: Time| self.now.since(at) < longest;
         let awaits_probe = self.pace.awaits_probe && self.pace.probed_at.is_some_and(is_recent);

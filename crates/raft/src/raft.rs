@@ -39,6 +39,9 @@ pub struct Options {
     /// The election timeout is at least the cluster's lease. Heartbeats always fit the lease, so this node does not
     /// depose a leader that was given a longer timeout.
     pub covers_lease: bool,
+    /// Whether a node that loses its broker keeps its leader, or its leadership, until the lease has run out. A will then
+    /// leads to a pre-vote and not to a new term, because a broker that shuts down publishes the wills of all its clients.
+    pub rides_out_outages: bool,
     /// How long a leader stays silent at most. Below half of `election_timeout`, so that one lost
     /// publish deposes no leader; a leader never exceeds two fifths of the lease either.
     pub heartbeat_interval: Duration,
@@ -93,6 +96,7 @@ impl Default for Options {
             follows_link: false,
             follows_lease: false,
             covers_lease: false,
+            rides_out_outages: false,
             heartbeat_interval: Options::heartbeat_interval(election_timeout),
             rank_delay: Duration::from_millis(20),
             min_probe: Duration::from_millis(3),
@@ -656,6 +660,9 @@ impl Raft {
         let before = std::mem::replace(&mut self.sessions, sessions);
         if before != sessions && !sessions.is_empty() {
             self.announce_sessions();
+        }
+        if sessions.is_empty() && !before.is_empty() && self.options.rides_out_outages {
+            self.on_cut_off();
         }
     }
 

@@ -61,9 +61,9 @@ pub use presence::session_plan::SessionPlan;
 pub use presence::survey::Survey;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
 pub use replica::{
-    Autopilot, Config, Effect, Event, Gatherings, HandOver, Input, LeaderTask, Limit, Part,
-    RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd, TooShort, TransferReason,
-    VoterState, Work, WriteId,
+    Autopilot, Availability, Bequest, Config, Effect, Event, Gatherings, HandOver, Input,
+    LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,
+    TooShort, TransferReason, VoterState, Work, WorkHistory, WriteId,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

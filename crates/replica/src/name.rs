@@ -102,6 +102,12 @@ pub struct Metric(f64);
 pub struct MetricError(f64);
 
 impl Metric {
+    /// Published by a node that has stepped down. It is worse than any other metric, and than none.
+    pub const STEPPED_DOWN: Metric = Metric(1e307);
+
+    /// Published by a node whose work has failed. It is worse than [`Metric::STEPPED_DOWN`].
+    pub const FAILED: Metric = Metric(1e308);
+
     /// Checks `value`.
     ///
     /// # Errors
@@ -134,12 +140,21 @@ impl Metric {
         self.0.to_bits() != 0
     }
 
-    /// By how much `other` is better: infinitely where it alone is set.
+    /// By how much `other` is better. The difference between two classes is infinite.
     pub(crate) fn behind(self, other: Metric) -> f64 {
-        match (self.is_set(), other.is_set()) {
-            (false, true) => f64::INFINITY,
-            (true, false) => f64::NEG_INFINITY,
-            _ => self.value() - other.value(),
+        match self.class().cmp(&other.class()) {
+            std::cmp::Ordering::Greater => f64::INFINITY,
+            std::cmp::Ordering::Less => f64::NEG_INFINITY,
+            std::cmp::Ordering::Equal => self.value() - other.value(),
+        }
+    }
+
+    /// Orders the kinds of metric, best first.
+    fn class(self) -> u8 {
+        match self.0 {
+            value if value == Metric::FAILED.0 => 3,
+            value if value == Metric::STEPPED_DOWN.0 => 2,
+            _ => u8::from(!self.is_set()),
         }
     }
 }
@@ -161,7 +176,7 @@ impl PartialOrd for Metric {
 impl Ord for Metric {
     fn cmp(&self, other: &Metric) -> std::cmp::Ordering {
         let by_number = || self.0.total_cmp(&other.0);
-        other.is_set().cmp(&self.is_set()).then_with(by_number)
+        self.class().cmp(&other.class()).then_with(by_number)
     }
 }
 

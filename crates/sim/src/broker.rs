@@ -441,6 +441,7 @@ impl World {
         self.trace
             .line(self.now, "world", || format!("broker {broker} dies"));
         self.sites.bridge.cut_until(self.now + down_for);
+        self.sites.elections.has_forgotten |= !matches!(kept, Retained::Kept);
         let served = self.brokers.close_all(broker);
         let own = &mut self.brokers.all[broker];
         (own.is_down, own.stopped_until) = (true, 0);

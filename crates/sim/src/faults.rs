@@ -146,6 +146,8 @@ pub(crate) enum Fault {
     BlackoutAndOldImage,
     TakeImage,
     PowerDown,
+    WorkFails,
+    StepDown,
 }
 
 impl Fault {
@@ -281,7 +283,30 @@ impl Fault {
         Fault::UserWrites,
     ];
 
-    /// What users do there. It is rare, since one key keeps a cluster from retiring.
+    /// What goes wrong among nodes that only want a leader.
+    pub(crate) const OF_ELECTIONS: [Fault; 19] = [
+        Fault::Kill,
+        Fault::KillHost,
+        Fault::Wipe,
+        Fault::Leave,
+        Fault::Pause,
+        Fault::Cut,
+        Fault::CutUp,
+        Fault::CutDown,
+        Fault::CutLeader,
+        Fault::Kick,
+        Fault::BrokerKill,
+        Fault::BrokerKillAndForget,
+        Fault::BrokerStop,
+        Fault::Blackout,
+        Fault::LongAbsence,
+        Fault::LongCut,
+        Fault::MetricChange,
+        Fault::WorkFails,
+        Fault::StepDown,
+    ];
+
+    /// What users do in a world of sites. It is rare, since one key keeps a cluster from retiring.
     pub(crate) const USERS: [Fault; 3] = [
         Fault::UserWrites,
         Fault::UserWritesLate,
@@ -294,6 +319,7 @@ impl Fault {
             .chain(Fault::OF_SITES)
             .chain(Fault::OF_PLANTS)
             .chain(Fault::OF_TAKE_OVERS)
+            .chain(Fault::OF_ELECTIONS)
             .chain(Fault::USERS);
         all.find(|fault| fault.name() == name)
     }
@@ -321,6 +347,8 @@ impl Fault {
             Fault::BlackoutAndOldImage => "blackout and old image",
             Fault::TakeImage => "image of a disk",
             Fault::PowerDown => "shutdowns in a row",
+            Fault::WorkFails => "work fails",
+            Fault::StepDown => "step down",
             Fault::Kill => "kill",
             Fault::KillHost => "kill host",
             Fault::KillBetweenEffects => "kill between effects",
@@ -501,6 +529,15 @@ impl World {
             | Fault::LongPause
             | Fault::LongCut
             | Fault::LongBrokerOutage => return self.strike_for_long(fault, node),
+            Fault::WorkFails => {
+                let pause = self.rng.below(20 * SECOND);
+                let resumes_after = self.rng.chance(0.7).then_some(pause);
+                self.work_fails(self.live_leader()?, resumes_after);
+            }
+            Fault::StepDown => {
+                let time = self.rng.below(20 * SECOND);
+                self.steps_down(node, time);
+            }
             Fault::UserWrites => self.user_writes(node),
             Fault::UserWritesLate => {
                 self.sites.users.late_writes += 1;

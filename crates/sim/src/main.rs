@@ -75,7 +75,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
-           [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --bench]
+           [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --elect | --bench]
        sim --plan FILE [--trace]
        sim --services --seeds A..B [--trace]
 
@@ -94,6 +94,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --plant       such nodes around one broker, each with a program: power cuts, new disks, old images, witnesses
   --pair        two voters with the broker or a fence as tiebreaker; faults last 120 s at most
   --take-over   a plant of two with --take-over-after: machines, paths and the broker are away for minutes
+  --elect       nodes that only want a leader: any number of them fail, and so does their work
   --services    one service on a model of the agreed keys: broken programs, unfit machines, orders, late news
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
 
@@ -235,6 +236,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--plant" => arguments.scale.scenario = Scenario::Plant,
             "--pair" => arguments.scale.scenario = Scenario::Pair,
             "--take-over" => arguments.scale.scenario = Scenario::TakeOver,
+            "--elect" => arguments.scale.scenario = Scenario::Elect,
             "--sites" => arguments.scale.scenario = Scenario::Sites,
             _ => return None,
         }
@@ -339,6 +341,24 @@ mod tests {
             (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
         let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
         for what in ["a node takes over by time", "a state is set aside"] {
+            assert!(happened.contains(&what), "never seen: {what}");
+        }
+    }
+
+    #[test]
+    fn nodes_that_only_want_a_leader_never_have_two() {
+        let scale = Scale {
+            seconds: 120,
+            scenario: Scenario::Elect,
+        };
+        let runs =
+            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
+        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
+        for what in [
+            "node retires",
+            "failed work gives up the lead",
+            "a leader rides out an outage",
+        ] {
             assert!(happened.contains(&what), "never seen: {what}");
         }
     }

@@ -241,13 +241,14 @@ impl World {
             };
             let formation = h.disk.formation.clone();
             let replica = Replica::new(
-                config,
+                self.plan.profile.with_election(config),
                 formation.as_deref(),
                 h.disk.durable.clone(),
                 seed,
                 local,
             );
-            let replica = replica.expect("a disk that it wrote itself");
+            let mut replica = replica.expect("a disk that it wrote itself");
+            self.sites.elections.on_start(host, &mut replica);
             let plan = replica.session_plan();
             Process::Node(Box::new(replica), plan)
         };
@@ -595,7 +596,7 @@ impl World {
             Told::TooShort(short) => self.trace(host, || format!("{short:?}")),
             Told::Relinquish => self.lets_go_of(host),
             Told::Stop(reason) => self.stopped(host, reason),
-            Told::Retired(_) if has_sites => self.retires(host),
+            Told::Retired(successor) if has_sites => self.retires(host, &successor),
             Told::Trouble(trouble) if has_sites => self.site_has_trouble(host, &trouble),
             Told::TroubleEnded(_) if has_sites => {}
             Told::Retired(_) => panic!("there is one cluster"),
@@ -903,6 +904,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::Fenced(_)
         | Input::Disk(_)
         | Input::SetMetric(_)
+        | Input::SetAvailability(_)
         | Input::Relinquished
         | Input::Leave
         | Input::Shutdown => ClientInput::Tick,

@@ -63,6 +63,10 @@ pub(crate) struct Profile {
     pub(crate) tiebreaker: u64,
     /// The time of `--take-over-after`; 0: none.
     pub(crate) take_over_after: Micros,
+    /// The nodes have the settings of `RaftNode::elect`.
+    pub(crate) elects: bool,
+    /// The failover time of such nodes; 0: none.
+    pub(crate) failover: Micros,
     /// The two voters also have a direct path.
     pub(crate) direct: bool,
     pub(crate) observers: u64,
@@ -142,6 +146,8 @@ pub(crate) enum Scenario {
     Pair,
     /// A plant of two machines that take over by time.
     TakeOver,
+    /// A plant of nodes that only want a leader.
+    Elect,
     /// What the simulator's own speed is measured on.
     Bench,
 }
@@ -168,6 +174,10 @@ impl Plan {
                 let plant = profile.of_plant(&mut rng);
                 (plant.with_take_over(&mut rng), Weather::calm())
             }
+            Scenario::Elect => (
+                profile.of_plant(&mut rng).electing(&mut rng),
+                Weather::calm(),
+            ),
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
         let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
@@ -178,6 +188,7 @@ impl Plan {
             Scenario::Sites => Strike::at_sites(&mut rng, profile.troubled),
             Scenario::Plant => Strike::in_plant(&mut rng, profile.troubled),
             Scenario::TakeOver => Strike::around_take_overs(&mut rng, profile.troubled),
+            Scenario::Elect => Strike::among_electors(&mut rng, profile.troubled),
             Scenario::Bench => Vec::new(),
         };
         if scale.scenario == Scenario::Auto {
@@ -208,7 +219,7 @@ fn with_pace(
     profile.follows_link |= profile.is_plant() || profile.has_programs && !profile.has_sites();
     let may_be_slow = matches!(
         scenario,
-        Scenario::Listed | Scenario::Plant | Scenario::TakeOver
+        Scenario::Listed | Scenario::Plant | Scenario::TakeOver | Scenario::Elect
     ) || (scenario == Scenario::Pair && !profile.auto);
     if profile.follows_link && may_be_slow && rng.below(3) == 0 {
         let round_trip = *rng.pick(&[0, 100, 300, 600, 1_500]).expect("five") * MS;
@@ -572,6 +583,8 @@ impl Profile {
             has_joiners: false,
             tiebreaker: 0,
             take_over_after: 0,
+            elects: false,
+            failover: 0,
             direct: false,
             observers: 0,
             clients: 1,
@@ -686,7 +699,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 55] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 57] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -705,6 +718,8 @@ impl Plan {
             ("has_joiners", Flag(&mut p.has_joiners)),
             ("tiebreaker", Number(&mut p.tiebreaker)),
             ("take_over_after", Time(&mut p.take_over_after)),
+            ("elects", Flag(&mut p.elects)),
+            ("failover", Time(&mut p.failover)),
             ("direct", Flag(&mut p.direct)),
             ("observers", Number(&mut p.observers)),
             ("clients", Number(&mut p.clients)),
@@ -788,7 +803,9 @@ impl Plan {
                         | "has_programs"
                         | "tiebreaker"
                         | "take_over_after"
+                        | "elects"
                 ) || (*name == "voters" && self.profile.tiebreaker > 0)
+                    || (*name == "tenure" && self.profile.elects)
                     || field.to_string() == before
             };
             if !keeps {

@@ -49,6 +49,30 @@ pub struct Mqtt {
     pub(crate) failover: Option<Failover>,
 }
 
+impl TryFrom<&str> for Mqtt {
+    type Error = Error;
+
+    fn try_from(url: &str) -> Result<Mqtt> {
+        Mqtt::new(url)
+    }
+}
+
+impl TryFrom<&String> for Mqtt {
+    type Error = Error;
+
+    fn try_from(url: &String) -> Result<Mqtt> {
+        Mqtt::new(url)
+    }
+}
+
+impl TryFrom<String> for Mqtt {
+    type Error = Error;
+
+    fn try_from(url: String) -> Result<Mqtt> {
+        Mqtt::new(&url)
+    }
+}
+
 impl Mqtt {
     /// Parses a broker URL of the form `scheme://[user:password@]host[:port]`.
     ///
@@ -251,9 +275,9 @@ impl Mqtt {
         })
     }
 
-    /// Gives a silent session up after this time at the latest. A later change of the keep-alive does not affect it.
-    pub(crate) fn limit_silence(self, limit: Duration) -> Mqtt {
-        self.each(|options| options.progress_timeout = Some(options.keep_alive.min(limit)))
+    /// Limits the pause between two attempts to connect.
+    pub(crate) fn limit_backoff(self, limit: Duration) -> Mqtt {
+        self.each(|options| options.backoff_max = options.backoff_max.min(limit))
     }
 
     /// Sets the keep-alive unless the user has.

@@ -25,6 +25,9 @@ pub const DEFAULT_CLUSTER: &str = "default";
 /// How long a request may take, unless said otherwise.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The default of [`NodeBuilder::stall_timeout`].
+const STALL_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// Builds a [`RaftNode`].
 #[must_use]
 pub struct NodeBuilder {
@@ -38,6 +41,7 @@ pub struct NodeBuilder {
     pub(crate) only_joins: bool,
     pub(crate) refounds: bool,
     pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) has_default_data_dir: bool,
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) failover: Option<Duration>,
@@ -53,6 +57,8 @@ pub struct NodeBuilder {
     pub(crate) request_timeout: Timeout,
     pub(crate) ring: Option<KeyRing>,
     pub(crate) hand_over: Option<HandOver>,
+    pub(crate) follows_clear_changes: bool,
+    pub(crate) stall_timeout: Option<Duration>,
     pub(crate) autopilot: Option<Autopilot>,
     pub(crate) frame_version: u8,
     pub(crate) witness: bool,
@@ -63,6 +69,7 @@ pub struct NodeBuilder {
     pub(crate) one_session: bool,
     pub(crate) opens_sessions: bool,
     pub(crate) log_function: Option<LogFunction>,
+    pub(crate) stderr_warnings: bool,
 }
 
 /// Without the secrets.
@@ -93,6 +100,7 @@ impl RaftNode {
             only_joins: false,
             refounds: false,
             data_dir: None,
+            has_default_data_dir: false,
             metric: None,
             tags: Vec::new(),
             failover: None,
@@ -107,6 +115,8 @@ impl RaftNode {
             request_timeout: Timeout::each(REQUEST_TIMEOUT).or_longer(),
             ring: None,
             hand_over: Some(HandOver::default()),
+            follows_clear_changes: false,
+            stall_timeout: Some(STALL_TIMEOUT),
             autopilot: None,
             frame_version: replica::VERSION,
             witness: false,
@@ -117,6 +127,7 @@ impl RaftNode {
             one_session: false,
             opens_sessions: false,
             log_function: None,
+            stderr_warnings: true,
         }
     }
 }
@@ -184,19 +195,18 @@ impl NodeBuilder {
         self.auto()
     }
 
-    /// As [`auto`](Self::auto), for programs that only want a leader. If the cluster holds no keys, and a majority of
-    /// its voters has been gone for 7 s, the nodes that are left empty their data directories and found a new one. An
-    /// empty node waits 5 s for a cluster, and then founds one.
+    /// Like [`auto`](Self::auto), but a cluster that holds no keys is replaced by a new one when a majority of its voters
+    /// has been gone for 5 s. The remaining nodes empty their data directories for that. [`RaftNode::elect`] includes this.
     ///
-    /// **Fencing tokens start anew in the new cluster.** A node that restarts or reconnects behind a cut bridge takes
-    /// the others for gone, and may lead beside their leader until the bridge is back.
+    /// Fencing tokens keep growing in the new cluster, as far as a remaining node, the broker or a clock that is set can
+    /// tell. **This trusts one broker process.** Behind a cut bridge, a node may lead beside the other side's leader.
     pub fn refound(mut self) -> NodeBuilder {
         self.refounds = true;
         self.auto()
     }
 
-    /// The directory of the node's log, for this node alone. Required. A node that loses it is a
-    /// new node, without a vote.
+    /// Sets the directory for this node's log. It is required, except after [`RaftNode::elect`]. No two nodes may share
+    /// one, and a node that loses it is a new node, without a vote.
     pub fn data_dir(mut self, data_dir: impl Into<PathBuf>) -> NodeBuilder {
         self.data_dir = Some(data_dir.into());
         self
@@ -296,6 +306,17 @@ impl NodeBuilder {
     /// 10 s.
     pub fn hand_over(mut self, hand_over: Option<HandOver>) -> NodeBuilder {
         self.hand_over = hand_over;
+        self.follows_clear_changes = false;
+        self
+    }
+
+    /// Sets how long the work in [`RaftNode::lead`] may block its thread before another node takes over. The default is
+    /// 8 s, and `None` or zero allows any time.
+    ///
+    /// A blocked call cannot be interrupted, so it may still be running when the next leader starts. Move work that blocks
+    /// on purpose to `tokio::task::spawn_blocking`.
+    pub fn stall_timeout(mut self, timeout: impl Into<Option<Duration>>) -> NodeBuilder {
+        self.stall_timeout = timeout.into().filter(|timeout| !timeout.is_zero());
         self
     }
 
@@ -411,6 +432,13 @@ impl NodeBuilder {
     /// Called with every line that the node logs, beside `tracing`. [`RaftNode::set_log_function`] replaces it later.
     pub fn log_function(mut self, log: impl Fn(&str) + Send + Sync + 'static) -> NodeBuilder {
         self.log_function = Some(Arc::new(log));
+        self
+    }
+
+    /// Sets whether the node prints its warnings to stderr while the program has neither a `tracing` subscriber nor a
+    /// [`log_function`](Self::log_function). This is on by default, and limited to 30 lines in ten minutes.
+    pub fn stderr_warnings(mut self, is_on: bool) -> NodeBuilder {
+        self.stderr_warnings = is_on;
         self
     }
 }

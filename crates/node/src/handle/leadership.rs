@@ -6,7 +6,6 @@
 //! [`Leadership::lost`] says so in time; what a machine that was paused cannot know, the token
 //! makes harmless.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,15 +75,6 @@ impl Leadership {
         }
     }
 
-    /// The result of `working`; `None` if the claim was lost before.
-    async fn during<T>(&self, working: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            () = self.lost() => None,
-            done = working => Some(done),
-        }
-    }
-
     fn is_ours(&self, lease: &Lease) -> bool {
         lease.epoch == self.epoch && clock::now() < lease.until
     }
@@ -123,59 +113,6 @@ impl RaftNode {
                 stopped = self.stopped() => {
                     return Err(stopped.err().map_or(Error::Closed, Error::Ended));
                 }
-            }
-        }
-    }
-
-    /// Runs `work` while this node is the only leader: begins when it is, drops the future that
-    /// `work` gave when the claim is lost, and begins anew when it has it again, until one such
-    /// future comes to its end. A future is dropped at its next `.await`: what blocks the thread
-    /// goes on.
-    ///
-    /// ```no_run
-    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
-    /// let mut times = 0;
-    /// node.lead(async |leadership| {
-    ///     times += 1;
-    ///     println!("for the {times}th time, with token {}", leadership.token());
-    /// })
-    /// .await
-    /// # }
-    /// ```
-    ///
-    /// In a task that is spawned, `work` has to own what it uses: `async move |leadership| …`.
-    ///
-    /// # Errors
-    /// When the node stops before.
-    pub fn lead<W, T>(&self, mut work: W) -> impl Future<Output = Result<T>> + use<W, T>
-    where
-        W: AsyncFnMut(&Leadership) -> T,
-    {
-        let node = self.clone();
-        async move {
-            loop {
-                let leadership = node.leadership().await?;
-                if let Some(done) = leadership.during(work(&leadership)).await {
-                    return Ok(done);
-                }
-            }
-        }
-    }
-
-    /// [`RaftNode::lead`] for a closure that returns a future.
-    ///
-    /// # Errors
-    /// When the node stops before.
-    pub async fn while_leader<F, W, T>(&self, mut work: F) -> Result<T>
-    where
-        F: FnMut(Arc<Leadership>) -> W,
-        W: Future<Output = T>,
-    {
-        loop {
-            let leadership = Arc::new(self.leadership().await?);
-            let working = work(Arc::clone(&leadership));
-            if let Some(done) = leadership.during(working).await {
-                return Ok(done);
             }
         }
     }

@@ -268,6 +268,11 @@ impl RaftNode {
         self.configured.log.hook.replace(None)
     }
 
+    /// Turns the [warnings on stderr](crate::NodeBuilder::stderr_warnings) on or off while the node runs.
+    pub fn set_stderr_warnings(&self, is_on: bool) {
+        self.configured.log.stderr.set_on(is_on);
+    }
+
     /// The newest lines of the node's log after line `number`, 256 at most.
     pub fn log_lines(&self, number: u64) -> Vec<LogLine> {
         self.shared.history.after(number)
@@ -412,7 +417,12 @@ impl RaftNode {
         &self.shared
     }
 
-    async fn send(&self, command: Command) -> Result<()> {
+    /// Makes the driver take a step. If its queue is full, it is about to take one anyway.
+    pub(super) fn wake(&self) {
+        let _ = self.commands.try_send(Command::Wake(None));
+    }
+
+    pub(super) async fn send(&self, command: Command) -> Result<()> {
         self.commands.send(command).await.map_err(|_| Error::Closed)
     }
 

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::clock;
 use crate::handle::status::Status;
+use crate::handle::work_monitor::WorkMonitor;
 use crate::log::history::History;
 use crate::metrics::Counters;
 use crate::state::agreed::AgreedMembers;
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     /// How many act on the lease.
     holders: Mutex<usize>,
     let_go: Notify,
+    work: Mutex<WorkMonitor>,
     nodes: Mutex<Vec<ActiveNode>>,
     agreed: Mutex<Arc<AgreedMembers>>,
     rejections: Mutex<BTreeMap<String, u64>>,
@@ -93,6 +95,10 @@ impl Shared {
     /// Every change of the lease.
     pub(crate) fn leases(&self) -> watch::Receiver<Option<Lease>> {
         self.leases.subscribe()
+    }
+
+    pub(crate) fn work(&self) -> MutexGuard<'_, WorkMonitor> {
+        lock(&self.work)
     }
 
     /// Counts a caller that acts on the lease.
@@ -231,6 +237,6 @@ impl Drop for Holder {
 }
 
 /// None of these locks is held across anything that can panic.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

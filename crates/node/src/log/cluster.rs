@@ -584,6 +584,7 @@ mod tests {
                 written.lock().expect("no panic").push(line.to_owned());
             }))),
             history: Arc::default(),
+            stderr: Default::default(),
         };
         (
             ClusterLog::new(log, "plant".to_owned(), &[], TIMEOUT),

@@ -7,6 +7,7 @@ pub(crate) mod once;
 pub(crate) mod outage;
 mod pair;
 mod repeats;
+mod stderr;
 mod tolerance;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +17,7 @@ use raft::Rejection;
 use tracing::Level;
 
 use crate::log::history::{History, LogLine};
+use crate::log::stderr::Stderr;
 
 pub(crate) use cluster::{Claim, ClusterLog, Seen};
 
@@ -49,6 +51,7 @@ pub(crate) struct Log {
     pub(crate) node: Arc<str>,
     pub(crate) hook: Arc<Hook>,
     pub(crate) history: Arc<History>,
+    pub(crate) stderr: Arc<Stderr>,
 }
 
 /// The values that a line names, as fields for programs that collect logs.
@@ -131,8 +134,10 @@ impl Log {
             peer: peer.map(str::to_owned),
             reason: reason.map(str::to_owned),
         });
-        if let Some(hook) = self.hook.get() {
-            hook(message);
+        match self.hook.get() {
+            Some(hook) => hook(message),
+            None if level <= Level::WARN => self.stderr.warn(&self.node, message),
+            None => {}
         }
     }
 }

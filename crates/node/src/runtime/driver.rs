@@ -17,8 +17,8 @@ use std::time::{Duration, SystemTime};
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
-    Done, Effect, Event, Input, KeyRing, LeaderTask, Link, Metric, Name, PairEvent, Publish,
-    Replica, RequestError, Session, SessionPlan, StopReason, Token, Trouble,
+    Availability, Bequest, Done, Effect, Event, Input, KeyRing, LeaderTask, Link, Metric, Name,
+    PairEvent, Publish, Replica, RequestError, Session, SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -82,8 +82,8 @@ pub(crate) struct End {
     pub(crate) result: Result<()>,
     /// The callers' commands, for a node that takes this one's place.
     pub(crate) commands: mpsc::Receiver<Command>,
-    /// The node whose cluster the new node is to join.
-    pub(crate) successor: Option<Name>,
+    /// The node whose cluster the new node is to join, and what the new node inherits.
+    pub(crate) successor: Option<(Name, Bequest)>,
     /// The state is to be kept for the operator before that.
     pub(crate) keeps_state: bool,
 }
@@ -115,6 +115,8 @@ pub(crate) struct DriverState {
     inputs: Vec<Input>,
     from_clients: FromClients,
     answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
+    /// Callers that wait for the end of the next step.
+    woken_by: Vec<oneshot::Sender<()>>,
     watchers: Watchers,
     tasks: BTreeMap<Token, (Token, TaskEnds)>,
     last_token: u64,
@@ -177,6 +179,10 @@ impl Driver {
         if successor.is_some() {
             self.state.watchers.end();
         }
+        let successor = successor.map(|other| {
+            let bequest = self.replica.bequest(&other);
+            (other, bequest)
+        });
         End {
             result,
             commands: self.commands,
@@ -189,6 +195,7 @@ impl Driver {
     async fn turn(&mut self) -> Result<()> {
         self.wait().await?;
         self.gather()?;
+        self.follow_work();
         let inputs = std::mem::take(&mut self.state.inputs);
         self.state.watchers.next_step();
         let now = clock::now();
@@ -236,7 +243,33 @@ impl Driver {
         self.state.changed |= integrations;
         self.relinquish();
         self.show();
+        for caller in self.state.woken_by.drain(..) {
+            let _ = caller.send(());
+        }
         Ok(())
+    }
+
+    /// Passes on a change in the program's fitness to lead.
+    fn follow_work(&mut self) {
+        let availability = self.shared.work().availability(clock::now());
+        if availability == self.replica.availability() {
+            return;
+        }
+        self.state.inputs.push(Input::SetAvailability(availability));
+        self.state.changed = true;
+        let log = &self.log;
+        match availability {
+            Availability::Ready => log.info("this node is a candidate for leader again"),
+            Availability::SteppedDown => {
+                log.info("stepped down: for a while this node leads only if no other can");
+            }
+            Availability::Failed => {
+                log.warn("the leader's work has failed: this node leads only if no other can");
+            }
+            Availability::Stalled => log.warn(
+                "the leader's work has blocked its thread for longer than the stall timeout: this node leads only if no other can",
+            ),
+        }
     }
 
     async fn wait(&mut self) -> Result<()> {
@@ -314,6 +347,7 @@ impl Driver {
         let own = [
             self.replica.next_deadline(),
             self.integrations.next_deadline(),
+            self.shared.work().deadline(now),
             late,
         ];
         own.into_iter().flatten().chain(edges).min()
@@ -360,7 +394,7 @@ impl Driver {
         self.state.changed |= !matches!(input, Input::Received { .. });
         if matches!(input, Input::Disconnected(_)) && self.is_cut_off() {
             self.cluster_log.cut_off();
-            self.log.error("the broker is away and no direct path is left: this node can neither lead nor write until it is connected");
+            self.log.error("the broker is away and no direct path is left: until it is connected, this node cannot write, and leads no longer than its lease");
         }
         self.take_input(input);
     }
@@ -488,7 +522,7 @@ impl Driver {
             meaning = "; this node goes on over its direct paths";
             if self.is_cut_off() {
                 self.cluster_log.cut_off();
-                meaning = "; this node can neither lead nor write until it is connected";
+                meaning = "; until it is connected, this node cannot write, and leads no longer than its lease";
             }
         }
         let session = self.own_sessions.get(link.place());
@@ -622,6 +656,7 @@ impl Driver {
                 self.shared.on_keys(ring.clone());
                 Input::SetKeys(ring)
             }
+            Command::Wake(caller) => return self.state.woken_by.extend(caller),
             Command::Shutdown => {
                 self.state.stopping = true;
                 if self.replica.misses_voter() && crate::runtime::system_state::is_stopping() {

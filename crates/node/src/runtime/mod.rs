@@ -1,5 +1,6 @@
 //! A running node: its start, its event loop and the thread that writes to its disk.
 
+mod default_dir;
 pub(crate) mod disk_watch;
 pub(crate) mod driver;
 pub(crate) mod fence;

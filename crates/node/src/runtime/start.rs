@@ -33,6 +33,7 @@ use crate::integrations::mqtt_api::MqttApi;
 use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::integrations::withdraw::HOME_ASSISTANT;
 use crate::log::{ClusterLog, Hook, Log};
+use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
 use crate::runtime::timing::Timing;
@@ -186,9 +187,7 @@ impl NodeBuilder {
             direct: None,
             integrations: self.integrations(&names)?,
             topics: Topics::new(&self.prefix, &names.cluster)?,
-            data_dir: self.data_dir.clone().ok_or(Error::Missing(
-                "a node needs a data directory: what it promises must outlive the process",
-            ))?,
+            data_dir: self.checked_data_dir()?,
             names,
         };
         let (listen, mqtt) = (self.direct.as_deref(), &checked.timing.mqtt);
@@ -208,6 +207,19 @@ impl NodeBuilder {
             checked.topics.check_length(voters.iter().chain([id]))?;
         }
         Ok(checked)
+    }
+
+    fn checked_data_dir(&self) -> Result<PathBuf> {
+        match &self.data_dir {
+            Some(dir) => Ok(dir.clone()),
+            None if self.has_default_data_dir => {
+                let root = format!("{}/{}", self.prefix, self.cluster);
+                default_dir::choose(&self.mqtt.first().broker, &root, &self.id)
+            }
+            None => Err(Error::Missing(
+                "a node needs a data directory: what it promises must outlive the process",
+            )),
+        }
     }
 
     /// The URLs of the brokers, without those of nodes.
@@ -265,6 +277,7 @@ impl NodeBuilder {
             plan: checked.plan.clone(),
             refound: self.refounds,
             hand_over: self.hand_over,
+            follows_clear_changes: self.follows_clear_changes,
             autopilot: self.autopilot,
             frame_version: self.frame_version,
             witness: self.witness,
@@ -304,7 +317,14 @@ impl NodeBuilder {
             node: begun.checked.names.id.as_str().into(),
             hook: Hook::new(self.log_function.take()),
             history: Arc::clone(&shared.history),
+            stderr: Arc::default(),
         };
+        log.stderr.set_on(self.stderr_warnings);
+        shared.work().stall_timeout = self.stall_timeout;
+        if self.data_dir.is_none() {
+            let dir = self.data_dir.insert(begun.checked.data_dir.clone());
+            log.info(&format!("the data directory is {}", dir.display()));
+        }
         if let Some(chosen) = begun.checked.timing.chosen() {
             log.info(&chosen);
         }
@@ -346,7 +366,7 @@ impl NodeBuilder {
             let root = begun.checked.topics.root().to_owned();
             let end = self.run(begun, &mut handles).await;
             handles.commands = end.commands;
-            let Some(other) = end.successor else {
+            let Some((other, bequest)) = end.successor else {
                 return end.result;
             };
             let has_lost_majority = other.as_str() == self.id;
@@ -367,9 +387,7 @@ impl NodeBuilder {
             left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;
             begun = self.begin(handles.shared.changed(), Some(key)).await?;
-            if has_lost_majority {
-                begun.opened.replica.set_cluster_given_up();
-            }
+            begun.opened.replica.inherit(bequest);
         }
     }
 

@@ -20,9 +20,8 @@ const LONGEST_TAKE_OVER: Duration = Duration::from_secs(24 * 60 * 60);
 /// The keep-alive of a node that may found anew, if no times were set. The others wait for its will when it freezes.
 const REFOUNDING_KEEP_ALIVE: Duration = Duration::from_secs(3);
 
-/// How much longer than a lease such a node trusts a silent session. A sole voter leads until it gives its session up,
-/// and must have done so before another node has waited 5 s for it, founded anew and waited out a lease.
-const REFOUNDING_SILENCE: Duration = Duration::from_secs(4);
+/// The longest pause between such a node's attempts to connect. After an outage, the others wait only 5 s for it.
+const REFOUNDING_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The timing of a node, checked.
 pub(super) struct Timing {
@@ -69,7 +68,7 @@ impl Timing {
         }
         let mut mqtt = failover.into_iter().fold(node.mqtt.clone(), Mqtt::failover);
         if node.refounds {
-            mqtt = mqtt.limit_silence(REFOUNDING_SILENCE + election_timeout);
+            mqtt = mqtt.limit_backoff(REFOUNDING_BACKOFF);
             if failover.is_none() && node.follows_link {
                 mqtt = mqtt.default_keep_alive(REFOUNDING_KEEP_ALIVE);
             }
@@ -138,15 +137,15 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_may_found_anew_notices_silence_early() {
+    fn a_node_that_may_found_anew_is_missed_early_and_reconnects_soon() {
         let (mqtt, secs) = (Mqtt::new("mqtt://127.0.0.1").unwrap(), Duration::from_secs);
         let times = |mqtt| {
             let timing = Timing::of(&RaftNode::initialize(mqtt, "a").refound()).unwrap();
             let options = timing.mqtt.first();
-            (options.keep_alive, options.progress_timeout)
+            (options.keep_alive, options.backoff_max)
         };
-        assert_eq!(times(mqtt.clone()), (secs(3), Some(secs(5))));
-        assert_eq!(times(mqtt.keep_alive(secs(9))), (secs(9), Some(secs(5))));
+        assert_eq!(times(mqtt.clone()), (secs(3), secs(1)));
+        assert_eq!(times(mqtt.keep_alive(secs(9))), (secs(9), secs(1)));
     }
 
     #[test]

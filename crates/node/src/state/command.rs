@@ -46,6 +46,8 @@ pub(crate) enum Command {
     SetRelinquishTimeout(Duration),
     SetKeys(KeyRing),
     SetConfigTrouble(Option<String>),
+    /// Take a step, and then answer. Sent after a change of the [`WorkMonitor`](crate::handle::work_monitor::WorkMonitor).
+    Wake(Option<oneshot::Sender<()>>),
     Shutdown,
 }
 

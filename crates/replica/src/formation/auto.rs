@@ -35,8 +35,7 @@ const LISTEN_LONG: Duration = Duration::from_secs(8);
 /// it looks for its cluster.
 const SIGN: Duration = Duration::from_secs(10);
 
-/// How long a node that may found anew waits for a cluster that it does not hear. That may be restarting, or its sole
-/// voter may not have noticed yet that the broker has lost its session, and its retained messages with it.
+/// How long a node that may found anew waits for a cluster that may be restarting, or reconnecting to the broker.
 const WAIT_FOR_STOPPED: Duration = Duration::from_secs(5);
 
 /// What a node that may found has heard of clusters that are there, or were.
@@ -266,12 +265,11 @@ impl Lobby {
             .awaited
             .take_if(|awaited| now.since(awaited.heard_at) >= sign_time);
         let since = *signs.listens_since.get_or_insert(now);
-        let listens = if signs.was_cut_off {
-            LISTEN_LONG
-        } else if signs.refounds && !signs.has_given_up {
-            WAIT_FOR_STOPPED
-        } else {
-            LISTEN
+        let may_be_stopped = signs.leader.is_some() && !signs.has_given_up;
+        let listens = match signs.refounds {
+            true if signs.was_cut_off || may_be_stopped => WAIT_FOR_STOPPED,
+            false if signs.was_cut_off => LISTEN_LONG,
+            _ => LISTEN,
         };
         if now < since + self.listening_time(listens) {
             return None;

@@ -1,8 +1,6 @@
 //! Forming the cluster, and carrying out what consensus asks for from then on.
 
-use raft::{
-    Durable, HardState, NodeKey, Payload, Persist, PersistSeq, Raft, RequestNumber, Role, Term,
-};
+use raft::{Durable, HardState, NodeKey, Payload, Persist, PersistSeq, Raft, RequestNumber, Role};
 
 use crate::formation::Step;
 use crate::replica::{Effect, Event, Part, Phase, Replica, StopReason};
@@ -102,7 +100,8 @@ impl Replica {
         let empty = durable.entries.is_empty() && durable.snapshot.is_none();
         self.duplicates.started_empty = empty;
         if voter && empty {
-            let hard_state = HardState::new(Term(1), None);
+            let hard_state =
+                HardState::new(self.split_brain.founding_term(&self.situation()), None);
             durable = Durable::of_log(hard_state, vec![formation.first_entry()]);
             self.effects.push(Effect::Persist(Persist {
                 seq: PersistSeq(0),

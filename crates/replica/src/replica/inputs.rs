@@ -60,9 +60,9 @@ impl Replica {
             Input::Task(task) => self.begin_task(task),
             Input::Watch { token, range, from } => self.watch(token, range, from),
             Input::Unwatch(token) => self.unwatch(token),
-            Input::SetMetric(metric) => {
-                self.metric = metric;
-                self.outdated.rank = true;
+            Input::SetMetric(metric) => self.set_preference(metric, self.availability()),
+            Input::SetAvailability(availability) => {
+                self.set_preference(self.preference.metric, availability);
             }
             Input::Relinquished => self.consensus(raft::Input::Relinquished),
             Input::Leave => self.leave(),
@@ -119,6 +119,7 @@ impl Replica {
         if self.phase == Phase::Running {
             self.await_namesakes(was_cut_off);
             if was_cut_off {
+                self.hand_over.on_reconnected(self.now);
                 self.expect_voters_anew();
                 self.count_quorum_anew();
                 self.doubt_everyone();
@@ -136,9 +137,13 @@ impl Replica {
     fn on_disconnected(&mut self, link: Link) {
         self.board.born.close(link);
         self.lobby.on_cut_off(link);
+        // The leader of another cluster goes on as soon as it sees this node's will.
+        let is_contested = self.split_brain.has_foreign_nodes();
+        let lease = self.lease().filter(|_| !is_contested);
         if !self.live.close(link) {
             return;
         }
+        self.lease_at_cut_off = lease;
         if self.is_broker(link) {
             self.on_pair_session(false);
         }

@@ -23,7 +23,7 @@ mod serve;
 mod split_brain;
 mod status;
 
-use raft::{ClientId, Durable, NodeKey, Raft, Time};
+use raft::{ClientId, Durable, Lease, NodeKey, Raft, Time};
 
 use crate::channel::endpoint::Endpoint;
 use crate::channel::keys::{Incarnation, Nonces};
@@ -44,6 +44,7 @@ use disk::compaction::Compaction;
 use disk::hung_disk::DiskProgress;
 use identity::duplicates::Duplicates;
 use identity::name_probe::NameProbe;
+use leadership::availability::Preference;
 use leadership::hand_over::HandOverState;
 use leadership::pace::Pace;
 use leadership::transfer::Transfers;
@@ -64,11 +65,13 @@ use serve::tokens::Tokens;
 use serve::watches::Watches;
 use status::board::StatusBoard;
 
+pub use identity::founding::Bequest;
 pub use interface::config::{Autopilot, Config, HandOver, StartError};
 pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferReason, VoterState};
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
 pub use interface::{Effect, Input};
+pub use leadership::availability::{Availability, WorkHistory};
 pub use serve::gathering::Gatherings;
 pub use serve::tasks::RecordLease;
 pub use status::sizes::Sizes;
@@ -96,6 +99,7 @@ pub struct Replica {
     /// The sessions that are up; none while no broker is reachable, and no node directly.
     live: Live,
     direct: DirectPaths,
+    /// The metric that other nodes see. It follows from `preference`.
     metric: Metric,
     /// The node holds the log for others and applies nothing.
     witness: bool,
@@ -122,6 +126,9 @@ pub struct Replica {
     roll_call: RollCall,
     voter_reports: VoterReports,
     // `leadership`
+    preference: Preference,
+    /// The lease as it stood when a session last ended.
+    lease_at_cut_off: Option<Lease>,
     transfers: Transfers,
     hand_over: HandOverState,
     pace: Pace,
@@ -191,6 +198,7 @@ impl Replica {
             ring,
             version,
             hand_over,
+            follows_clear_changes,
             refound,
             autopilot,
             relinquish_timeout,
@@ -221,6 +229,9 @@ impl Replica {
             .asking_for_lease(failover.map(Failover::lease));
         let tiebreaker = tiebreaker.filter(|_| !witness);
         endpoint.tiebreaker = tiebreaker.map(|kind| kind as u8);
+        // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
+        let is_patient = options.election_timeout > raft::Options::default().election_timeout;
+        let rides_out_outages = refound || failover.is_some() || is_patient;
         Ok(Replica {
             endpoint,
             lobby: Lobby::new(name, key, plan, settings, witness, holds).refounding(refound),
@@ -232,6 +243,7 @@ impl Replica {
             // Programs for 1.2.1 may each set another timeout.
             options: raft::Options {
                 covers_lease: refound || options.covers_lease,
+                rides_out_outages,
                 ..options
             },
             phase: Phase::Waiting,
@@ -249,7 +261,7 @@ impl Replica {
             effects: Vec::new(),
             name_probe: NameProbe::new(now),
             duplicates: Duplicates::default(),
-            split_brain: SplitBrain::new(refound),
+            split_brain: SplitBrain::new(refound, failover),
             log_summary: SummaryCache::default(),
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
@@ -264,8 +276,10 @@ impl Replica {
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
             voter_reports: VoterReports::default(),
+            preference: Preference::new(metric),
+            lease_at_cut_off: None,
             transfers: Transfers::new(relinquish_timeout),
-            hand_over: HandOverState::new(hand_over),
+            hand_over: HandOverState::new(hand_over, follows_clear_changes),
             pace: Pace::new(failover, fixes_lease),
             leaving: None,
             serving: Serving::default(),
@@ -288,7 +302,6 @@ impl Replica {
     /// Takes what has happened by `now`, all at once, and returns what is to be done, in order.
     /// Inputs that come together are answered together: one append, one write, one publish.
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Time) -> Vec<Effect> {
-        self.with_split_brain(|split, node, _| split.detect_pause(node, now));
         self.now = self.now.max(now);
         self.consensus.ticked = false;
         for input in inputs {
@@ -397,6 +410,7 @@ impl Replica {
             }
         }
         self.keep_pair();
+        self.with_split_brain(|split, node, _| split.keep_contact(node));
         self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
         self.update_rank();
         self.update_limits();

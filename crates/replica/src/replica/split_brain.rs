@@ -32,6 +32,7 @@ macro_rules! situation {
             presence: &$node.presence,
             agreed: &$node.roll_call.agreed,
             is_led: $node.is_led(),
+            leads_since: $node.tasks.leads_since,
             leaderless_since: $node.duplicates.leaderless_since,
             applied_term: $node.roll_call.applied_term,
             queued_proposals: $node.consensus.proposals.len() as u64,
@@ -69,6 +70,7 @@ impl Replica {
         match action {
             Action::Ask(name, key) => self.send_hello(&name, key, true),
             Action::Notify(name, key) => self.send_hello(&name, key, false),
+            Action::Probe => self.probe(),
             Action::Consensus(input) => self.consensus(input),
             Action::Propose(write) => {
                 self.propose_own(write);

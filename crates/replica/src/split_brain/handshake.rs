@@ -44,7 +44,7 @@ const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
 pub(super) struct Handshake {
     stance: Stance,
     pub(super) floors: Floors,
-    told: Told,
+    pub(super) told: Told,
     propose_at: Time,
     /// The floor in the state, and whether a claim with a token at or below it is left.
     outdated: (u64, bool),
@@ -108,9 +108,11 @@ impl SplitBrain {
 
     /// The topic `leader` tells that tokens and terms have come so far, or is to tell it.
     pub(crate) fn on_told(&mut self, revision: u64, term: Term) {
-        // Programs for 1.2.1 have no tokens, and would wait for a second election.
-        let term = if self.refounding.is_on { Term(0) } else { term };
         self.handshake.told.note(revision, term);
+    }
+
+    pub(crate) fn told_term(&self) -> Term {
+        self.handshake.told.term
     }
 
     pub(crate) fn told_revision(&self) -> u64 {
@@ -401,9 +403,6 @@ impl SplitBrain {
 
     /// Whether no exclusive claim may be made, whatever consensus says.
     pub(crate) fn is_barred(&self, node: &Situation<'_>) -> bool {
-        self.is_opposed(node)
-            || node.is_silent
-            || node.awaits_permit
-            || self.refounding.is_listening()
+        self.is_opposed(node) || node.is_silent || node.awaits_permit || self.awaits_contact()
     }
 }

@@ -8,12 +8,14 @@
 //!
 //! `rejoin.rs` ends the side of a pair that has lost to a take-over, and keeps its state for the operator.
 //! `refound.rs` gives up a cluster that has lost its majority, and relies on the rest if that one comes back.
+//! `contact.rs` keeps the leaders of such clusters apart while they cannot hear each other.
 //! `intact.rs` lets the node of a pair go on whose peer is back with a new disk or an old image.
 //! `docs/internals/split-brain.md` has the reasons and the limits.
 //!
 //! [`SplitBrain`] reads its node through a [`Situation`], and asks for [`Action`]s. It sends, stores and applies nothing
 //! itself; `replica/split_brain.rs` connects the two.
 
+mod contact;
 mod detect;
 mod handshake;
 mod history;
@@ -28,10 +30,12 @@ mod summary;
 
 use raft::{NodeKey, Time};
 
+use crate::failover::Failover;
 use crate::name::Name;
 use crate::pair::Loss;
 use crate::trouble::Trouble;
 use crate::wire::Write;
+use contact::Contact;
 use handshake::Handshake;
 use history::History;
 use others::Others;
@@ -47,6 +51,8 @@ pub(crate) enum Action {
     Ask(Name, NodeKey),
     /// Send it one that wants none.
     Notify(Name, NodeKey),
+    /// Send a probe to the broker and back.
+    Probe,
     Consensus(raft::Input),
     /// Propose this as the leader's own write.
     Propose(Write),
@@ -73,12 +79,16 @@ pub(crate) struct SplitBrain {
     ask_peer_at: Time,
     retirement: Retirement,
     refounding: Refounding,
+    /// Only where nodes may found a new cluster.
+    contact: Option<Contact>,
     actions: Vec<Action>,
 }
 
 impl SplitBrain {
-    pub(crate) fn new(refounds: bool) -> SplitBrain {
+    pub(crate) fn new(refounds: bool, failover: Option<Failover>) -> SplitBrain {
+        let lease = failover.map(Failover::lease).unwrap_or_default();
         SplitBrain {
+            contact: refounds.then(|| Contact::new(lease)),
             refounding: Refounding::new(refounds),
             ..SplitBrain::default()
         }
@@ -101,7 +111,8 @@ impl SplitBrain {
             self.handshake_deadline(node).filter(|_| node.is_running),
             self.peer_deadline(node),
             self.retirement_deadline(node),
-            self.refounding_deadline(node),
+            self.refounding.due,
+            self.contact_deadline(node),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -109,6 +120,9 @@ impl SplitBrain {
     /// A session begins after a time without any.
     pub(crate) fn on_reconnected(&mut self, now: Time) {
         self.refounding.on_reconnected(now);
+        if let Some(contact) = &mut self.contact {
+            contact.on_reconnected(now);
+        }
         self.others.on_reconnected(now);
     }
 
@@ -130,6 +144,11 @@ impl SplitBrain {
     /// Whether a frame of another cluster id is to be opened now, to see who has sent it.
     pub(crate) fn may_open_frame(&mut self, now: Time) -> bool {
         self.others.may_open_frame(now)
+    }
+
+    /// Whether this node gives up a cluster that has lost its majority.
+    pub(crate) fn refounds(&self) -> bool {
+        self.refounding.is_on
     }
 
     pub(crate) fn has_foreign_nodes(&self) -> bool {

@@ -12,18 +12,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{NodeKey, Raft, Time};
+use raft::{NodeKey, Raft, Term, Time};
 
 use super::SplitBrain;
 use super::situation::Situation;
 use crate::name::Name;
 use crate::presence::{Claim, MAX_NODES, Standing};
+use crate::state::tokens::Told;
 
-/// How long the other voters have to answer in a new session. Their attempts to connect are up to 5 s apart.
-const RECONNECT_TIME: Duration = Duration::from_secs(7);
+/// How long the other voters have to answer in a new session. They try to connect every second.
+const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// How long a majority has to restart, counting the lease that the founder of the new cluster waits out.
-const RESTART_TIME: Duration = Duration::from_secs(8);
+const RESTART_TIME: Duration = Duration::from_secs(6);
 
 /// The part of that time which is left however long the lease is.
 const MIN_RESTART_TIME: Duration = Duration::from_secs(1);
@@ -34,12 +35,8 @@ const WAIT_COMMITS: u32 = 10;
 /// How often a node looks whether its claims have run out, once these times are over.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a node listens in a new session for a cluster that has replaced its own, at least and in link times.
-const LISTEN: Duration = Duration::from_millis(500);
-const LISTEN_LINK_TIMES: u32 = 4;
-
-/// A process that stood still for so long may have lost its session, and needs as long to find that out.
-const PAUSE: Duration = Duration::from_secs(3);
+/// How long a majority has to come back if another cluster already has a leader.
+const BESIDE_A_LEADER: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Refounding {
@@ -51,9 +48,7 @@ pub(super) struct Refounding {
     contact_at: Time,
     majority_lost_at: Option<Time>,
     /// When to give the cluster up if its majority stays lost.
-    due: Option<Time>,
-    /// Since when this node listens for a cluster that was founded in its absence, and for how long at least.
-    listening: Option<(Time, Duration)>,
+    pub(super) due: Option<Time>,
 }
 
 struct Birth {
@@ -73,7 +68,6 @@ impl Refounding {
     pub(super) fn on_reconnected(&mut self, now: Time) {
         self.births.clear();
         self.connected_at = now;
-        self.listening = self.is_on.then_some((now, LISTEN));
     }
 
     /// Takes the status of another node, whose tag verified.
@@ -94,12 +88,6 @@ impl Refounding {
         }
     }
 
-    /// Whether the node must not claim the lead yet. A sole voter needs no answer for its lease, so nothing else would
-    /// keep it from leading beside its successor.
-    pub(super) fn is_listening(&self) -> bool {
-        self.listening.is_some()
-    }
-
     pub(super) fn is_majority_lost(&self) -> bool {
         self.majority_lost_at.is_some()
     }
@@ -111,34 +99,33 @@ impl Refounding {
 }
 
 impl SplitBrain {
-    /// Notices that a sole voter's process stood still before the step at `now`.
-    pub(crate) fn detect_pause(&mut self, node: &Situation<'_>, now: Time) {
-        let is_late = || now.since(node.now) > PAUSE + node.campaign_timeout();
-        if self.refounding.is_on && node.leads() && is_late() && node.voters().len() == 1 {
-            self.refounding.listening = Some((now, PAUSE));
+    /// The highest revision and term that this node knows of: in its log, on the broker, or from another node's status.
+    pub(crate) fn highest_known(&self, node: &Situation<'_>) -> Told {
+        let mut known = self.handshake.told;
+        known.note(node.highest_token(), node.term());
+        for other in node.presence.active() {
+            known.note(0, Term(other.term));
         }
+        known
     }
 
-    fn listening_deadline(&self, node: &Situation<'_>) -> Option<Time> {
-        let (since, least) = self.refounding.listening?;
-        Some(since + least.max(LISTEN_LINK_TIMES * node.link_time()))
-    }
-
-    pub(super) fn refounding_deadline(&self, node: &Situation<'_>) -> Option<Time> {
-        let deadlines = [self.refounding.due, self.listening_deadline(node)];
-        deadlines.into_iter().flatten().min()
+    /// The term after which a new cluster starts, so that its fencing tokens exceed those of every cluster before it.
+    /// Starting there saves the election that would raise the term later.
+    pub(crate) fn founding_term(&self, node: &Situation<'_>) -> Term {
+        let is_auto = node.formation.is_some_and(|ours| ours.is_auto());
+        let known = match self.refounding.is_on && is_auto {
+            true => node
+                .store
+                .term_at(self.highest_known(node).term, node.clock),
+            false => Term(0),
+        };
+        known.max(Term(1))
     }
 
     /// Leaves a cluster that has been without its majority for long enough.
     pub(crate) fn consider_refounding(&mut self, node: &Situation<'_>) {
         if !self.refounding.is_on {
             return;
-        }
-        if self
-            .listening_deadline(node)
-            .is_some_and(|at| node.now >= at)
-        {
-            self.refounding.listening = None;
         }
         self.record_signs_of_life(node);
         if !self.may_refound(node) {
@@ -183,7 +170,7 @@ impl SplitBrain {
         let lease_ended = majority_lost_at + old_lease.saturating_sub(new_lease);
         // Where another cluster already has a leader, reviving this one would only interrupt it.
         let waited = match self.others.leaders().next() {
-            Some(_) => majority_lost_at + node.time_limit(LISTEN, WAIT_COMMITS),
+            Some(_) => majority_lost_at + node.time_limit(BESIDE_A_LEADER, WAIT_COMMITS),
             None => restarted.max(reconnected),
         };
         waited.max(lease_ended)

@@ -34,6 +34,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) presence: &'a Presence,
     pub(crate) agreed: &'a Agreed,
     pub(crate) is_led: bool,
+    /// When this node last became leader.
+    pub(crate) leads_since: Time,
     pub(crate) leaderless_since: Option<Time>,
     /// The term of the last entry that was applied.
     pub(crate) applied_term: Term,

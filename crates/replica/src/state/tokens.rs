@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | two clusters meet | [`MARGIN`] above the other's highest token | above the other's |
 //! | the broker tells of higher ones | the margin above them | above them |
+//! | a cluster is founded in the place of another | as in the rows above and below | above all known ones, and the seconds since 2025 |
 //! | a term has its first claim | to the clock's token | |
 //! | a node of a pair takes over | [`INDEX_RAISE`] above all these | by [`TERM_RAISE`] and the seconds that have passed |
 //! | a cluster is restored or recovered | by [`INDEX_RAISE`], and so does the clock's token | likewise |

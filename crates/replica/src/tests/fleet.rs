@@ -14,6 +14,14 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
 const STEP: Duration = Duration::from_millis(20);
 
+pub(super) fn elect(config: &mut Config) {
+    config.refound = true;
+    config.tiebreaker = Some(Tiebreaker::Broker);
+    config.metric = Metric::new(50.0).unwrap();
+    config.hand_over = Some(HandOver::EAGER);
+    config.follows_clear_changes = true;
+}
+
 pub(super) struct Fleet {
     pub(super) world: World,
     /// The node that has the election timeout of 1.2.1, which is 8 s.
@@ -33,18 +41,9 @@ impl Fleet {
         }
     }
 
-    /// With the settings of `packages/node/lib/classic.js`.
-    pub(super) fn for_version_1() -> Fleet {
-        Fleet::new(|config| {
-            config.refound = true;
-            config.tiebreaker = Some(Tiebreaker::Broker);
-            config.metric = Metric::new(50.0).unwrap();
-            config.hand_over = Some(HandOver {
-                hold: Duration::from_millis(3_500),
-                tenure: Duration::ZERO,
-                ..HandOver::default()
-            });
-        })
+    /// With the settings of `RaftNode::elect`.
+    pub(super) fn electing() -> Fleet {
+        Fleet::new(elect)
     }
 
     pub(super) fn of(names: &[&str]) -> Fleet {
@@ -105,19 +104,32 @@ impl Fleet {
 
     /// Lets time pass, in which never two lead. Returns how many nodes have begun anew.
     pub(super) fn run(&mut self, seconds: u32) -> usize {
-        let mut begun_anew = 0;
-        for _ in 0..(seconds * SECOND).as_millis() / STEP.as_millis() {
-            self.world.run(STEP);
-            self.assert_one_leader_at_most();
-            while let Some((who, successor)) = self.retired() {
-                self.world.kill(&who);
-                self.start(&who);
-                if who == successor {
-                    let node = self.world.nodes.get_mut(who.as_str()).unwrap();
-                    node.replica.set_cluster_given_up();
-                }
-                begun_anew += 1;
+        let steps = (seconds * SECOND).as_millis() / STEP.as_millis();
+        (0..steps).map(|_| self.step()).sum()
+    }
+
+    /// Lets time pass until a node leads, which has to be within so many milliseconds.
+    pub(super) fn first_leader(&mut self, millis: u128) -> String {
+        for _ in 0..millis / STEP.as_millis() {
+            self.step();
+            if let Some(leader) = self.leaders().pop() {
+                return leader;
             }
+        }
+        panic!("no leader after {millis} ms: {}", self.describe());
+    }
+
+    fn step(&mut self) -> usize {
+        self.world.run(STEP);
+        self.assert_one_leader_at_most();
+        let mut begun_anew = 0;
+        while let Some((who, successor)) = self.retired() {
+            let bequest = self.world.node(&who).replica.bequest(&name(&successor));
+            self.world.kill(&who);
+            self.start(&who);
+            let node = self.world.nodes.get_mut(who.as_str()).unwrap();
+            node.replica.inherit(bequest);
+            begun_anew += 1;
         }
         begun_anew
     }

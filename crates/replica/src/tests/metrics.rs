@@ -16,7 +16,7 @@ use crate::wire::{Operation, Transfer};
 fn each_lasting_change_is_followed_within_five_seconds() {
     for (count, votes) in [(2, 2), (3, 3), (4, 3), (5, 5), (9, 5)] {
         let names = &NAMES[..count];
-        let mut fleet = Fleet::for_version_1().with(names);
+        let mut fleet = Fleet::electing().with(names);
         for best in names.iter().rev().cycle().take(12) {
             let term = fleet.world.node("a").replica.term();
             // The leader becomes the worst, so that all others are better.
@@ -36,7 +36,7 @@ fn each_lasting_change_is_followed_within_five_seconds() {
 #[test]
 fn a_newcomer_with_the_best_metric_leads_within_five_seconds() {
     for count in 1..=7 {
-        let mut fleet = Fleet::for_version_1().with(&NAMES[..count]);
+        let mut fleet = Fleet::electing().with(&NAMES[..count]);
         fleet.start("z");
         fleet.set_metric("z", 1.0);
         fleet.run(5);
@@ -73,8 +73,9 @@ fn the_second_best_has_a_vote_when_the_leader_fails() {
 
 #[test]
 fn a_silent_voter_loses_its_vote_before_a_working_one() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..4]);
+    let mut fleet = Fleet::electing().with(&NAMES[..4]);
     fleet.world.vanish("b");
+    fleet.run(2);
     fleet.set_metric("d", 1.0);
     fleet.run(5);
     assert_eq!(voters(&fleet.world, "d"), ["a", "c", "d"]);
@@ -82,7 +83,7 @@ fn a_silent_voter_loses_its_vote_before_a_working_one() {
 
 #[test]
 fn a_better_node_that_froze_has_to_answer_for_the_hold_time() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    let mut fleet = Fleet::electing().with(&NAMES[..3]);
     fleet.set_metric("a", 1.0);
     fleet.run(1);
     fleet.world.vanish("a");
@@ -96,7 +97,7 @@ fn a_better_node_that_froze_has_to_answer_for_the_hold_time() {
 
 #[test]
 fn a_better_node_of_a_cluster_that_was_given_up_soon_leads() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    let mut fleet = Fleet::electing().with(&NAMES[..3]);
     fleet.set_metric("a", 1.0);
     ["a", "b"].iter().for_each(|who| fleet.world.kill(who));
     fleet.run(12);
@@ -109,7 +110,7 @@ fn a_better_node_of_a_cluster_that_was_given_up_soon_leads() {
 #[test]
 fn the_best_keeps_the_lead_among_nodes_with_different_election_timeouts() {
     for (count, patient) in [(2, "a"), (2, "b"), (3, "a"), (3, "b")] {
-        let mut fleet = Fleet::for_version_1();
+        let mut fleet = Fleet::electing();
         fleet.patient = Some(patient);
         NAMES[..count].iter().for_each(|who| fleet.start(who));
         for (best, metric) in [("a", 2.0), ("b", 1.0)] {
@@ -131,7 +132,7 @@ fn the_best_keeps_the_lead_among_nodes_with_different_election_timeouts() {
 fn jitter_moves_neither_the_lead_nor_a_vote() {
     for period in [200, 1_000].map(Duration::from_millis) {
         let names = &NAMES[..4];
-        let mut fleet = Fleet::for_version_1().with(names);
+        let mut fleet = Fleet::electing().with(names);
         let state = |fleet: &Fleet| {
             let replica = &fleet.world.node("a").replica;
             (replica.term(), replica.members().index)
@@ -149,7 +150,7 @@ fn jitter_moves_neither_the_lead_nor_a_vote() {
 
 #[test]
 fn a_node_that_only_observes_gets_no_vote_and_blocks_no_other() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    let mut fleet = Fleet::electing().with(&NAMES[..3]);
     let observer = Config {
         plan: Plan::Voters(Vec::new()),
         ..config("z", 99)
@@ -165,7 +166,7 @@ fn a_node_that_only_observes_gets_no_vote_and_blocks_no_other() {
 
 #[test]
 fn the_best_node_does_not_get_the_lead_back_while_it_stops() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..4]);
+    let mut fleet = Fleet::electing().with(&NAMES[..4]);
     fleet.set_metric("a", 1.0);
     fleet.run(10);
     let term = fleet.world.node("a").replica.term();
@@ -180,7 +181,7 @@ fn the_best_node_does_not_get_the_lead_back_while_it_stops() {
 
 #[test]
 fn the_best_node_waits_a_hold_time_after_it_has_handed_over() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..3]);
+    let mut fleet = Fleet::electing().with(&NAMES[..3]);
     fleet.set_metric("a", 1.0);
     fleet.run(10);
     let (to, from) = (Some("b".to_owned()), None);
@@ -197,7 +198,7 @@ fn the_best_node_waits_a_hold_time_after_it_has_handed_over() {
 
 #[test]
 fn the_best_metric_leads_when_the_list_of_learners_is_full() {
-    let mut fleet = Fleet::for_version_1().with(&NAMES[..5]);
+    let mut fleet = Fleet::electing().with(&NAMES[..5]);
     // Each newcomer displaces a voter. Most of those are switched off, to keep the test short.
     for round in 0..Configuration::MAX_LEARNERS + 2 {
         let best = format!("n{round}");

@@ -6,6 +6,7 @@ mod clients;
 mod compaction;
 mod delays;
 mod direct;
+mod electing;
 mod export;
 mod failover;
 mod fleet;

@@ -15,7 +15,7 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
         for back in 1..=2 {
             let mut fleet = Fleet::of(&["a", "b", "c"]);
             gone.iter().for_each(|who| fleet.world.kill(who));
-            assert_eq!(fleet.run(6), 0, "they may be restarting");
+            assert_eq!(fleet.run(4), 0, "they may be restarting");
             fleet.run(4);
             assert_eq!(fleet.leaders(), [last]);
             gone[..back].iter().for_each(|who| fleet.world.restart(who));
@@ -98,7 +98,7 @@ fn a_retained_status_is_no_proof_of_life() {
             true => fleet.world.restart("c"),
             false => reconnect(&mut fleet, "c"),
         }
-        assert_eq!(fleet.run(6), 0, "the others may be reconnecting");
+        assert_eq!(fleet.run(4), 0, "the others may be reconnecting");
         fleet.run(4);
         assert_eq!(fleet.leaders(), ["c"], "{persists}, {restarts}");
         assert_eq!(fleet.world.node("c").replica.active_nodes().len(), 1);
@@ -138,22 +138,38 @@ fn a_sole_voter_that_was_away_does_not_lead_beside_its_successor() {
     reconnect(&mut fleet, "a");
     for _ in 0..10 {
         fleet.run(3);
-        assert_eq!(fleet.leaders(), ["a"]);
+        assert_eq!(fleet.leaders(), ["b"]);
     }
 }
 
-/// The broker has restarted without its retained messages, and the leader takes 5 s to give its silent session up.
+/// The broker has restarted without its retained messages, and the leader has not noticed that its session is dead.
 #[test]
 fn a_newcomer_does_not_lead_beside_a_sole_voter_with_a_dead_session() {
     let mut fleet = Fleet::of(&["a"]);
     fleet.world.forget_retained();
-    fleet.world.deaf_to = vec![("a", "b"), ("b", "a")];
+    fleet.world.deaf_to = vec![("a", "a"), ("a", "b"), ("b", "a")];
     fleet.start("b");
-    fleet.run(5);
-    let closed = Input::Disconnected(Link::FIRST);
-    fleet.world.step(&name("a"), vec![closed]);
-    fleet.run(2);
+    fleet.run(7);
     assert_eq!(fleet.leaders(), ["b"]);
+}
+
+/// b's lease outlasts its session, and a comes back in just that moment, so the two never hear each other.
+#[test]
+fn a_sole_voter_that_was_away_waits_out_the_lease_of_a_successor_that_is_cut_off() {
+    let mut fleet = Fleet::of(&["a"]);
+    fleet.world.kill("a");
+    fleet.start("b");
+    fleet.run(10);
+    let renewed = fleet.world.node("b").replica.lease();
+    while fleet.world.node("b").replica.lease() == renewed {
+        fleet.world.run(Duration::from_millis(1));
+    }
+    fleet.world.forget_retained();
+    fleet.world.deaf_to = vec![("b", "b"), ("a", "b"), ("b", "a")];
+    reconnect(&mut fleet, "a");
+    assert_eq!(fleet.leaders(), ["b"]);
+    fleet.run(9);
+    assert_eq!(fleet.leaders(), ["a"]);
 }
 
 /// The agreed list cannot change without a majority, and has learners that no follower asks otherwise.
@@ -183,7 +199,7 @@ fn after_random_faults_the_best_metric_leads_and_never_two() {
         let names = &NAMES[..1 + below(7)];
         let round_trip = Duration::from_millis([1, 1, 30, 200][below(4)]);
         println!("seed {seed}: {names:?}, {round_trip:?}");
-        let mut fleet = Fleet::for_version_1();
+        let mut fleet = Fleet::electing();
         for who in names {
             let round_trips = &mut fleet.world.delays.round_trips;
             round_trips.insert((*who).to_owned(), round_trip);

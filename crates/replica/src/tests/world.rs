@@ -46,6 +46,8 @@ pub(super) struct World {
     retained: BTreeMap<String, Bytes>,
     /// The broker brings nothing retained to subscriptions with a wildcard.
     pub(super) exact_only: bool,
+    /// Nothing that is published arrives, or is retained.
+    pub(super) is_broker_down: bool,
     /// Frames to all nodes are lost.
     pub(super) loses_broadcasts: bool,
     /// Hellos and other frames of the lobby are lost.
@@ -138,6 +140,7 @@ impl World {
             statuses: Vec::new(),
             retained: BTreeMap::new(),
             exact_only: false,
+            is_broker_down: false,
             loses_broadcasts: false,
             loses_lobby: false,
             loses_every: 0,
@@ -408,6 +411,9 @@ impl World {
 
     /// Publishes to all nodes, as the broker does.
     pub(super) fn publish(&mut self, publish: Publish) {
+        if self.is_broker_down {
+            return;
+        }
         if publish.retain {
             self.statuses.push(publish.clone());
             self.retained
@@ -497,7 +503,11 @@ impl World {
             true => &self.retained_at_split,
             false => &self.retained,
         };
-        let Some(payload) = retained.get(&topic).cloned() else {
+        let Some(payload) = retained
+            .get(&topic)
+            .filter(|_| !self.is_broker_down)
+            .cloned()
+        else {
             return;
         };
         let at = self.now + HOP + self.delays.way(&topic, who);

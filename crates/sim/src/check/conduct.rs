@@ -222,12 +222,19 @@ pub(super) fn leads_on(at: At, unheard: Duration, timeout: Duration) {
 const MEMORY: Duration = Duration::from_secs(600);
 const MAX_DOUBLINGS: usize = 6;
 
+/// For how long after a reconnect a change of the leader is put down to the outage, and does not count.
+const AFTER_OUTAGE: Duration = Duration::from_secs(10);
+
 /// How often the lead changed, as one process saw it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pace {
     leader: Option<NodeKey>,
     since: Time,
     changes: Vec<Time>,
+    was_cut_off: bool,
+    outage_until: Time,
+    /// An outage has brought the present leader.
+    is_by_outage: bool,
 }
 
 impl Pace {
@@ -235,17 +242,19 @@ impl Pace {
         if leader.is_none() || leader == self.leader {
             return;
         }
-        if self.leader.is_some() {
+        self.is_by_outage = self.leader.is_some() && now < self.outage_until;
+        if self.leader.is_some() && !self.is_by_outage {
             self.changes.push(now);
         }
         (self.leader, self.since) = (leader, now);
     }
 
-    /// How long the leader has led, and how many changes count.
-    pub(super) fn so_far(&self, now: Time) -> (Duration, usize) {
+    /// How long the leader has led, and how many tenures it has to lead.
+    pub(super) fn so_far(&self, now: Time) -> (Duration, u32) {
         let lately = |at: &&Time| now.since(**at) < MEMORY;
         let changes = self.changes.iter().filter(lately).count();
-        (now.since(self.since), changes.min(MAX_DOUBLINGS))
+        let tenures = u32::from(!self.is_by_outage) << changes.min(MAX_DOUBLINGS);
+        (now.since(self.since), tenures)
     }
 }
 
@@ -318,6 +327,7 @@ impl World {
     pub(crate) fn check_inputs(&mut self, host: usize, inputs: &[Input], now: Time) {
         let seen = &mut self.hosts[host].seen;
         seen.ends.clear();
+        seen.has_just_lost_a_session = false;
         if !seen.leads() {
             // Whatever it was connected to before, it is as a leader that it announces it.
             seen.leading.had_only_now();
@@ -326,6 +336,9 @@ impl World {
             match input {
                 Input::Connected(session) => {
                     let h = &mut self.hosts[host];
+                    if std::mem::take(&mut h.seen.pace.was_cut_off) {
+                        h.seen.pace.outage_until = now + AFTER_OUTAGE;
+                    }
                     if let Some(Process::Node(_, plan)) = &h.process
                         && let Some(id) = session_of(&plan.will(*session).payload)
                     {
@@ -334,9 +347,10 @@ impl World {
                     }
                 }
                 Input::Disconnected(link) => {
-                    let leading = &mut self.hosts[host].seen.leading;
-                    leading.sessions.remove(link);
-                    leading.has_now();
+                    let seen = &mut self.hosts[host].seen;
+                    seen.has_just_lost_a_session |= seen.leading.sessions.remove(link).is_some();
+                    seen.leading.has_now();
+                    seen.pace.was_cut_off |= !seen.leading.is_connected();
                 }
                 Input::Received {
                     over: _,

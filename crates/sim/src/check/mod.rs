@@ -297,6 +297,8 @@ pub(crate) struct Seen {
     lease: Option<raft::Lease>,
     log: Mirror,
     leading: Leading,
+    /// The last inputs told of the end of a session.
+    has_just_lost_a_session: bool,
     pace: Pace,
     /// By how much its ranks were apart.
     delta: Duration,

@@ -311,15 +311,17 @@ impl World {
 
     /// Takes note of when a node may call itself the only leader.
     pub(crate) fn observe_claim(&mut self, host: usize) {
+        self.judge_election(host);
         if !self.is_judged() {
             return;
         }
         let h = &mut self.hosts[host];
         let lease = h.replica().and_then(Replica::lease);
-        let connected = h.seen.leading.is_connected();
+        // A lease may outlast the last session, but only the step in which that ends may still change it.
+        let connected = h.seen.leading.is_connected() || h.seen.has_just_lost_a_session;
         let changed = lease != h.seen.lease;
         if let Some(raft::Lease { epoch, from, until }) = lease
-            && (changed || !connected)
+            && changed
         {
             let at = At::new(self.now, host, &h.name);
             let commit = h.seen.progress.commit;
@@ -360,6 +362,7 @@ impl World {
 
     /// A process is gone, and its claim with it.
     pub(crate) fn claim_ends(&mut self, host: usize) {
+        self.judge_election(host);
         if !self.is_judged() {
             return;
         }
@@ -444,9 +447,8 @@ impl World {
         }
         let h = &self.hosts[host];
         let at = At::new(self.now, host, &h.name);
-        let (led, changes) = h.seen.pace.so_far(h.clock.read(self.now));
-        let tenure = Duration::from_micros(self.plan.profile.tenure);
-        let tenure = tenure * (1 << changes);
+        let (led, tenures) = h.seen.pace.so_far(h.clock.read(self.now));
+        let tenure = tenures * Duration::from_micros(self.plan.profile.tenure);
         self.judges[h.cluster].learn(at, Fact::HandsOver { led, tenure });
     }
 }

@@ -8,9 +8,11 @@
 //! - `programs.rs`: one program under a claim, whatever the cluster;
 //! - `plant.rs`: one site, with power cuts, new disks and old images;
 //! - `take_over.rs`: a plant of two machines that take over by time;
+//! - `elect.rs`: a plant of nodes that only want a leader;
 //! - `outcome.rs`: what is due once all has healed.
 
 mod bridge;
+mod elect;
 mod outcome;
 mod plant;
 mod programs;
@@ -22,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Entry, NodeKey, Payload};
-use replica::{Publish, Trouble};
+use replica::{Name, Publish, Trouble};
 
 use self::bridge::Bridge;
 use self::users::Users;
@@ -43,6 +45,7 @@ pub(crate) struct Sites {
     pub(crate) users: Users,
     pub(crate) plant: plant::Plant,
     pub(crate) take_overs: take_over::TakeOvers,
+    pub(crate) elections: elect::Elections,
     programs: programs::Programs,
     /// The nodes that a fault has taken the disk from.
     pub(crate) wiped: BTreeSet<NodeKey>,
@@ -62,6 +65,8 @@ pub(crate) enum SiteEvent {
     Renew { holder: usize },
     /// A host's program asks for what it needs next.
     ProgramTurn { host: usize },
+    /// A host tells its node how the leader's work is doing.
+    WorkTurn { host: usize },
     /// A machine is shut down in good order, and its node may learn that from systemd.
     ShutDown { host: usize, is_told: bool },
     /// The program has to run, if only so many faults have struck.
@@ -76,6 +81,7 @@ impl World {
         }
         self.expect(self.plan.profile.bridged_at, SiteEvent::BridgeConnects);
         self.begin_programs();
+        self.begin_work();
     }
 
     pub(crate) fn live_as_sites(&mut self) {
@@ -83,6 +89,7 @@ impl World {
         self.run_until(profile.troubled.max(profile.bridged_at));
         self.calm();
         match self.plan.profile.is_plant() {
+            true if self.plan.profile.elects => self.check_elections(),
             true if self.plan.profile.take_over_after > 0 => self.check_take_overs(),
             true => self.check_plant(),
             false => self.check_outcome(),
@@ -103,6 +110,7 @@ impl World {
             SiteEvent::Write { host } => self.user_writes(host),
             SiteEvent::Renew { holder } => self.renew(holder),
             SiteEvent::ProgramTurn { host } => self.program_turn(host),
+            SiteEvent::WorkTurn { host } => self.work_turn(host),
             SiteEvent::ShutDown { host, is_told } => self.shut_down_machine(host, is_told),
             SiteEvent::ProgramIsDue { faults } => self.program_is_due(faults),
         }
@@ -126,7 +134,8 @@ impl World {
     }
 
     /// A node gives up its cluster, and starts again with an empty disk.
-    pub(crate) fn retires(&mut self, host: usize) {
+    pub(crate) fn retires(&mut self, host: usize, successor: &Name) {
+        self.note_bequest(host, successor);
         self.trace(host, || "retires".to_owned());
         self.happened("node retires");
         self.check_retirement(host);

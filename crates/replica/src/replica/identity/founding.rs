@@ -6,14 +6,39 @@ use bytes::Bytes;
 use crate::channel::frame::FrameError;
 use crate::channel::link::Link;
 use crate::channel::refused::Refused;
+use crate::name::Name;
 use crate::presence::{Claim, OBSERVER};
 use crate::replica::Replica;
+use crate::state::tokens::Told;
 use crate::topic::Topic;
 
+/// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
+#[derive(Clone, Copy, Default)]
+pub struct Bequest {
+    known: Told,
+    has_lost_majority: bool,
+}
+
 impl Replica {
-    /// Tells a new node that its process has just given a cluster up, and so need not wait for that one again.
-    pub fn set_cluster_given_up(&mut self) {
-        self.lobby.set_cluster_given_up();
+    /// Call this after [`Event::Retired`](crate::Event::Retired), with the name that the event carries.
+    pub fn bequest(&self, successor: &Name) -> Bequest {
+        let known = match self.split_brain.refounds() {
+            true => self.split_brain.highest_known(&self.situation()),
+            false => Told::default(),
+        };
+        Bequest {
+            known,
+            has_lost_majority: *successor == self.endpoint.name,
+        }
+    }
+
+    /// Keeps this new node's fencing tokens above its predecessor's, and spares it the wait for the old cluster.
+    pub fn inherit(&mut self, bequest: Bequest) {
+        self.split_brain
+            .on_told(bequest.known.revision, bequest.known.term);
+        if bequest.has_lost_majority {
+            self.lobby.set_cluster_given_up();
+        }
     }
 
     /// Takes a message on the topic `leader`. It decides nothing but whether to found, and how far tokens skip.

@@ -158,7 +158,9 @@ impl Replica {
         else {
             return;
         };
-        let took = self.now.since(self.name_probe.probes[place].1);
+        let sent_at = self.name_probe.probes[place].1;
+        let took = self.now.since(sent_at);
+        self.split_brain.on_echo(sent_at);
         self.name_probe.probes.drain(..=place);
         if took < LONGEST_ROUND_TRIP {
             self.pace.broker = took;

@@ -56,6 +56,8 @@ pub struct Config {
     pub version: String,
     /// When a leader hands over to a voter with a better metric; `None`: only when asked.
     pub hand_over: Option<HandOver>,
+    /// Whether an advantage that is too large to be jitter needs only half a second, in place of the hold time.
+    pub follows_clear_changes: bool,
     /// How a leader keeps the number of voters; `None`: only operators change it.
     pub autopilot: Option<Autopilot>,
     /// How long a leader that hands over waits for [`Input::Relinquished`](crate::Input::Relinquished). Without it its
@@ -102,6 +104,7 @@ impl Config {
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),
+            follows_clear_changes: false,
             refound: false,
             autopilot: None,
             relinquish_timeout: Duration::from_secs(10),
@@ -134,6 +137,16 @@ pub struct HandOver {
     /// How long a leader leads at least. Doubled with each change of the leader in the last
     /// hour, up to 64 times. With zero, every lasting change is followed after `hold`. Default 10 s.
     pub tenure: Duration,
+}
+
+impl HandOver {
+    /// For programs that only want a leader: every lasting change is followed, however often the lead has moved.
+    #[doc(hidden)]
+    pub const EAGER: HandOver = HandOver {
+        hysteresis: 0.0,
+        hold: Duration::from_millis(3_500),
+        tenure: Duration::ZERO,
+    };
 }
 
 impl Default for HandOver {

@@ -163,6 +163,8 @@ pub enum TransferReason {
     HungDisk,
     /// The other machine of a pair runs more services.
     Services,
+    /// The leader has stepped down, or its work has failed.
+    SteppedDown,
 }
 
 impl std::fmt::Display for TransferReason {
@@ -174,6 +176,7 @@ impl std::fmt::Display for TransferReason {
             TransferReason::Removal => "this node is to lose its vote",
             TransferReason::HungDisk => "this node's disk hangs",
             TransferReason::Services => "it runs the services",
+            TransferReason::SteppedDown => "this node has stepped down",
         })
     }
 }

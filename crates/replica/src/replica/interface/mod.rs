@@ -15,7 +15,7 @@ use crate::channel::keys::KeyRing;
 use crate::channel::link::{Link, Session};
 use crate::client::requests::{RequestError, Token};
 use crate::name::{Metric, Name};
-use crate::replica::{Event, LeaderTask, TaskEnd};
+use crate::replica::{Availability, Event, LeaderTask, TaskEnd};
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::wire::{Answer, Operation};
 
@@ -74,6 +74,8 @@ pub enum Input {
     Disk(Option<String>),
     /// The node's metric changed.
     SetMetric(Metric),
+    /// The program's fitness for the leader's work changed.
+    SetAvailability(Availability),
     /// The cluster keys changed: the first seals, all are accepted. The sessions to come need a new
     /// [`SessionPlan`](crate::SessionPlan); the present one's will stays as it was left at the broker.
     SetKeys(KeyRing),

@@ -6,12 +6,15 @@
 //!
 //! - it has been larger than the jitter for the hold time;
 //! - it has not changed for the hold time;
-//! - it has been there, of whatever size, for [`NOISY_HOLDS`] hold times.
+//! - it has been there, of whatever size, for [`NOISY_HOLDS`] hold times;
+//! - it is clear (`clear_change.rs`), and has been for [`CLEAR_HOLD`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::{NodeKey, Time};
+
+use super::clear_change::CLEAR_HOLD;
 
 /// How many hold times an advantage needs that is no larger than its jitter.
 const NOISY_HOLDS: u32 = 8;
@@ -36,11 +39,17 @@ struct Advantage {
     /// Since when the margin has been unchanged, or above the jitter.
     steady_since: Time,
     is_above_jitter: bool,
+    /// Since when it has been clear, if it is.
+    clear_since: Option<Time>,
+    /// The node has failed or handed over, so even a clear advantage needs the hold time.
+    was_restarted: bool,
 }
 
 impl Advantage {
     fn lasted_at(&self, hold: Duration) -> Time {
-        (self.steady_since + hold).min(self.since + hold.saturating_mul(NOISY_HOLDS))
+        let held = (self.steady_since + hold).min(self.since + hold.saturating_mul(NOISY_HOLDS));
+        let clear_since = self.clear_since.filter(|_| !self.was_restarted);
+        clear_since.map_or(held, |since| held.min(since.max(self.since) + CLEAR_HOLD))
     }
 }
 
@@ -65,6 +74,8 @@ impl Advantages {
                 since: now,
                 steady_since: now,
                 is_above_jitter: false,
+                clear_since: None,
+                was_restarted: false,
             });
             let after = self.with_margin(key, before, margin, now);
             self.current.push((key, after));
@@ -94,13 +105,13 @@ impl Advantages {
         Advantage {
             margin,
             peak: before.peak.max(margin),
-            since: before.since,
             steady_since: if stays_above {
                 before.steady_since
             } else {
                 now
             },
             is_above_jitter,
+            ..before
         }
     }
 
@@ -116,10 +127,18 @@ impl Advantages {
         }
     }
 
+    /// Records since when each advantage has been clear.
+    pub(crate) fn mark_clear(&mut self, clear_since: impl Fn(NodeKey) -> Option<Time>) {
+        for (key, advantage) in &mut self.current {
+            advantage.clear_since = clear_since(*key);
+        }
+    }
+
     /// Makes the hold time of some nodes begin again.
     pub(crate) fn restart(&mut self, is_meant: impl Fn(NodeKey) -> bool, now: Time) {
         for (_, advantage) in self.current.iter_mut().filter(|(key, _)| is_meant(*key)) {
             (advantage.since, advantage.steady_since) = (now, now);
+            advantage.was_restarted = true;
         }
     }
 

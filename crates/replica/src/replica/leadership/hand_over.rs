@@ -3,7 +3,10 @@
 //! their metric with the others too, so that the hold time does not begin again with each leader.
 //!
 //! However the metrics swing, the number of transfers is bounded: each change of the leader that a
-//! node has seen lately doubles the time for which it keeps the lead at least.
+//! node has seen lately doubles the time for which it keeps the lead at least. A change that an outage of the
+//! broker caused does not count, and the former leader gets the lead back at once if it is the better one.
+//!
+//! A leader that has stepped down (`availability.rs`) hands over without any wait.
 //!
 //! A leader whose metric is not set hands over to any voter that has one, but not while the voter that gave it
 //! the lead is there: an older build takes no metric for 0, and would give the lead back at once.
@@ -15,14 +18,18 @@ use raft::{Configuration, Index, NodeKey, Time};
 use crate::name::Metric;
 use crate::presence::OBSERVER;
 use crate::replica::leadership::advantage::Advantages;
+use crate::replica::leadership::clear_change::MetricHistory;
 use crate::replica::status::WITNESS;
-use crate::replica::{HandOver, Phase, Replica, TransferReason};
+use crate::replica::{Availability, HandOver, Phase, Replica, TransferReason};
 
 /// For how long a change of the leader makes the next one slower.
 const MEMORY: Duration = Duration::from_secs(3_600);
 
 /// How often the tenure is doubled at most.
 const MAX_DOUBLINGS: usize = 6;
+
+/// How long after an outage of the broker other nodes may still be reconnecting. Their attempts are up to 5 s apart.
+const AFTER_OUTAGE: Duration = Duration::from_secs(10);
 
 /// How long the best node gets to become a voter before the second best gets the lead, and the same in commits.
 const BEST_AWAITED: Duration = Duration::from_secs(1);
@@ -45,13 +52,19 @@ pub(crate) struct HandOverState {
     failures: usize,
     /// The nodes with a better metric than this one's.
     advantages: Advantages,
+    /// `None` unless clear changes are followed at once.
+    history: Option<MetricHistory>,
+    /// A change of the leader before this time is put down to an outage of the broker.
+    outage_until: Time,
+    /// The leader that an outage has replaced with the present one.
+    displaced: Option<NodeKey>,
     /// The configuration and the own metric that the advantages were worked out with.
     compared: Option<(Index, Metric)>,
     deadline: Option<Time>,
 }
 
 impl HandOverState {
-    pub(crate) fn new(plan: Option<HandOver>) -> HandOverState {
+    pub(crate) fn new(plan: Option<HandOver>, follows_clear_changes: bool) -> HandOverState {
         HandOverState {
             plan,
             leader: None,
@@ -60,6 +73,9 @@ impl HandOverState {
             since: Time(0),
             failures: 0,
             advantages: Advantages::new(plan.unwrap_or_default().hold),
+            history: follows_clear_changes.then(MetricHistory::default),
+            outage_until: Time(0),
+            displaced: None,
             compared: None,
             deadline: None,
         }
@@ -80,6 +96,11 @@ impl HandOverState {
         self.giver = Some(by);
     }
 
+    /// This node is back after a time without any broker.
+    pub(crate) fn on_reconnected(&mut self, now: Time) {
+        self.outage_until = now + AFTER_OUTAGE;
+    }
+
     /// Takes note of the leader; `None` is no change.
     pub(super) fn observe(&mut self, leader: Option<NodeKey>, own: NodeKey, now: Time) {
         let Some(leader) = leader else { return };
@@ -89,7 +110,10 @@ impl HandOverState {
         if leader != own {
             self.giver = None;
         }
-        if let Some(former) = self.leader.replace(leader) {
+        let former = self.leader.replace(leader);
+        let is_by_outage = now < self.outage_until && self.giver.is_none();
+        self.displaced = former.filter(|_| is_by_outage);
+        if let Some(former) = former.filter(|_| !is_by_outage) {
             self.note(now);
             // It has failed, or had a reason to hand over, and must not get the lead back at once.
             self.advantages.restart(|key| key == former, now);
@@ -121,7 +145,11 @@ impl HandOverState {
             0 => Duration::ZERO,
             failures => plan.hold.saturating_mul(1 << failures.min(MAX_DOUBLINGS)),
         };
-        self.since + self.tenure(plan, now).max(back_off)
+        let tenure = match self.displaced {
+            Some(_) => Duration::ZERO,
+            None => self.tenure(plan, now),
+        };
+        self.since + tenure.max(back_off)
     }
 }
 
@@ -130,7 +158,11 @@ impl Replica {
     pub(crate) fn consider_hand_over(&mut self) {
         self.forget_giver();
         self.hand_over.deadline = None;
-        let Some(plan) = self.hand_over.plan.filter(|_| self.phase == Phase::Running) else {
+        let (plan, reason) = match self.availability() {
+            Availability::Ready => (self.hand_over.plan, TransferReason::Metric),
+            _ => (Some(HandOver::EAGER), TransferReason::SteppedDown),
+        };
+        let Some(plan) = plan.filter(|_| self.phase == Phase::Running) else {
             return;
         };
         self.compare_metrics(plan);
@@ -146,7 +178,7 @@ impl Replica {
         // A step that is due and has no effect is tried again with the next event.
         self.hand_over.deadline = successor.map(|(_, at)| at).filter(|at| *at > self.now);
         match successor.filter(|(_, at)| *at <= self.now) {
-            Some((key, _)) if self.is_voter(key) => self.hand_over(key, TransferReason::Metric),
+            Some((key, _)) if self.is_voter(key) => self.hand_over(key, reason),
             Some((key, _)) => self.give_vote(key),
             None => self.move_vote_by_metric(plan),
         }
@@ -176,11 +208,23 @@ impl Replica {
         }
         let configuration = raft.configuration();
         let mut nodes = self.possible_leaders(configuration);
+        let (own, worst) = (self.endpoint.key, self.worst_voter(configuration));
+        if let Some(history) = &mut self.hand_over.history {
+            history.record(&nodes, self.now);
+        }
         let over_us = margins(&nodes, Some(self.metric), plan);
         nodes.retain(|(_, key)| !configuration.is_voter(*key));
-        let over_voter = margins(&nodes, self.worst_voter_metric(configuration), plan);
-        self.hand_over.advantages.update(&over_us, self.now);
-        self.metric_votes.advantages.update(&over_voter, self.now);
+        let over_voter = margins(&nodes, worst.map(|(metric, _)| metric), plan);
+        let (ours, votes) = (
+            &mut self.hand_over.advantages,
+            &mut self.metric_votes.advantages,
+        );
+        ours.update(&over_us, self.now);
+        votes.update(&over_voter, self.now);
+        if let Some(history) = &self.hand_over.history {
+            ours.mark_clear(|key| history.clear_since(key, own));
+            votes.mark_clear(|key| history.clear_since(key, worst?.1));
+        }
     }
 
     /// The nodes online that could lead, best first: the voters, and all others where votes follow the nodes.
@@ -244,8 +288,19 @@ impl Replica {
         };
         let earliest = self.hand_over.earliest(plan, self.now).max(self.now);
         let wait = self.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS);
+        let state = &self.hand_over;
+        let due_at = |(key, lasted_at): (NodeKey, Time)| match self.availability() {
+            Availability::Ready
+                if state.displaced == Some(key) && self.now < state.outage_until =>
+            {
+                (key, state.since)
+            }
+            Availability::Ready => (key, lasted_at),
+            _ => (key, self.preference.since.max(state.since)),
+        };
         better
             .filter(could_lead)
+            .map(due_at)
             .map(|(key, at)| (key, if key == best { at } else { at + wait }))
             .map(|(key, at)| (key, at.max(earliest)))
             .min_by_key(|(_, at)| *at)

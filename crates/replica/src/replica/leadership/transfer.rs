@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft::{NodeKey, Raft, Refusal, Time, TransferRefusal};
 
 use crate::replica::serve::asked::Asked;
-use crate::replica::{Event, Replica, TransferReason};
+use crate::replica::{Availability, Event, Replica, TransferReason};
 use crate::wire::{Answer, Transfer};
 
 /// The transfer that is under way.
@@ -99,7 +99,12 @@ impl Replica {
     }
 
     fn begin_transfer(&mut self, to: NodeKey, reason: TransferReason) {
-        let patience = self.transfers.relinquish_timeout;
+        // A lease that this node could not have used yet is not released, or the successor would skip the same wait.
+        let releases = !self.split_brain.awaits_contact();
+        let patience = match releases && self.availability() != Availability::Stalled {
+            true => self.transfers.relinquish_timeout,
+            false => Duration::ZERO,
+        };
         self.transfers.is_reported = false;
         self.consensus(raft::Input::Transfer { to, patience });
         self.transfers.is_reported = self.transfers.under_way.is_some();

@@ -10,17 +10,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{ChangeId, MemberChange, NodeKey, Role, Time};
+use raft::{ChangeId, MemberChange, NodeKey, Raft, Role, Time};
 
 use crate::replica::{Autopilot, Event, Phase, Replica};
 
 /// How often a leader looks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often it looks in a cluster that may be founded anew, while that is short of voters and others wait for a vote.
+const QUICK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The leader's record of which nodes answer, and since when.
 pub(crate) struct AutopilotState {
     plan: Option<Autopilot>,
-    look_at: Time,
+    /// When the leader last looked.
+    looked_at: Option<Time>,
     /// Whether each was well when it was last looked at, and since when.
     seen: BTreeMap<NodeKey, (bool, Time)>,
 }
@@ -29,7 +33,7 @@ impl AutopilotState {
     pub(crate) fn new(plan: Option<Autopilot>) -> AutopilotState {
         AutopilotState {
             plan,
-            look_at: Time(0),
+            looked_at: None,
             seen: BTreeMap::new(),
         }
     }
@@ -64,10 +68,10 @@ impl Replica {
             self.autopilot.seen.clear();
             return;
         }
-        if self.now < self.autopilot.look_at {
+        if self.now < self.next_look() {
             return;
         }
-        self.autopilot.look_at = self.now + INTERVAL;
+        self.autopilot.looked_at = Some(self.now);
         self.look_around();
         let next = match plan {
             _ if self.grows() => self.next_votes(),
@@ -84,6 +88,17 @@ impl Replica {
             members,
             settings: None,
         });
+    }
+
+    fn next_look(&self) -> Time {
+        let awaits_votes = |raft: &Raft| {
+            let configuration = raft.configuration();
+            let is_heard = |key: &NodeKey| raft.follower(*key).is_some_and(|f| f.is_heard);
+            configuration.voters.len() < 3 && configuration.learners.keys().any(is_heard)
+        };
+        let is_urgent = self.split_brain.refounds() && self.raft.as_ref().is_some_and(awaits_votes);
+        let interval = if is_urgent { QUICK_INTERVAL } else { INTERVAL };
+        self.autopilot.looked_at.map_or(Time(0), |at| at + interval)
     }
 
     fn look_around(&mut self) {
@@ -161,6 +176,6 @@ impl Replica {
 
     pub(crate) fn autopilot_deadline(&self) -> Option<Time> {
         let on = self.has_autopilot() && self.phase == Phase::Running;
-        (on && self.leads()).then_some(self.autopilot.look_at)
+        (on && self.leads()).then(|| self.next_look())
     }
 }

@@ -40,6 +40,9 @@ const TARGET: usize = 5;
 /// For how long a learner must have been there to get a vote.
 const STEADY: Duration = Duration::from_secs(2);
 
+/// The same where a lost majority is repaired by founding anew, so that a hasty vote costs little.
+const STEADY_IF_REFOUNDING: Duration = Duration::from_millis(200);
+
 /// How long a node tries to become a learner, or to pass its vote on while it stops: then the process may
 /// be killed.
 const JOINING: Duration = Duration::from_secs(5);
@@ -222,7 +225,11 @@ impl Replica {
     /// Whether a learner could take a vote, and has been there for long enough.
     pub(super) fn is_spare(&self, key: NodeKey) -> bool {
         let could_vote = |raft| self.could_take_vote(raft, key);
-        self.autopilot.has_been(key, true, STEADY, self.now)
+        let steady = match self.split_brain.refounds() {
+            true => STEADY_IF_REFOUNDING,
+            false => STEADY,
+        };
+        self.autopilot.has_been(key, true, steady, self.now)
             && self.raft.as_ref().is_some_and(could_vote)
     }
 

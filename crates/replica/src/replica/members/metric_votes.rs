@@ -46,10 +46,12 @@ impl Replica {
         Some(node.metric)
     }
 
-    /// The worst metric of the other voters that are online and could lead.
-    pub(crate) fn worst_voter_metric(&self, configuration: &Configuration) -> Option<Metric> {
+    /// The one with the worst metric among the other voters that are online and could lead.
+    pub(crate) fn worst_voter(&self, configuration: &Configuration) -> Option<(Metric, NodeKey)> {
         let voters = self.replaceable_voters(configuration);
-        voters.filter_map(|key| self.metric_of(key)).max()
+        voters
+            .filter_map(|key| Some((self.metric_of(key)?, key)))
+            .max()
     }
 
     fn replaceable_voters(&self, configuration: &Configuration) -> impl Iterator<Item = NodeKey> {

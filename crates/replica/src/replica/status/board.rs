@@ -64,9 +64,14 @@ impl Replica {
             Some(Role::Candidate) => "candidate",
             Some(Role::Leader) => "leader",
         };
+        // The founder of a new cluster has to start above the terms that any of its nodes has seen.
+        let term = match self.raft.is_none() && self.split_brain.refounds() {
+            true => self.split_brain.told_term(),
+            false => self.term(),
+        };
         Condition {
             role,
-            term: self.term().0,
+            term: term.0,
             metric: self.metric,
             tags: self.board.tags.clone(),
         }

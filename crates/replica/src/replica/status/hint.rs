@@ -116,7 +116,13 @@ impl Replica {
         {
             // A node that has known a leader may find its successor's term there, and nothing is wrong.
             let is_from_before = retained && !self.has_known_leader();
-            let term = Term(if is_from_before { term } else { 0 });
+            // Where clusters replace each other, a higher term may be of one that has come and gone meanwhile.
+            let may_be_foreign = self.split_brain.refounds() && Term(term) > self.term();
+            let term = Term(if is_from_before || may_be_foreign {
+                term
+            } else {
+                0
+            });
             self.split_brain.on_told(revision, term);
         }
     }

@@ -63,20 +63,23 @@ impl Replica {
         leader.is_some_and(|key| self.has_name(key))
     }
 
-    /// The time in which this node is the only leader for certain.
+    /// The time in which this node is certainly the only leader. Without a broker, the last lease runs to its end.
     ///
-    /// `None` also while a node of another cluster of our name is there, or another process under
-    /// our key.
+    /// `None` also while another cluster uses our name, or another process our node id.
     pub fn lease(&self) -> Option<Lease> {
-        // A node that has stopped hears no more that its session ended.
-        let claims = self.phase == Phase::Running && !self.split_brain.is_barred(&self.situation());
-        let raft = self.raft.as_ref().filter(|_| claims);
-        raft.and_then(Raft::lease)
+        let node = self.situation();
+        let claims = self.phase == Phase::Running && !self.split_brain.is_barred(&node);
+        let raft = self.raft.as_ref().filter(|_| claims)?;
+        if self.live.is_empty() {
+            let is_ours = |lease: &Lease| raft.leads() && lease.epoch.term == raft.term();
+            return self.lease_at_cut_off.filter(is_ours);
+        }
+        self.split_brain.limit_lease(&node, raft.lease()?)
     }
 
-    /// The node's metric.
+    /// The node's own metric, also while it has stepped down.
     pub fn metric(&self) -> Metric {
-        self.metric
+        self.preference.metric
     }
 
     /// The leader's metric, as it last said.

@@ -37,8 +37,7 @@ fn own_session(options: &mqtt::Options) -> Arc<OwnSession> {
     let (publisher, _) = mqtt::connect(options.clone(), setup).expect("valid options");
     let log = Log {
         node: "gw-1".into(),
-        hook: Arc::default(),
-        history: Arc::default(),
+        ..Log::default()
     };
     Arc::new(OwnSession::new(&publisher, "raft/plant-a", false, log))
 }

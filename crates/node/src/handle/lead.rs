@@ -1,0 +1,208 @@
+//! Running work on the leader, and giving up the lead when that work fails or hangs.
+
+use std::future::{Future, poll_fn};
+use std::hash::{BuildHasher, RandomState};
+use std::mem::discriminant;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::Time;
+use tokio::sync::oneshot;
+
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::handle::leadership::Leadership;
+use crate::handle::node::RaftNode;
+use crate::state::command::Command;
+
+/// The pause before work that has failed starts again. It lets a hand-over begin, and keeps a retry loop from spinning.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+impl RaftNode {
+    /// Runs `work` whenever this node is the leader, and returns its result once it finishes.
+    ///
+    /// If the node loses the lead, the future is dropped at its next `.await`. `work` is called again when the node next
+    /// leads.
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// let mut times = 0;
+    /// node.lead(async |leadership| {
+    ///     times += 1;
+    ///     println!("for the {times}th time, with token {}", leadership.token());
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    ///
+    /// In a spawned task, `work` must own what it uses: `async move |leadership| …`.
+    ///
+    /// # Failures
+    ///
+    /// If the work panics or returns an `Err`, another node takes over. This node then leads only if no other can, until
+    /// you call `lead` again and a back-off has passed. The back-off is 10 s, and doubles with each further failure up to
+    /// 5 min. Work that finishes in any other way keeps the lead.
+    ///
+    /// Another node also takes over if the work blocks its thread for longer than the
+    /// [`stall_timeout`](crate::NodeBuilder::stall_timeout).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node stops before the work finishes.
+    pub fn lead<W, T>(&self, mut work: W) -> impl Future<Output = Result<T>> + use<W, T>
+    where
+        W: AsyncFnMut(&Leadership) -> T,
+    {
+        let node = self.clone();
+        async move {
+            node.resume_after_pause().await;
+            loop {
+                let leadership = node.leadership().await?;
+                let working = node.supervise(&leadership, || work(&leadership));
+                if let Some(done) = working.await {
+                    return Ok(done);
+                }
+            }
+        }
+    }
+
+    /// Like [`lead`](RaftNode::lead), for a closure that returns a future.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node stops before the work finishes.
+    pub async fn while_leader<F, W, T>(&self, mut work: F) -> Result<T>
+    where
+        F: FnMut(Arc<Leadership>) -> W,
+        W: Future<Output = T>,
+    {
+        self.resume_after_pause().await;
+        loop {
+            let leadership = Arc::new(self.leadership().await?);
+            let working = self.supervise(&leadership, || work(Arc::clone(&leadership)));
+            if let Some(done) = working.await {
+                return Ok(done);
+            }
+        }
+    }
+
+    /// Leaves the lead to the other nodes for `time`, whatever this node's metric is.
+    ///
+    /// If this node leads, it begins to hand over. It keeps or regains the lead only while no other node can lead. A later
+    /// call replaces the time, so `Duration::ZERO` ends the step-down. Meanwhile other nodes see the metric `1e307` for
+    /// this one.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node has stopped.
+    pub async fn step_down(&self, time: Duration) -> Result<()> {
+        self.shared().work().history.step_down(time, clock::now());
+        let (done, taken) = oneshot::channel();
+        self.send(Command::Wake(Some(done))).await?;
+        taken.await.map_err(|_| Error::Closed)
+    }
+
+    /// Gives up the lead as [`lead`](RaftNode::lead) does when its work fails. For the packages in other languages.
+    #[doc(hidden)]
+    pub fn report_failure(&self) {
+        self.shared().work().history.on_failure(clock::now());
+        self.wake();
+    }
+
+    /// Declares that the program is ready to work, and returns whether its work had failed. For the packages in other
+    /// languages.
+    #[doc(hidden)]
+    pub fn resume_work(&self) -> bool {
+        let had_failed = self.shared().work().history.on_resumed();
+        if had_failed {
+            self.wake();
+        }
+        had_failed
+    }
+
+    async fn resume_after_pause(&self) {
+        if self.resume_work() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Runs one attempt at the work. Returns `None` if the lead is lost first.
+    async fn supervise<F: Future>(
+        &self,
+        leadership: &Leadership,
+        start: impl FnOnce() -> F,
+    ) -> Option<F::Output> {
+        // The closure itself may block or panic, so it is called within the first poll.
+        let mut working = pin!(async { start().await });
+        let watched = poll_fn(|context| {
+            let _polling = Polling::begin(self);
+            working.as_mut().poll(context)
+        });
+        let done = tokio::select! {
+            biased;
+            () = leadership.lost() => return None,
+            done = watched => done,
+        };
+        if is_err(&done) {
+            self.report_failure();
+        }
+        Some(done)
+    }
+}
+
+/// One call to the work's `poll`. Dropping it notices a panic.
+struct Polling<'a> {
+    node: &'a RaftNode,
+    begun: Time,
+}
+
+impl Polling<'_> {
+    fn begin(node: &RaftNode) -> Polling<'_> {
+        let begun = clock::now();
+        node.shared().work().poll_begins(begun);
+        Polling { node, begun }
+    }
+}
+
+impl Drop for Polling<'_> {
+    fn drop(&mut self) {
+        let shared = self.node.shared();
+        let has_stalled = shared.work().poll_ends(self.begun, clock::now());
+        if std::thread::panicking() {
+            self.node.report_failure();
+        } else if has_stalled {
+            self.node.wake();
+        }
+    }
+}
+
+/// Whether `value` is a `Result::Err`.
+///
+/// The work may return any type, and a trait bound that picks out `Result` would break existing callers. So this compares
+/// the type's name and the variant instead. If a compiler ever names types differently, an `Err` counts as a normal end
+/// and the test below fails.
+fn is_err<T>(value: &T) -> bool {
+    let path = |name: &'static str| name.split_once('<').map(|(path, _)| path);
+    let is_result = path(std::any::type_name::<T>()) == path(std::any::type_name::<Result<()>>());
+    let variants = RandomState::new();
+    let err = discriminant(&std::result::Result::<(), ()>::Err(()));
+    is_result && variants.hash_one(discriminant(value)) == variants.hash_one(err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_err_of_a_result_is_a_failure() {
+        type Boxed = Box<dyn std::error::Error>;
+        assert!(is_err(&Err::<(), Boxed>("no port".into())));
+        assert!(is_err(&Err::<std::convert::Infallible, u8>(0)));
+        assert!(is_err(&Err::<String, _>(Error::Closed)));
+        assert!(!is_err(&Ok::<_, Boxed>(1)));
+        assert!(!is_err(&Ok::<_, ()>(Err::<(), ()>(()))));
+        assert!(!is_err(&Some(1)) && !is_err(&None::<u8>) && !is_err(&()));
+        assert!(!is_err(&(Err::<(), ()>(()), 1)));
+    }
+}

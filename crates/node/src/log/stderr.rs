@@ -1,0 +1,53 @@
+//! Prints warnings to stderr for a program that has installed no logger, so that a node never fails silently.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use tracing::subscriber::NoSubscriber;
+
+use crate::clock;
+use crate::handle::shared::lock;
+use crate::log::repeats::Repeats;
+
+/// How many lines may wait for a reader that is slow. Further ones are dropped.
+const QUEUED_LINES: usize = 32;
+
+/// One node's output to stderr. The default is off.
+#[derive(Default)]
+pub(crate) struct Stderr {
+    is_on: AtomicBool,
+    repeats: Mutex<Repeats>,
+    printer: Mutex<Option<SyncSender<String>>>,
+}
+
+impl Stderr {
+    pub(crate) fn set_on(&self, is_on: bool) {
+        self.is_on.store(is_on, Ordering::Relaxed);
+    }
+
+    /// Prints a warning, unless `tracing` has a subscriber or the rate limit is reached.
+    pub(super) fn warn(&self, node: &str, message: &str) {
+        let has_no_subscriber = tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>());
+        if !(has_no_subscriber && self.is_on.load(Ordering::Relaxed)) {
+            return;
+        }
+        let Some(message) = lock(&self.repeats).bounded("", message, clock::now()) else {
+            return;
+        };
+        // Brokers and peers supply parts of a message, and must not control the terminal.
+        let message = message.replace(char::is_control, " ");
+        let mut printer = lock(&self.printer);
+        let printer = printer.get_or_insert_with(start_printer);
+        let _ = printer.try_send(format!("raft-over-mqtt: {node}: {message}"));
+    }
+}
+
+/// Prints on a separate thread, because a write to a full pipe would block the node.
+fn start_printer() -> SyncSender<String> {
+    let (sender, lines) = sync_channel::<String>(QUEUED_LINES);
+    let thread = std::thread::Builder::new().name("mqraft-stderr".to_owned());
+    // Without a thread the channel is closed, and the lines are dropped.
+    let _ = thread.spawn(move || lines.iter().for_each(|line| eprintln!("{line}")));
+    sender
+}

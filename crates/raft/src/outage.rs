@@ -1,0 +1,43 @@
+//! Riding out an outage of the broker: see [`Options::rides_out_outages`](crate::Options::rides_out_outages).
+//!
+//! A successor would have to wait out the leader's lease, so an election before the lease ends can only add downtime.
+//! Nothing here affects safety: it changes when nodes campaign or step down, and not the lease.
+
+use std::time::Duration;
+
+use crate::raft::{Raft, State};
+
+/// The heartbeat interval of a leader that is back from an outage. Its followers reconnect one by one.
+const RECOVERY_HEARTBEAT: Duration = Duration::from_millis(200);
+
+impl Raft {
+    /// This node has lost its last session.
+    pub(crate) fn on_cut_off(&mut self) {
+        let is_pre_candidate = matches!(&self.state, State::Candidate(it) if it.pre_vote);
+        if is_pre_candidate {
+            self.state = State::Follower;
+        }
+        if let State::Leader(leadership) = &mut self.state {
+            leadership.cut_off_at = Some(self.now);
+        } else if let Some(heard_at) = self.following.last_heard_at {
+            let lease_ends = heard_at + self.lease_claim() + self.ranked_delay();
+            self.election.campaign_at = self.election.campaign_at.max(lease_ends);
+        }
+    }
+
+    /// Whether this leader has lost its broker since a quorum last confirmed it.
+    pub(crate) fn is_recovering(&self) -> bool {
+        let State::Leader(leadership) = &self.state else {
+            return false;
+        };
+        leadership.cut_off_at > Some(self.quorum_confirmed_at(leadership))
+    }
+
+    /// The time from a broadcast until the next heartbeat.
+    pub(crate) fn time_to_heartbeat(&self) -> Duration {
+        match self.is_recovering() && !self.sessions.is_empty() {
+            true => self.heartbeat_interval().min(RECOVERY_HEARTBEAT),
+            false => self.heartbeat_interval(),
+        }
+    }
+}

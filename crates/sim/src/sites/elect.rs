@@ -1,0 +1,308 @@
+//! Nodes with the settings of `RaftNode::elect` on one broker. Any number of them fail, so clusters are founded anew.
+//!
+//! Whatever their clusters, no two nodes are exclusive leaders at once, and tokens grow unless the broker has lost its
+//! retained messages. After all has healed, the best node leads, gives way when its work fails, and rides out an outage.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use replica::{Bequest, Config, Failover, HandOver, Input, Metric, Name, Replica, WorkHistory};
+
+use super::SiteEvent;
+use crate::broker::Retained;
+use crate::check::Checker;
+use crate::event::{MS, Micros, SECOND};
+use crate::faults::Fault;
+use crate::plan::{Profile, Strike};
+use crate::rng::Rng;
+use crate::world::World;
+
+/// How often a host passes the state of its work on to its node.
+const WORK_TURN: Micros = 250 * MS;
+
+/// Within this after all has healed the best node leads: several clusters may have to end, one after the other.
+const SETTLED_BOUND: Micros = 200 * SECOND;
+
+#[derive(Default)]
+pub(crate) struct Elections {
+    /// The broker has lost retained messages, and with them perhaps the highest token.
+    pub(crate) has_forgotten: bool,
+    /// What each host claims now.
+    open: BTreeMap<usize, Span>,
+    /// All times in which a host was the exclusive leader.
+    past: Vec<Span>,
+    programs: BTreeMap<usize, Program>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    host: usize,
+    token: u64,
+    from: Micros,
+    until: Micros,
+}
+
+#[derive(Default)]
+struct Program {
+    work: WorkHistory,
+    /// When the program starts its failed work again.
+    resumes_at: Option<Micros>,
+    bequest: Option<Bequest>,
+}
+
+impl Profile {
+    /// One to five such nodes, some of them with a long failover time.
+    pub(crate) fn electing(self, rng: &mut Rng) -> Profile {
+        Profile {
+            elects: true,
+            voters: rng.between(1, 5),
+            tiebreaker: 1,
+            failover: *rng.pick(&[0, 0, 30 * SECOND]).expect("three"),
+            tenure: 0,
+            keep_alive: 3 * SECOND,
+            has_programs: false,
+            has_witness: false,
+            has_joiners: false,
+            ..self
+        }
+    }
+
+    fn failover(&self) -> Option<Failover> {
+        Failover::new(Duration::from_micros(self.failover)).ok()
+    }
+
+    /// Adds the settings of `RaftNode::elect`, if this world has them.
+    pub(crate) fn with_election(&self, config: Config) -> Config {
+        if !self.elects {
+            return config;
+        }
+        Config {
+            refound: true,
+            hand_over: Some(HandOver::EAGER),
+            follows_clear_changes: true,
+            failover: self.failover(),
+            raft: self.failover().map_or(config.raft, Failover::options),
+            ..config
+        }
+    }
+}
+
+impl Strike {
+    pub(crate) fn among_electors(rng: &mut Rng, until: Micros) -> Vec<Strike> {
+        let every = *rng.pick(&[1, 3, 10]).expect("three") * SECOND;
+        let kinds = (0..rng.between(2, 8)).map(|_| *rng.pick(&Fault::OF_ELECTIONS).expect("some"));
+        let kinds: Vec<Fault> = kinds.collect();
+        Strike::series(rng, &kinds, every, until)
+    }
+}
+
+impl World {
+    // Programs.
+
+    pub(super) fn begin_work(&mut self) {
+        for host in self.voters() {
+            if self.plan.profile.elects {
+                self.expect(WORK_TURN, SiteEvent::WorkTurn { host });
+            }
+        }
+    }
+
+    fn program(&mut self, host: usize) -> &mut Program {
+        self.sites.elections.programs.entry(host).or_default()
+    }
+
+    /// A node is about to retire. Its successor in the same process inherits from it.
+    pub(super) fn note_bequest(&mut self, host: usize, successor: &Name) {
+        let replica = self.hosts[host].replica();
+        let replica = replica.filter(|_| self.plan.profile.elects);
+        self.program(host).bequest = replica.map(|replica| replica.bequest(successor));
+    }
+
+    pub(crate) fn work_fails(&mut self, host: usize, resumes_after: Option<Micros>) {
+        let (now, local) = (self.now, self.hosts[host].clock.read(self.now));
+        let program = self.program(host);
+        program.work.on_failure(local);
+        program.resumes_at = resumes_after.map(|time| now + time);
+    }
+
+    pub(crate) fn steps_down(&mut self, host: usize, time: Micros) {
+        let local = self.hosts[host].clock.read(self.now);
+        let work = &mut self.program(host).work;
+        work.step_down(Duration::from_micros(time), local);
+    }
+
+    pub(super) fn work_turn(&mut self, host: usize) {
+        self.expect(self.now + WORK_TURN, SiteEvent::WorkTurn { host });
+        let (now, local) = (self.now, self.hosts[host].clock.read(self.now));
+        let program = self.program(host);
+        if program.resumes_at.take_if(|at| *at <= now).is_some() {
+            program.work.on_resumed();
+        }
+        let availability = program.work.availability(local);
+        let replica = self.hosts[host].replica();
+        if replica.is_some_and(|replica| replica.availability() != availability) {
+            self.arrive(host, Input::SetAvailability(availability));
+        }
+    }
+
+    // The judge.
+
+    /// Ends the claim that a host had so far, and records the one that it has now.
+    pub(crate) fn judge_election(&mut self, host: usize) {
+        if !self.plan.profile.elects {
+            return;
+        }
+        if let Some(span) = self.sites.elections.open.remove(&host) {
+            let until = span.until.min(self.now);
+            if span.from < until {
+                self.judge_span(Span { until, ..span });
+            }
+        }
+        let h = &self.hosts[host];
+        if let Some(lease) = h.replica().and_then(Replica::lease) {
+            let span = Span {
+                host,
+                token: lease.epoch.token().0,
+                from: h.clock.true_time(lease.from).max(self.now),
+                until: h.clock.true_time(lease.until),
+            };
+            self.sites.elections.open.insert(host, span);
+        }
+    }
+
+    fn judge_span(&mut self, span: Span) {
+        let elections = &self.sites.elections;
+        for other in &elections.past {
+            let overlaps = other.from < span.until && span.from < other.until;
+            if overlaps && other.host != span.host {
+                let what = format_args!("{span:?} overlaps {other:?}");
+                self.at(span.host)
+                    .broken(Checker::ExclusiveLeadership, what);
+            }
+            let is_repeated = other.token == span.token && other.host != span.host;
+            let is_lower = other.token > span.token && other.until <= span.from;
+            if (is_repeated || is_lower) && !elections.has_forgotten {
+                let what = format_args!("{span:?} follows {other:?}");
+                self.at(span.host).broken(Checker::FencingTokens, what);
+            }
+        }
+        let past = &mut self.sites.elections.past;
+        match past.last_mut() {
+            Some(last) if last.token == span.token && last.until == span.from => {
+                last.until = span.until;
+            }
+            _ => past.push(span),
+        }
+    }
+
+    // After all has healed.
+
+    pub(super) fn check_elections(&mut self) {
+        let nodes = self.voters();
+        let best = *self.rng.pick(&nodes).expect("a node");
+        self.sites.elections.programs.clear();
+        self.settle_on(best);
+        let failover = self.plan.profile.failover().map(Failover::time);
+        if nodes.len() > 1 {
+            self.try_failed_work(best);
+        }
+        if failover.is_some() {
+            self.try_outage(best);
+        }
+        self.kill_broker(0, Retained::Kept, 20 * SECOND);
+        self.run_until(self.now + 20 * SECOND);
+        let bound = 2 * failover.map_or(5 * SECOND, |time| time.as_micros() as Micros);
+        self.await_leader(bound, "the best node, after a long outage", |host| {
+            host == best
+        });
+    }
+
+    /// Gives one node the best metric, and waits until it leads a single cluster.
+    fn settle_on(&mut self, best: usize) {
+        let until = self.now + SETTLED_BOUND;
+        let mut settled_since = self.now;
+        while self.now < settled_since + 20 * SECOND {
+            // A node that joins another cluster starts with the default metric.
+            let metric = Metric::new(-1.0).expect("finite");
+            self.arrive(best, Input::SetMetric(metric));
+            self.run_until(self.now + SECOND);
+            if self.claimants() != [best] || self.all_follow_one().is_err() {
+                let checker = Checker::Convergence;
+                assert!(
+                    self.now < until,
+                    "{checker}: the best node, host {best}, does not lead"
+                );
+                settled_since = self.now;
+            }
+        }
+    }
+
+    fn try_failed_work(&mut self, best: usize) {
+        self.work_fails(best, Some(SECOND));
+        self.await_leader(SECOND, "another node, after failed work", |host| {
+            host != best
+        });
+        let successor = self.claimants();
+        self.run_until(self.now + 8 * SECOND);
+        let checker = Checker::HandOverPace;
+        assert_eq!(
+            self.claimants(),
+            successor,
+            "{checker}: the lead came straight back"
+        );
+        self.await_leader(4 * SECOND, "the best node, after its back-off", |host| {
+            host == best
+        });
+        self.happened("failed work gives up the lead");
+    }
+
+    /// The leader's claim has no gap while the broker restarts.
+    fn try_outage(&mut self, leader: usize) {
+        let before = self.now + self.rng.between(SECOND, 10 * SECOND);
+        self.run_until(before);
+        let kept = *self
+            .rng
+            .pick(&[Retained::Kept, Retained::Lost])
+            .expect("two");
+        let down_for = self.rng.between(100 * MS, 5 * SECOND);
+        self.kill_broker(0, kept, down_for);
+        self.run_until(self.now + 40 * SECOND);
+        self.judge_election(leader);
+        let last = self.sites.elections.past.last().copied();
+        let has_no_gap =
+            |span: Span| span.host == leader && span.from <= before && span.until == self.now;
+        assert!(
+            last.is_some_and(has_no_gap),
+            "{}: after an outage of {down_for} us at {before} us the last claim is {last:?}",
+            Checker::Undisturbed
+        );
+        self.happened("a leader rides out an outage");
+    }
+
+    fn await_leader(&mut self, bound: Micros, who: &str, is_wanted: impl Fn(usize) -> bool) {
+        let until = self.now + bound;
+        while !self.claimants().into_iter().any(&is_wanted) {
+            let checker = Checker::Convergence;
+            assert!(
+                self.now < until,
+                "{checker}: not led within {bound} us by {who}"
+            );
+            self.run_until(self.now + 50 * MS);
+        }
+    }
+}
+
+impl Elections {
+    /// A process starts on a host. Unless it continues a retired one, its program starts afresh.
+    pub(crate) fn on_start(&mut self, host: usize, replica: &mut Replica) {
+        let bequest = self
+            .programs
+            .get_mut(&host)
+            .and_then(|it| it.bequest.take());
+        // The simulator gives each process a new clock, so the times of the work's history would be meaningless.
+        self.programs.remove(&host);
+        if let Some(bequest) = bequest {
+            replica.inherit(bequest);
+        }
+    }
+}
