@@ -31,7 +31,8 @@ pub use ::integrations::LEGACY_ROLE;
 pub use raft::NodeKey;
 #[doc(inline)]
 pub use replica::{
-    ActiveNode, AgreedNode, AgreedRole, Incarnation, Metric, Name, PresenceEvent, Tags,
+    ActiveNode, AgreedNode, AgreedRole, Incarnation, Metric, Name, PresenceEvent, PresenceRole,
+    Tags,
 };
 
 pub use crate::handle::observer::Observer;

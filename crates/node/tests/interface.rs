@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use mqtt::broker::EmbeddedBroker;
 use raft_over_mqtt::kv::KeyRange;
-use raft_over_mqtt::presence::{AgreedMembers, PresenceChange, PresenceEvent};
+use raft_over_mqtt::presence::{AgreedMembers, PresenceChange, PresenceEvent, PresenceRole};
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{
     Client, ClusterKey, Error, FoundError, KeyError, Mqtt, OpenError, OptionsError,
@@ -234,4 +234,65 @@ async fn watches_and_presence_changes_are_streams_that_end_with_their_node() {
     within(SOON, agreed.count()).await;
     within(SOON, presence.by_ref().count()).await;
     assert_eq!(presence.next().await, None);
+}
+
+#[tokio::test]
+async fn changed_tags_reach_presence_and_the_agreed_list() {
+    let cluster = TestCluster::start(["a", "b", "c"]).await;
+    let nodes = cluster.nodes();
+    for site in ["north", "south"] {
+        for node in &nodes {
+            node.set_tags([("site", site)]).await.expect("it runs");
+        }
+        let has_seen_all = |node: &RaftNode| {
+            let presence = node.presence_manager();
+            let (active, agreed) = (presence.active_nodes(), presence.agreed());
+            let tags = active.iter().map(|it| &it.tags);
+            let tags = tags.chain(agreed.nodes.iter().map(|it| &it.tags));
+            tags.filter(|tags| tags.get("site") == Some(site)).count() == 6
+        };
+        cluster.wait_until(|| nodes.iter().all(has_seen_all)).await;
+    }
+    let refused = nodes[0].set_tags([("", "north")]).await;
+    assert!(matches!(refused, Err(Error::Tags(_))), "{refused:?}");
+}
+
+#[tokio::test]
+async fn presence_has_typed_roles() {
+    let mut cluster = TestCluster::start(["a", "b", "c"]).await;
+    let presence = cluster.add("d").await.presence_manager();
+    let count = |role| {
+        presence
+            .active_nodes()
+            .iter()
+            .filter(|node| node.role() == role)
+            .count()
+    };
+    let roles = [
+        PresenceRole::Leader,
+        PresenceRole::Follower,
+        PresenceRole::Learner,
+    ];
+    cluster.wait_until(|| roles.map(count) == [1, 2, 1]).await;
+}
+
+#[tokio::test]
+async fn spawned_work_may_borrow_from_what_it_has_captured() {
+    async fn store(node: &RaftNode, token: &str) -> raft_over_mqtt::Result<()> {
+        node.put_str("token", token).await.map(drop)
+    }
+    let cluster = TestCluster::start(["a"]).await;
+    let (node, own) = (cluster.node("a"), cluster.node("a"));
+    let task = node.spawn_lead(async move |leadership| {
+        let token = leadership.token().to_string();
+        store(&own, &token).await.map(|()| token)
+    });
+    let token = within(SOON, task)
+        .await
+        .expect("no panic")
+        .expect("it runs");
+    assert_eq!(
+        node.get_str("token").await.expect("a leader"),
+        Some(token.expect("stored"))
+    );
 }

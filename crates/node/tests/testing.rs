@@ -107,3 +107,12 @@ async fn the_settings_of_a_test_hold_for_clients_and_added_nodes() {
 async fn an_unknown_name_fails_the_test() {
     TestCluster::start(["a", "b"]).await.cut_off("z");
 }
+
+#[tokio::test]
+async fn the_survivor_of_a_pair_that_only_elects_takes_over() {
+    let mut cluster =
+        TestCluster::start_with(["a", "b"], |url, name| RaftNode::elect(url, name)).await;
+    let first = cluster.leader().await;
+    cluster.kill(first.name());
+    assert_ne!(cluster.leader().await.name(), first.name());
+}

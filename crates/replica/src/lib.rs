@@ -59,7 +59,7 @@ pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::survey::Survey;
-pub use presence::{ActiveNode, MAX_NODES, PresenceEvent};
+pub use presence::{ActiveNode, MAX_NODES, PresenceEvent, PresenceRole};
 pub use replica::{
     Autopilot, Availability, Bequest, Config, Effect, Event, Gatherings, HandOver, Input,
     LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,

@@ -14,10 +14,9 @@ pub const MAX_TAG_KEY: usize = 64;
 /// The longest value of a tag, in bytes.
 pub const MAX_TAG_VALUE: usize = 256;
 
-/// A node's tags: keys with values, ordered by key. They stand in its birth and in the agreed
-/// record of it, and do not change while it runs.
+/// Key-value pairs that describe a node, and that other nodes see in its presence.
 ///
-/// At most 16; a key has 1 to 64 bytes, a value at most 256, neither a control character.
+/// A node can have 16 tags. Keys have 1 to 64 bytes and values up to 256, without control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     try_from = "BTreeMap<String, String>",

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft::Time;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use crate::clock;
 use crate::error::{Error, Result};
@@ -36,7 +37,8 @@ impl RaftNode {
     /// # }
     /// ```
     ///
-    /// In a spawned task, `work` must own what it uses: `async move |leadership| …`.
+    /// To run the work in a task of its own, use [`spawn_lead`](Self::spawn_lead). Inside `tokio::spawn`, a closure that
+    /// borrows makes the compiler report that "implementation of `Send` is not general enough".
     ///
     /// # Failures
     ///
@@ -85,6 +87,35 @@ impl RaftNode {
                 return Ok(done);
             }
         }
+    }
+
+    /// Like [`lead`](RaftNode::lead), but runs in a new tokio task.
+    ///
+    /// The closure is cloned each time that the node becomes leader, so it can move what it has captured into its future.
+    /// The task keeps the node running until the work finishes, the task is aborted, or the node is shut down.
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode) {
+    /// let kv = node.kv();
+    /// let task = node.spawn_lead(async move |leadership| {
+    ///     kv.put("token", leadership.token().to_string()).await
+    /// });
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if it is called outside a tokio runtime.
+    pub fn spawn_lead<F, W>(&self, work: F) -> JoinHandle<Result<W::Output>>
+    where
+        F: FnOnce(Arc<Leadership>) -> W + Clone + Send + 'static,
+        W: Future<Output: Send> + Send + 'static,
+    {
+        let node = self.clone();
+        tokio::spawn(async move {
+            node.while_leader(move |leadership| work.clone()(leadership))
+                .await
+        })
     }
 
     /// Leaves the lead to the other nodes for `time`, whatever this node's metric is.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{LeadershipToken, Role};
-use replica::{Change, KeyRing, Members, Metric, Reading, Write, Written};
+use replica::{Change, KeyRing, Members, Metric, Reading, Tags, Write, Written};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::{Error, Result};
@@ -164,6 +164,19 @@ impl RaftNode {
         *configured = metric;
         place.send(Command::SetMetric(metric));
         Ok(())
+    }
+
+    /// Replaces all of this node's [tags](crate::NodeBuilder::tag). Other nodes see that as a presence change.
+    ///
+    /// Each change is also written to the replicated log, so tags do not suit values that change many times a second.
+    ///
+    /// # Errors
+    /// [`Error::Tags`] if the tags exceed their limits, and [`Error::Closed`] if the node has stopped.
+    pub async fn set_tags(
+        &self,
+        tags: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Result<()> {
+        self.send(Command::SetTags(Tags::new(tags)?)).await
     }
 
     /// The election timeout that the node started with: [`crate::NodeBuilder::election_timeout`]. One that was not

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raft::Lease;
-use replica::{ActiveNode, ClusterId, KeyRing, Metric, PresenceEvent};
+use replica::{ActiveNode, ClusterId, KeyRing, Metric, PresenceEvent, Tags};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
@@ -71,6 +71,7 @@ struct Sessions {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changed {
     pub(crate) metric: Option<Metric>,
+    pub(crate) tags: Option<Tags>,
     pub(crate) ring: Option<KeyRing>,
 }
 
@@ -210,6 +211,10 @@ impl Shared {
 
     pub(crate) fn on_metric(&self, metric: Metric) {
         lock(&self.changed).metric = Some(metric);
+    }
+
+    pub(crate) fn on_tags(&self, tags: Tags) {
+        lock(&self.changed).tags = Some(tags);
     }
 
     pub(crate) fn on_keys(&self, ring: KeyRing) {

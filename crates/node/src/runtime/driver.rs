@@ -639,6 +639,12 @@ impl Driver {
                 self.shared.on_metric(metric);
                 Input::SetMetric(metric)
             }
+            Command::SetTags(tags) => {
+                self.state.changed = true;
+                self.shared.on_tags(tags.clone());
+                self.replica.set_tags(tags);
+                Input::Tick
+            }
             Command::SetConfigTrouble(trouble) => {
                 self.state.file_troubles.config = trouble;
                 self.state.file_troubles.to_input()

@@ -125,6 +125,7 @@ impl NodeBuilder {
     async fn begin(&self, changed: Changed, former: Option<NodeKey>) -> Result<Begun> {
         let mut checked = self.check()?;
         checked.metric = changed.metric.unwrap_or(checked.metric);
+        checked.tags = changed.tags.unwrap_or(checked.tags);
         checked.ring = changed.ring.unwrap_or(checked.ring);
         if let Some(voter) = duplicate(&checked.names.voters) {
             tracing::error!(

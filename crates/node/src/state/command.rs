@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use replica::local::RenewalSlot;
 use replica::{
-    Cursor, Done, KeyRange, KeyRing, LeaderTask, Metric, Operation, Reading, RequestError, TaskEnd,
-    Token, Watched,
+    Cursor, Done, KeyRange, KeyRing, LeaderTask, Metric, Operation, Reading, RequestError, Tags,
+    TaskEnd, Token, Watched,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -43,6 +43,7 @@ pub(crate) enum Command {
     },
     Metrics(oneshot::Sender<Metrics>),
     SetMetric(Metric),
+    SetTags(Tags),
     SetRelinquishTimeout(Duration),
     SetKeys(KeyRing),
     SetConfigTrouble(Option<String>),

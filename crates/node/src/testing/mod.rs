@@ -12,10 +12,10 @@
 //! let (started, mut workers) = tokio::sync::mpsc::unbounded_channel();
 //! for node in cluster.nodes() {
 //!     let (name, started) = (node.name().to_owned(), started.clone());
-//!     tokio::spawn(node.lead(async move |_| {
-//!         started.send(name.clone()).unwrap();
+//!     node.spawn_lead(async move |_| {
+//!         started.send(name).unwrap();
 //!         std::future::pending::<()>().await // your work
-//!     }));
+//!     });
 //! }
 //! let first = workers.recv().await.unwrap();
 //! cluster.cut_off(&first);
@@ -108,16 +108,17 @@ impl TestCluster {
     /// replaces the builder's data directory. If the builder leaves them open, it also makes all `names` voters, uses no
     /// cluster key, and shortens the election timeout.
     ///
-    /// Nodes that find each other without a list of voters need a few seconds to form their cluster.
+    /// Nodes without a list of voters, such as those of [`RaftNode::elect`],
+    /// need a few seconds to form their cluster.
     ///
     /// ```
+    /// use raft_over_mqtt::RaftNode;
     /// use raft_over_mqtt::testing::TestCluster;
-    /// use raft_over_mqtt::{Mqtt, RaftNode};
     ///
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
     /// let cluster = TestCluster::start_with(["a", "b", "c"], |url, name| {
     ///     let metric = if name == "b" { 1.0 } else { 2.0 };
-    ///     Ok(RaftNode::initialize(Mqtt::new(url)?, name).metric(metric))
+    ///     Ok(RaftNode::elect(url, name)?.metric(metric))
     /// })
     /// .await;
     /// cluster.wait_until(|| cluster.node("b").is_leader()).await;

@@ -38,7 +38,7 @@ use crate::channel::link::Link;
 use crate::name::Name;
 use crate::presence::agreed::AgreedNode;
 
-pub use node::ActiveNode;
+pub use node::{ActiveNode, PresenceRole};
 use sessions::{Announcement, EndedProcess, SeenSession};
 use status::STOPPED;
 pub(crate) use status::{Claim, Condition, OBSERVER, Status};

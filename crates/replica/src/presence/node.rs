@@ -12,7 +12,7 @@ pub struct ActiveNode {
     pub name: Name,
     /// The node id.
     pub key: NodeKey,
-    /// The role that the node last reported, as `status` JSON spells it.
+    /// The role that the node last reported, as text. The method [`role`](Self::role()) returns it as an enum.
     pub role: String,
     /// The term that the node last reported.
     pub term: u64,
@@ -20,4 +20,45 @@ pub struct ActiveNode {
     pub metric: Metric,
     /// The node's tags.
     pub tags: Tags,
+}
+
+impl ActiveNode {
+    /// Returns the role that the node last reported.
+    pub fn role(&self) -> PresenceRole {
+        match self.role.as_str() {
+            "starting" => PresenceRole::Starting,
+            "learner" => PresenceRole::Learner,
+            "follower" => PresenceRole::Follower,
+            "pre-candidate" | "candidate" => PresenceRole::Candidate,
+            "leader" => PresenceRole::Leader,
+            "witness" => PresenceRole::Witness,
+            "observer" => PresenceRole::Observer,
+            "legacy" => PresenceRole::Legacy,
+            _ => PresenceRole::Unknown,
+        }
+    }
+}
+
+/// The role of an [`ActiveNode`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum PresenceRole {
+    /// Has not joined a cluster yet.
+    Starting,
+    /// Follows the leader without a vote.
+    Learner,
+    /// Follows the leader, and votes.
+    Follower,
+    /// Is trying to become leader.
+    Candidate,
+    /// Has won an election. The report may be outdated, so two nodes can briefly both have this role.
+    Leader,
+    /// Stores the log for others, and holds no state.
+    Witness,
+    /// Only announces its presence.
+    Observer,
+    /// Runs node-raft-over-mqtt 1.2.1.
+    Legacy,
+    /// Has a role that only a newer version knows.
+    Unknown,
 }

@@ -42,6 +42,7 @@ use crate::replica::members::metric_updates::MetricUpdates;
 use crate::replica::status::SOURCES;
 use crate::replica::{Event, Phase, Replica};
 use crate::state::{Action, KeyRange};
+use crate::tags::Tags;
 use crate::topic::Topic;
 use crate::wire::{Body, RollAnswer, RollCall as Call, Write};
 
@@ -96,6 +97,7 @@ struct Ledger {
     term: Term,
     configuration: raft::Index,
     metric: Metric,
+    tags: Tags,
     /// The nodes whose record may have to change.
     dirty: BTreeSet<Name>,
     /// Under way into the log, by which command.
@@ -418,6 +420,10 @@ impl Replica {
             ledger.dirty.insert(self.endpoint.name.clone());
         }
         if std::mem::replace(&mut ledger.metric, self.metric) != self.metric {
+            ledger.dirty.insert(self.endpoint.name.clone());
+        }
+        if ledger.tags != self.board.tags {
+            ledger.tags = self.board.tags.clone();
             ledger.dirty.insert(self.endpoint.name.clone());
         }
         let written = |(name, record): &(Name, Option<Bytes>)| {

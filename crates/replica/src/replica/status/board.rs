@@ -54,6 +54,11 @@ impl StatusBoard {
 }
 
 impl Replica {
+    /// Replaces this node's tags. The next steps publish them.
+    pub fn set_tags(&mut self, tags: Tags) {
+        self.board.tags = tags;
+    }
+
     pub(super) fn condition(&self) -> Condition {
         let role = match self.role() {
             None => "starting",
