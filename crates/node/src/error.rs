@@ -236,6 +236,9 @@ pub enum Error {
     /// The node had already stopped because of this error.
     #[error("the node had stopped: {0}")]
     Ended(Arc<Error>),
+    /// The thread for a [blocking](crate::blocking) node could not be started.
+    #[error("cannot start the node's thread: {0}")]
+    Thread(std::io::Error),
     /// The operating system provided no random bytes.
     #[error("the system gives no random bytes: {0}")]
     Random(getrandom::Error),
@@ -365,7 +368,9 @@ impl Error {
             Error::Refused(_) => ErrorKind::Refused,
             Error::NotYet(..) => ErrorKind::NotYet,
             Error::Closed => ErrorKind::Closed,
-            Error::Stopped(_) | Error::Ended(_) | Error::Random(_) => ErrorKind::Stopped,
+            Error::Stopped(_) | Error::Ended(_) | Error::Thread(_) | Error::Random(_) => {
+                ErrorKind::Stopped
+            }
             Error::Unexpected => ErrorKind::Unexpected,
             Error::StateMachine { fault, .. } => match fault {
                 Fault::InvalidCommand(_) => ErrorKind::Invalid,

@@ -5,19 +5,16 @@
 //!
 //! # Example
 //!
-//! Start this program on several machines, each with its own name. The work runs on one of them at a time, and moves
+//! Start several copies of this program, each with its own name. The work runs on one of them at a time, and moves
 //! to another when that one fails.
 //!
 //! ```no_run
 //! use std::time::Duration;
-//! use raft_over_mqtt::{Mqtt, RaftNode};
+//! use raft_over_mqtt::RaftNode;
 //!
 //! #[tokio::main]
 //! async fn main() -> raft_over_mqtt::Result<()> {
-//!     let node = RaftNode::initialize(Mqtt::new("mqtt://127.0.0.1")?, "gw-1")
-//!         .auto()
-//!         .data_dir("gw-1")
-//!         .insecure()
+//!     let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?
 //!         .metric(10.0) // optional: the lowest metric leads
 //!         .start()
 //!         .await?;
@@ -31,6 +28,8 @@
 //! }
 //! ```
 //!
+//! A broker on another machine also needs a [cluster key](NodeBuilder::cluster_key).
+//!
 //! # Where to go next
 //!
 //! | To | See |
@@ -42,6 +41,7 @@
 //! | replicate your own data type | [`state_machine`] |
 //! | use locks, named elections, barriers or shards | [`coordination`] |
 //! | use the cluster from a process that is not a node | [`Client`] |
+//! | do without async | [`blocking`] |
 //! | test what your program does when nodes fail | `testing` |
 //! | fail over by priority and health, as `mqraft run` does | [`service`] |
 //! | change members, back up, or read metrics | [`admin`] |
@@ -59,6 +59,7 @@
 #![warn(missing_debug_implementations, unnameable_types)]
 
 pub mod admin;
+pub mod blocking;
 pub mod config;
 pub mod coordination;
 pub mod doctor;
@@ -70,7 +71,6 @@ pub mod state_machine;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-#[cfg(feature = "testing")]
 mod background;
 mod boxed;
 mod brokers;

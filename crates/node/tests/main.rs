@@ -1,5 +1,6 @@
 //! The library as its users meet it, on real brokers.
 
+mod blocking;
 mod bridged;
 mod broadcast;
 mod brokers;

@@ -152,7 +152,7 @@ impl RaftNode {
         had_failed
     }
 
-    async fn resume_after_pause(&self) {
+    pub(crate) async fn resume_after_pause(&self) {
         if self.resume_work() {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -182,14 +182,14 @@ impl RaftNode {
     }
 }
 
-/// One call to the work's `poll`. Dropping it notices a panic.
-struct Polling<'a> {
+/// One call to the work's `poll`, or one step of blocking work. Dropping it notices a panic.
+pub(crate) struct Polling<'a> {
     node: &'a RaftNode,
     begun: Time,
 }
 
 impl Polling<'_> {
-    fn begin(node: &RaftNode) -> Polling<'_> {
+    pub(crate) fn begin(node: &RaftNode) -> Polling<'_> {
         let begun = clock::now();
         node.shared().work().poll_begins(begun);
         Polling { node, begun }
@@ -213,7 +213,7 @@ impl Drop for Polling<'_> {
 /// The work may return any type, and a trait bound that picks out `Result` would break existing callers. So this compares
 /// the type's name and the variant instead. If a compiler ever names types differently, an `Err` counts as a normal end
 /// and the test below fails.
-fn is_err<T>(value: &T) -> bool {
+pub(crate) fn is_err<T>(value: &T) -> bool {
     let path = |name: &'static str| name.split_once('<').map(|(path, _)| path);
     let is_result = path(std::any::type_name::<T>()) == path(std::any::type_name::<Result<()>>());
     let variants = RandomState::new();

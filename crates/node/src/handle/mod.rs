@@ -2,7 +2,7 @@
 
 pub(crate) mod builder;
 mod elect;
-mod lead;
+pub(crate) mod lead;
 pub(crate) mod leadership;
 mod local_clients;
 pub(crate) mod node;

@@ -5,6 +5,7 @@ pub(crate) mod disk_watch;
 pub(crate) mod driver;
 pub(crate) mod fence;
 pub(crate) mod from_clients;
+mod idle_runtime;
 pub(crate) mod start;
 pub(crate) mod system_state;
 mod timing;

@@ -36,6 +36,7 @@ use crate::log::{ClusterLog, Hook, Log};
 use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
+use crate::runtime::idle_runtime;
 use crate::runtime::timing::Timing;
 use crate::runtime::volatile_dir;
 use crate::runtime::writer::{Writer, Written};
@@ -332,6 +333,7 @@ impl NodeBuilder {
         if let Some(failover) = begun.checked.timing.mqtt.failover {
             shared.failover.get_or_init(|| failover);
         }
+        idle_runtime::watch(&log);
         let handles = Handles {
             commands: command_queue,
             kv: Kv::new(Asks::OwnNode(commands.downgrade()), self.request_timeout)

@@ -1,0 +1,87 @@
+//! Owns the node's thread, and waits for futures on the caller's thread.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use crate::background::Background;
+use crate::error::{Error, Result};
+use crate::handle::builder::NodeBuilder;
+use crate::handle::node::RaftNode;
+
+/// A node and the runtime of its tasks. Dropping it shuts the node down.
+#[derive(Debug)]
+pub(super) struct Driver {
+    pub(super) node: RaftNode,
+    runtime: Background,
+}
+
+impl Driver {
+    pub(super) fn start(builder: NodeBuilder) -> Result<Driver> {
+        let runtime = Background::start("raft-over-mqtt".to_owned()).map_err(Error::Thread)?;
+        let node = block_on(runtime.handle(), builder.start())?;
+        Ok(Driver { node, runtime })
+    }
+
+    pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
+        assert!(
+            !self.runtime.is_current_thread(),
+            "a blocking call on the node's own thread would deadlock: do not make one in a log function"
+        );
+        block_on(self.runtime.handle(), future)
+    }
+
+    /// Returns `None` if the future is not ready within `timeout`.
+    pub(super) fn block_for<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
+        self.block_on(async { tokio::time::timeout(timeout, future).await.ok() })
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if !self.runtime.is_current_thread() {
+            // An error means that the node has already stopped.
+            let _ = self.block_on(self.node.shutdown());
+        }
+    }
+}
+
+/// Polls a future on this thread, while `runtime` drives its timers and tasks.
+///
+/// Unlike [`Handle::block_on`], this does not panic inside another runtime, so a node can be dropped anywhere.
+fn block_on<F: Future>(runtime: &Handle, future: F) -> F::Output {
+    let _context = runtime.enter();
+    // The budget of a surrounding task would only be refilled after this call.
+    let mut future = pin!(tokio::task::coop::unconstrained(future));
+    let signal = Arc::new(Signal {
+        thread: thread::current(),
+        is_woken: AtomicBool::new(false),
+    });
+    let waker = Waker::from(Arc::clone(&signal));
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return output;
+        }
+        while !signal.is_woken.swap(false, Ordering::Acquire) {
+            thread::park();
+        }
+    }
+}
+
+/// Wakes a parked thread. The flag keeps a nested call from swallowing the wake-up of the outer one.
+struct Signal {
+    thread: Thread,
+    is_woken: AtomicBool,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::Release);
+        self.thread.unpark();
+    }
+}

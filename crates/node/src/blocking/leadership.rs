@@ -1,0 +1,89 @@
+//! Leadership for work that cannot be cancelled, and therefore has to check it.
+
+use std::fmt;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use raft::LeadershipToken;
+
+use crate::blocking::driver::Driver;
+use crate::error::Result;
+use crate::handle::lead::{Polling, is_err};
+use crate::handle::leadership;
+use crate::handle::shared::lock;
+
+/// The right to act as the only leader, which [`RaftNode::lead`](super::RaftNode::lead) passes to its work.
+pub struct Leadership<'a> {
+    /// Times the work since its last check, and notices a panic. Dropped first, so that a failure is known before the
+    /// leadership is released.
+    busy: Mutex<Option<Polling<'a>>>,
+    leadership: leadership::Leadership,
+    /// Once the work has been told of a loss, its return must not count as finishing, even if the lease is renewed.
+    is_lost: AtomicBool,
+    driver: &'a Driver,
+}
+
+impl Leadership<'_> {
+    /// Returns the fencing token, which is higher than that of every earlier leader.
+    pub fn token(&self) -> LeadershipToken {
+        self.leadership.token()
+    }
+
+    /// Returns whether this node is still the only leader. Once it is false, the work must return.
+    pub fn is_held(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// Returns how long the leadership lasts if it is not renewed, or zero if it is lost.
+    ///
+    /// A step that takes less time finishes before another leader starts.
+    pub fn remaining(&self) -> Duration {
+        *lock(&self.busy) = Some(Polling::begin(&self.driver.node));
+        let remaining = self.leadership.remaining();
+        let was_lost = self
+            .is_lost
+            .fetch_or(remaining.is_zero(), Ordering::Relaxed);
+        if was_lost { Duration::ZERO } else { remaining }
+    }
+
+    /// Sleeps for `time`, but wakes as soon as the leadership is lost. Returns [`is_held`](Self::is_held).
+    ///
+    /// The time does not count towards the stall timeout.
+    pub fn sleep(&self, time: Duration) -> bool {
+        if self.is_held() {
+            *lock(&self.busy) = None;
+            let lost = self.driver.block_for(time, self.leadership.lost());
+            self.is_lost.fetch_or(lost.is_some(), Ordering::Relaxed);
+        }
+        self.is_held()
+    }
+}
+
+impl fmt::Debug for Leadership<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Leadership")
+            .field("token", &self.token())
+            .finish_non_exhaustive()
+    }
+}
+
+pub(super) fn lead<T>(driver: &Driver, mut work: impl FnMut(&Leadership<'_>) -> T) -> Result<T> {
+    let node = &driver.node;
+    driver.block_on(node.resume_after_pause());
+    loop {
+        let leadership = Leadership {
+            leadership: driver.block_on(node.leadership())?,
+            busy: Mutex::new(Some(Polling::begin(node))),
+            is_lost: AtomicBool::new(false),
+            driver,
+        };
+        let done = work(&leadership);
+        if leadership.is_held() {
+            if is_err(&done) {
+                node.report_failure();
+            }
+            return Ok(done);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Leader election, presence and keys for programs without async.
+//!
+//! [`NodeBuilder::start_blocking`](crate::NodeBuilder::start_blocking) runs a node on a thread of its own, so your
+//! program needs no tokio runtime, and the node keeps working while your threads are busy.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//! use raft_over_mqtt::RaftNode;
+//!
+//! fn main() -> raft_over_mqtt::Result<()> {
+//!     let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.start_blocking()?;
+//!     node.lead(|leadership| {
+//!         while leadership.is_held() {
+//!             println!("polling, with {} nodes online", node.active_nodes().len());
+//!             leadership.sleep(Duration::from_secs(1));
+//!         }
+//!     })
+//! }
+//! ```
+//!
+//! For anything that this module does not wrap, pass the async call to [`RaftNode::block_on`].
+
+mod changes;
+mod driver;
+mod leadership;
+mod node;
+
+pub use self::changes::{PresenceChanges, Watch};
+pub use self::leadership::Leadership;
+pub use self::node::RaftNode;

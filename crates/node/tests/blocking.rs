@@ -1,0 +1,155 @@
+//! The module `blocking`, from threads that have no runtime.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use mqtt::broker::EmbeddedBroker;
+use raft_over_mqtt::blocking::RaftNode;
+use raft_over_mqtt::kv::{KeyEvent, KeyRange};
+use raft_over_mqtt::presence::{PresenceChange, PresenceEvent};
+use raft_over_mqtt::{Error, NodeBuilder};
+use testkit::{TempDir, wait_for};
+
+use crate::common::{NAMES, SOON, mqtt, voter};
+
+/// Three voters, of which the first leads.
+struct Three {
+    nodes: [RaftNode; 3],
+    _broker: (EmbeddedBroker, tokio::runtime::Runtime),
+    _dir: TempDir,
+}
+
+fn three(configure: fn(NodeBuilder) -> NodeBuilder) -> Three {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let broker = runtime.block_on(EmbeddedBroker::start()).expect("a broker");
+    let dir = TempDir::new().expect("a directory");
+    let nodes = NAMES.map(|name| {
+        let metric = if name == NAMES[0] { 1.0 } else { 2.0 };
+        let node = voter(mqtt(&broker.url()), name, &dir).metric(metric);
+        configure(node).start_blocking().expect("it starts")
+    });
+    assert!(wait_for(SOON, || nodes[0].is_leader()));
+    Three {
+        nodes,
+        _broker: (broker, runtime),
+        _dir: dir,
+    }
+}
+
+fn another_leads(nodes: &[RaftNode]) -> bool {
+    wait_for(SOON, || nodes[1..].iter().any(RaftNode::is_leader))
+}
+
+#[test]
+fn keys_are_written_read_and_watched() {
+    let cluster = three(|node| node);
+    let [a, b, _] = &cluster.nodes;
+    let door = String::from("door/1");
+    a.put(&door, "shut").expect("a leader");
+    let doors = KeyRange::Prefix("door/".into());
+    let (listed, mut watch) = b.list_and_watch(doors.clone()).expect("a leader");
+    assert_eq!(listed, a.list(doors).expect("a leader"));
+    assert_eq!(listed.len(), 1);
+    let nothing = watch.next_timeout(Duration::from_millis(1));
+    assert!(matches!(nothing, Err(RecvTimeoutError::Timeout)));
+
+    let swapped = b.compare_and_swap(&door, Some("shut".into()), Some("open".into()));
+    assert!(swapped.expect("a leader").applied);
+    assert_eq!(a.get(door.as_str()).expect("a leader"), Some("open".into()));
+    assert!(a.delete(&door).expect("a leader").applied);
+    assert!(matches!(watch.next_timeout(SOON), Ok(Ok(KeyEvent::Put(_)))));
+    assert!(matches!(watch.next(), Some(Ok(KeyEvent::Delete { .. }))));
+
+    b.shutdown().expect("it stops");
+    assert!(matches!(watch.next(), Some(Err(Error::Closed))));
+    assert!(watch.next().is_none());
+}
+
+#[test]
+fn dropping_the_last_handle_stops_the_node_even_inside_a_runtime() {
+    let cluster = three(|node| node);
+    let [a, b, _c] = cluster.nodes;
+    assert!(wait_for(SOON, || b.active_nodes().len() == 3));
+    let mut changes = b.presence_changes();
+    let stopped = a.as_async().clone();
+    cluster._broker.1.block_on(async { drop(a) });
+    assert!(!stopped.status().connected);
+    while !matches!(
+        changes.next_timeout(SOON).expect("a change"),
+        PresenceChange::Event(PresenceEvent::Departed(node)) if node.name.as_str() == NAMES[0]
+    ) {}
+}
+
+#[test]
+fn work_wakes_when_the_lead_is_lost_and_starts_again_when_it_returns() {
+    let cluster = three(|node| node);
+    let [a, ..] = &cluster.nodes;
+    let (report, tokens) = mpsc::channel();
+    thread::scope(|scope| {
+        let work = scope.spawn(|| {
+            let mut is_first = true;
+            a.lead(|leadership| {
+                report.send(leadership.token()).expect("the test listens");
+                std::mem::take(&mut is_first) && leadership.sleep(2 * SOON)
+            })
+        });
+        let first = tokens.recv_timeout(SOON).expect("it works");
+        a.step_down(2 * SOON).expect("it runs");
+        assert!(another_leads(&cluster.nodes));
+        assert!(!work.is_finished());
+        a.step_down(Duration::ZERO).expect("it runs");
+        assert!(tokens.recv_timeout(SOON).expect("it works again") > first);
+        assert!(work.join().expect("no panic").is_ok());
+    });
+}
+
+#[test]
+fn work_that_fails_gives_up_the_lead() {
+    let cluster = three(|node| node);
+    let done = cluster.nodes[0].lead(|_| Err::<(), _>("no serial port"));
+    assert_eq!(done.expect("it runs"), Err("no serial port"));
+    assert!(another_leads(&cluster.nodes));
+}
+
+#[test]
+fn work_that_panics_gives_up_the_lead() {
+    let cluster = three(|node| node);
+    let work = || cluster.nodes[0].lead(|_| panic!("a bug in the work"));
+    assert!(catch_unwind::<_, Result<(), Error>>(AssertUnwindSafe(work)).is_err());
+    assert!(another_leads(&cluster.nodes));
+}
+
+#[test]
+fn work_that_hangs_gives_up_the_lead_but_work_that_sleeps_does_not() {
+    let _turn = testkit::Turn::timed();
+    const STALL: Duration = Duration::from_millis(500);
+    let cluster = three(|node| node.stall_timeout(STALL));
+    let [a, ..] = &cluster.nodes;
+    let ended = a.lead(|leadership| {
+        assert!(leadership.sleep(3 * STALL), "sleeping is not a stall");
+        assert!(another_leads(&cluster.nodes), "this wait is one");
+        a.shutdown().expect("it stops");
+    });
+    assert!(matches!(ended, Err(Error::Closed)), "{ended:?}");
+}
+
+#[test]
+fn a_node_on_a_runtime_that_is_not_running_warns() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.expect("a runtime");
+    let broker = runtime.block_on(EmbeddedBroker::start()).expect("a broker");
+    let dir = TempDir::new().expect("a directory");
+    let node = runtime.block_on(voter(mqtt(&broker.url()), NAMES[0], &dir).start());
+    let node = node.expect("it starts");
+    let has_warned = || {
+        node.log_lines(0)
+            .iter()
+            .any(|line| line.message.contains("start_blocking"))
+    };
+    assert!(wait_for(SOON, has_warned));
+    drop(runtime);
+}
