@@ -1,43 +1,28 @@
-//! Leader election: exactly one of three nodes acts, and when it stops another takes over.
+//! Leader election: the work runs on one node at a time, and moves when that node fails.
 //!
-//! `cargo run -p raft-over-mqtt --example election`
+//! Start several copies, each with its own name and metric. Then kill the one that polls.
 //!
-//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
+//! `cargo run -p raft-over-mqtt --example election -- mqtt://127.0.0.1 gw-1 10`
 
-mod common;
-
-use std::error::Error;
+use std::time::Duration;
 
 use raft_over_mqtt::RaftNode;
-use tokio::sync::mpsc;
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let (mut nodes, _setup) = common::cluster("example-election").await?;
-    // The best metric gets the lead: gw-1's.
-    drop(nodes[0].leadership().await?);
-    let (acts, mut acting) = mpsc::unbounded_channel();
-    for (number, node) in nodes.iter().enumerate() {
-        tokio::spawn(act(node.clone(), number, acts.clone()));
-    }
-    let first = acting.recv().await.ok_or("no node acts")?;
-    // A clean stop hands the lead over before it ends: no node waits for a timeout.
-    nodes.swap_remove(first).shutdown().await?;
-    acting.recv().await.ok_or("no other node acts")?;
-    Ok(())
-}
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME METRIC");
+    let node = RaftNode::elect(argument(1)?, argument(2)?)?
+        .metric(argument(3)?.parse()?) // the lowest leads
+        .start()
+        .await?;
 
-/// Acts whenever this node is the only leader for certain, until the node stops.
-async fn act(node: RaftNode, number: usize, acts: mpsc::UnboundedSender<usize>) {
-    let (node, acts) = (&node, &acts);
-    let stopped = node.while_leader(|leadership| async move {
-        // What acts outside of this process shows the token: it only ever grows, and the
-        // resource acted on refuses a smaller one than it has seen.
-        let leader = node.leader().unwrap_or_default();
-        println!("{leader} acts, token {}", leadership.token());
-        let _ = acts.send(number);
-        // The work goes here. It is dropped when leadership is lost, before another node begins.
-        std::future::pending::<()>().await;
-    });
-    let _ = stopped.await;
+    // The future is dropped when this node loses the lead, before another node starts its own.
+    node.lead(async |leadership| {
+        loop {
+            // Pass the token to whatever you change, so that it can reject a former leader.
+            println!("{} polls with token {}", node.name(), leadership.token());
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    })
+    .await?
 }

@@ -1,39 +1,37 @@
-//! A lock: one at a time, first come, first served, with a token that only ever grows.
+//! A lock: the nodes take turns, first come, first served, whichever of them leads the cluster.
 //!
-//! `cargo run -p raft-over-mqtt --example lock`
+//! Start several copies, each with its own name.
 //!
-//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
+//! `cargo run -p raft-over-mqtt --example lock -- mqtt://127.0.0.1 gw-1`
 
-mod common;
-
-use std::error::Error;
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, Mqtt, Session};
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::coordination::Claim;
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let (_nodes, setup) = common::cluster("example-lock").await?;
-    let mut workers = Vec::new();
-    for name in ["ada", "bob", "eve"] {
-        // Each with a connection of its own, as three processes would have.
-        let mqtt = Mqtt::new(&setup.url)?;
-        let timeout = Duration::from_secs(10);
-        let client = Client::connect(mqtt, "raft", "example-lock", None, timeout).await?;
-        workers.push(tokio::spawn(async move {
-            let session = Session::begin(&client.kv(), Duration::from_secs(5)).await?;
-            let lock = session.lock("press-7").await?;
-            println!("{name} has the press, token {}", lock.token());
-            tokio::select! {
-                () = tokio::time::sleep(common::A_WHILE) => println!("{name} is done"),
-                // Cut off from the cluster for too long: another worker may have it now.
-                () = lock.lost() => println!("{name} lost the press"),
-            }
-            lock.release().await
-        }));
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME");
+    let name = argument(2)?;
+    let node = RaftNode::elect(argument(1)?, &name)?
+        .cluster("example-lock")
+        .start()
+        .await?;
+
+    // More permits make this a semaphore, and `Claim::Election` lets others see who holds it.
+    let press = Claim::Lock {
+        name: "press-7".into(),
+        permits: 1,
+    };
+    // If the holder dies, the others wait for five seconds at most.
+    let mut contender = node.kv().contend(press, Duration::from_secs(5));
+    loop {
+        let lock = contender.next().await?;
+        println!("{name} has the press with token {}", lock.token());
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(1)) => println!("{name} is done"),
+            () = lock.lost() => println!("{name} lost the press"),
+        }
+        // Dropping the lock releases it.
     }
-    for worker in workers {
-        worker.await??;
-    }
-    Ok(())
 }

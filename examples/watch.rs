@@ -1,48 +1,46 @@
-//! A watch: what is there, and every change from then on; nothing is missed, nothing told twice.
+//! Keys and watches: each node writes a key, and sees every change that any node makes.
 //!
-//! `cargo run -p raft-over-mqtt --example watch`
+//! Start several copies, each with its own name and value.
 //!
-//! It starts a broker of its own. To use one on this machine, add `-- mqtt://127.0.0.1:1883`.
+//! `cargo run -p raft-over-mqtt --example watch -- mqtt://127.0.0.1 gw-1 open`
 
-mod common;
+use std::time::Duration;
 
-use std::error::Error;
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::kv::{KeyEvent, KeyRange};
 
-use raft_over_mqtt::{KeyEvent, KeyRange};
-
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let (nodes, _setup) = common::cluster("example-watch").await?;
-    let (writer, reader) = (nodes[0].kv(), nodes[1].kv());
-    writer.put("door/1", "shut").await?;
-    let (doors, mut changes) = reader
-        .list_and_watch(KeyRange::Prefix("door/".into()))
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME VALUE");
+    let (name, value) = (argument(2)?, argument(3)?);
+    let node = RaftNode::elect(argument(1)?, &name)?
+        .cluster("example-watch")
+        .start()
         .await?;
+    node.wait_for_leader(Duration::from_secs(60)).await?;
+
+    // The watch begins exactly where the list ends, so nothing is missed or seen twice.
+    let kv = node.kv();
+    let (doors, mut changes) = kv.list_and_watch(KeyRange::Prefix("door/".into())).await?;
     for door in doors {
-        println!("{} is {}", text(&door.key), text(&door.value));
+        println!(
+            "{} is {}",
+            door.key.escape_ascii(),
+            door.value.escape_ascii()
+        );
     }
-    // A switch that acts only if the door is as it was believed to be.
-    let swapped = writer.compare_and_swap("door/1", Some("shut".into()), Some("open".into()));
-    assert!(swapped.await?.applied);
-    writer.delete("door/1").await?;
+
+    kv.put(format!("door/{name}"), value).await?;
     loop {
         match changes.next().await? {
             KeyEvent::Put(door) => {
-                let revision = door.modified;
                 println!(
-                    "{} became {} at revision {revision}",
-                    text(&door.key),
-                    text(&door.value)
+                    "{} became {}",
+                    door.key.escape_ascii(),
+                    door.value.escape_ascii()
                 );
             }
-            KeyEvent::Delete { key, revision } => {
-                println!("{} is gone since revision {revision}", text(&key));
-                return Ok(());
-            }
+            KeyEvent::Delete { key, .. } => println!("{} was deleted", key.escape_ascii()),
         }
     }
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }

@@ -1,62 +1,215 @@
-//! The examples as they are written, on their own broker and on a real Mosquitto: what each prints is what it says.
+//! The examples as their headers say to run them: several processes on one broker, of which one is then killed.
 
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::OnceLock;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::{Mosquitto, TempDir, require_mosquitto, wait_for};
 
-/// Makes two tests of each example. The function of its name checks what it has printed.
-macro_rules! examples {
-    ($($name:ident),*) => {
-        const NAMES: &[&str] = &[$(stringify!($name)),*];
-        $(mod $name {
-            use super::*;
+use crate::common::SOON;
 
-            #[test]
-            fn without_arguments() {
-                $name(&run(stringify!($name), None));
-            }
+/// The examples that are programs. `failover_test` is a test, which Cargo runs itself.
+const NAMES: &[&str] = &["blocking", "election", "lock", "presence", "watch", "work"];
 
-            #[test]
-            fn on_mosquitto() {
-                require_mosquitto!();
-                let broker = Mosquitto::start();
-                $name(&run(stringify!($name), Some(&broker)));
-                assert!(broker.log().contains("gw-1"), "it uses the broker that it is given");
-            }
-        })*
-    };
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-examples!(election, elections, lock, presence, singleton, watch, work);
-
 #[test]
-fn every_example_is_tested_and_the_manual_has_its_command() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let page = std::fs::read_to_string(root.join("docs/library.md")).expect("a page");
-    for entry in root.join("examples").read_dir().expect("a folder") {
+fn every_example_is_tested_stands_alone_and_is_in_the_manual() {
+    let page = std::fs::read_to_string(root().join("docs/library.md")).expect("a page");
+    for entry in root().join("examples").read_dir().expect("a folder") {
         let file = entry.expect("an entry").file_name();
-        if let Some(name) = file.to_string_lossy().strip_suffix(".rs") {
-            assert!(NAMES.contains(&name), "{name} has no test");
-            let command = format!("`cargo run -p raft-over-mqtt --example {name}`");
-            assert!(page.contains(&command), "the page lacks {command}");
+        let file = file.to_str().expect("a name");
+        let name = file.strip_suffix(".rs").expect("an example is one file");
+        assert!(
+            NAMES.contains(&name) || name == "failover_test",
+            "{name} has no test"
+        );
+        let command = format!(" -p raft-over-mqtt --example {name}");
+        assert!(page.contains(&command), "the manual lacks{command}");
+
+        // Inside this package, an example could also import the library's own dependencies.
+        let source = std::fs::read_to_string(root().join("examples").join(file)).expect("a file");
+        for line in source.lines() {
+            assert!(!line.starts_with("mod "), "{name}: {line}");
+            if let Some((first, _)) = line
+                .strip_prefix("use ")
+                .and_then(|path| path.split_once("::"))
+            {
+                let allowed = ["std", "raft_over_mqtt", "tokio", "serde"];
+                assert!(allowed.contains(&first), "{name}: {line}");
+            }
         }
     }
 }
 
-/// Runs an example to its end and returns what it printed.
-fn run(name: &str, broker: Option<&Mosquitto>) -> String {
-    let example = built().join(name);
-    let output = Command::new(&example)
-        .args(broker.map(Mosquitto::url))
-        .output();
-    let output = output.unwrap_or_else(|error| panic!("{}: {error}", example.display()));
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let wrong = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{name}: {said}{wrong}");
-    println!("{said}");
-    said
+#[test]
+fn election() {
+    require_mosquitto!();
+    the_next_best_polls_after_a_kill("election");
+}
+
+#[test]
+fn blocking() {
+    require_mosquitto!();
+    the_next_best_polls_after_a_kill("blocking");
+}
+
+fn the_next_best_polls_after_a_kill(example: &'static str) {
+    let mut copies = Copies::of(example);
+    for arguments in [["gw-1", "10"], ["gw-2", "20"], ["gw-3", "30"]] {
+        copies.start(&arguments);
+    }
+    let before = last_number(&copies.line("gw-1 polls with token "));
+    copies.kill(0);
+    let after = last_number(&copies.line("gw-2 polls with token "));
+    assert!(before < after, "{before} and then {after}");
+}
+
+#[test]
+fn presence() {
+    require_mosquitto!();
+    let mut copies = Copies::of("presence");
+    copies.start(&["gw-1", "north"]);
+    copies.start(&["gw-2", "south"]);
+    copies.line("gw-2 arrived at site south");
+    copies.line("gw-1 is now Leader");
+    copies.kill(1);
+    copies.line("gw-2 departed");
+}
+
+#[test]
+fn watch() {
+    require_mosquitto!();
+    let mut copies = Copies::of("watch");
+    copies.start(&["gw-1", "shut"]);
+    copies.line("door/gw-1 became shut");
+    copies.start(&["gw-2", "open"]);
+    copies.line("door/gw-1 is shut");
+    let is_change = |line: &&String| *line == "door/gw-2 became open";
+    copies.wait("both to see the change", |lines| {
+        lines.iter().filter(is_change).count() == 2
+    });
+}
+
+#[test]
+fn lock() {
+    require_mosquitto!();
+    let mut copies = Copies::of("lock");
+    copies.start(&["gw-1"]);
+    copies.start(&["gw-2"]);
+    copies.line("gw-1 is done");
+    copies.line("gw-2 is done");
+    let lines = copies.lines.lock().expect("no panic").clone();
+    let turns = lines.iter().filter(|line| line.contains(" has the press "));
+    let tokens: Vec<u64> = turns.map(|line| last_number(line)).collect();
+    assert!(
+        tokens.len() >= 2 && tokens.is_sorted_by(|a, b| a < b),
+        "{lines:#?}"
+    );
+}
+
+#[test]
+fn work() {
+    require_mosquitto!();
+    const ALL: [&str; 6] = ["line-1", "line-2", "line-3", "line-4", "line-5", "line-6"];
+    fn share<'a>(lines: &'a [String], start: &str) -> Vec<&'a str> {
+        let latest = lines.iter().rev().find_map(|line| line.strip_prefix(start));
+        latest.unwrap_or_default().split_whitespace().collect()
+    }
+    let mut copies = Copies::of("work");
+    copies.start(&["gw-1"]);
+    copies.start(&["gw-2"]);
+    copies.wait("the lines to be shared", |lines| {
+        let shares = [share(lines, "gw-1 runs:"), share(lines, "gw-2 runs:")];
+        let mut all = shares.concat();
+        all.sort_unstable();
+        all == ALL && shares.iter().all(|share| !share.is_empty())
+    });
+    copies.kill(1);
+    copies.wait("gw-1 to run all", |lines| share(lines, "gw-1 runs:") == ALL);
+}
+
+/// Processes of one example, their broker, and the lines that they have printed since the last kill.
+struct Copies {
+    program: PathBuf,
+    children: Vec<Child>,
+    lines: Arc<Mutex<Vec<String>>>,
+    broker: Mosquitto,
+    state: TempDir,
+}
+
+impl Copies {
+    fn of(example: &str) -> Copies {
+        Copies {
+            program: built().join(example),
+            children: Vec::new(),
+            lines: Arc::default(),
+            broker: Mosquitto::start(),
+            state: TempDir::new().expect("a directory"),
+        }
+    }
+
+    fn start(&mut self, arguments: &[&str]) {
+        let child = Command::new(&self.program)
+            .arg(self.broker.url())
+            .args(arguments)
+            .env("XDG_STATE_HOME", self.state.path())
+            .stdout(Stdio::piped())
+            .spawn();
+        self.children.push(child.expect("the example starts"));
+        let output = self
+            .children
+            .last_mut()
+            .and_then(|child| child.stdout.take());
+        let (output, lines) = (
+            BufReader::new(output.expect("a pipe")),
+            Arc::clone(&self.lines),
+        );
+        std::thread::spawn(move || {
+            for line in output.lines().map_while(Result::ok) {
+                lines.lock().expect("no panic").push(line);
+            }
+        });
+    }
+
+    fn kill(&mut self, index: usize) {
+        self.lines.lock().expect("no panic").clear();
+        self.children[index].kill().expect("it was running");
+    }
+
+    #[track_caller]
+    fn wait(&self, what: &str, mut holds: impl FnMut(&[String]) -> bool) {
+        let came = wait_for(SOON, || holds(&self.lines.lock().expect("no panic")));
+        assert!(came, "waited for {what}: {:#?}", self.lines.lock());
+    }
+
+    /// Waits for a line that begins with `start`, and returns it.
+    #[track_caller]
+    fn line(&self, start: &str) -> String {
+        let mut found = None;
+        self.wait(start, |lines| {
+            found = lines.iter().find(|line| line.starts_with(start)).cloned();
+            found.is_some()
+        });
+        found.expect("it came")
+    }
+}
+
+impl Drop for Copies {
+    fn drop(&mut self) {
+        for child in &mut self.children {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+fn last_number(line: &str) -> u64 {
+    let word = line.rsplit(' ').next();
+    word.and_then(|word| word.parse().ok()).expect("a number")
 }
 
 /// Where the examples are. A run of all tests has built them with the same library; a run of these
@@ -96,128 +249,4 @@ fn built() -> &'static PathBuf {
         }
         examples
     })
-}
-
-/// The number at the end of a line that contains `words`.
-fn number_after<'a>(said: &'a str, words: &'a str) -> impl Iterator<Item = u64> + 'a {
-    let lines = said.lines().filter(move |line| line.contains(words));
-    lines.map(|line| {
-        line.rsplit(' ')
-            .next()
-            .and_then(|n| n.parse().ok())
-            .expect("a number")
-    })
-}
-
-fn election(said: &str) {
-    let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(lines.len(), 2, "{said}");
-    assert!(
-        lines[0].starts_with("gw-1 acts") && !lines[1].starts_with("gw-1"),
-        "{said}"
-    );
-    assert!(
-        number_after(said, "token").is_sorted_by(|a, b| a < b),
-        "{said}"
-    );
-}
-
-/// Each task runs on each node once, and never on two at a time.
-fn elections(said: &str) {
-    for task in ["collector", "reporter"] {
-        let lines = said.lines().filter(|line| line.starts_with(task));
-        let lines: Vec<&str> = lines.collect();
-        let mut nodes = Vec::new();
-        for turn in lines.chunks(2) {
-            let node = turn[0].split([' ', ',']).nth(3).expect("a node");
-            assert_eq!(turn[1], format!("{task} ends on {node}"), "{said}");
-            nodes.push(node);
-        }
-        nodes.sort_unstable();
-        assert_eq!(nodes, ["gw-1", "gw-2", "gw-3"], "{said}");
-        let words = format!("{task} runs");
-        assert!(
-            number_after(said, &words).is_sorted_by(|a, b| a < b),
-            "{said}"
-        );
-    }
-}
-
-fn lock(said: &str) {
-    let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(lines.len(), 6, "{said}");
-    for turn in lines.chunks(2) {
-        let who = turn[0].split(' ').next();
-        assert!(
-            turn[1].ends_with("is done") && turn[1].split(' ').next() == who,
-            "{said}"
-        );
-    }
-    assert!(
-        number_after(said, "token").is_sorted_by(|a, b| a < b),
-        "{said}"
-    );
-}
-
-fn presence(said: &str) {
-    let expected = [
-        "online: gw-1 gw-2 gw-3",
-        "gw-4 arrived with metric 40",
-        "online: gw-1 gw-2 gw-3 gw-4",
-        "gw-4 has metric 25 now",
-        "gw-4 departed",
-        "online: gw-1 gw-2 gw-3",
-    ];
-    assert!(said.lines().eq(expected), "{said}");
-}
-
-fn watch(said: &str) {
-    let expected =
-        "door/1 is shut\ndoor/1 became open at revision 2\ndoor/1 is gone since revision 3\n";
-    assert_eq!(without_revisions(said), without_revisions(expected));
-}
-
-/// Presence is part of the state: how many revisions came before depends on when each node came.
-fn without_revisions(said: &str) -> Vec<&str> {
-    let lines = said.lines();
-    lines
-        .map(|line| line.split(" revision ").next().unwrap_or(line))
-        .collect()
-}
-
-fn singleton(said: &str) {
-    let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(lines.len(), 8, "{said}");
-    let site = |line: &str| line.split([' ', ':']).next().map(str::to_owned);
-    assert!(
-        lines[..4].iter().all(|line| site(line) == site(lines[0])),
-        "{said}"
-    );
-    assert!(
-        lines[4..].iter().all(|line| site(line) == site(lines[4])),
-        "{said}"
-    );
-    assert!(
-        number_after(said, "token").is_sorted_by(|a, b| a < b),
-        "{said}"
-    );
-    assert!(number_after(said, "step ").eq(1..=6), "{said}");
-}
-
-fn work(said: &str) {
-    let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(
-        lines[0],
-        "a alone: line-1 line-2 line-3 line-4 line-5 line-6"
-    );
-    let shared = [lines[1], lines[2]].map(|line| line.split(' ').skip(3).collect::<Vec<_>>());
-    let mut all = shared.concat();
-    all.sort_unstable();
-    assert_eq!(
-        all,
-        ["line-1", "line-2", "line-3", "line-4", "line-5", "line-6"],
-        "{said}"
-    );
-    assert!(shared.iter().all(|part| !part.is_empty()), "{said}");
-    assert_eq!(lines[3], "a again alone: 6 lines, revision grew: true");
 }
