@@ -68,8 +68,8 @@ impl Answer {
         self.code
     }
 
-    /// Whether this forbids nothing: something went wrong inside the broker, which does not say what. RabbitMQ
-    /// answers a publish so when one of several subscribers has just gone; the others get the message.
+    /// Returns whether this is an unspecified internal error of the broker rather than a refusal. RabbitMQ reports one
+    /// for a publish when one of several subscribers has just gone, although the others get the message.
     pub fn is_mishap(&self) -> bool {
         matches!(self.code, 0x80 | 0x83) && !self.has_words()
     }

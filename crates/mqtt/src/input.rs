@@ -33,7 +33,7 @@ const SECRET_FILES: [&str; 6] = ["password", "passwd", "pw", "token", "key", "tx
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InputError {
-    /// The system does not give it.
+    /// The file cannot be read.
     #[error("cannot read {}: {}{}", path.display(), why_unreadable(source), path_hint(path))]
     Unreadable {
         /// The file.
@@ -51,7 +51,7 @@ pub enum InputError {
         "there is no such file in the working directory; check the path (it is not shown, since it may be the secret itself, which belongs in the file)"
     )]
     NoSecretFile,
-    /// It is longer than any such file.
+    /// The file is implausibly large.
     #[error("cannot read {}: it is longer than {} MiB; check the path", path.display(), MAX_FILE >> 20)]
     TooLarge {
         /// The file.
@@ -67,7 +67,7 @@ pub enum InputError {
         /// The file.
         path: PathBuf,
     },
-    /// Its bytes are no text.
+    /// The file is not text.
     #[error("{}: {source}", path.display())]
     NotText {
         /// The file.

@@ -30,7 +30,7 @@ const MIN_MAX_PACKET: usize = 1024;
 /// The longest pause between two attempts to reach a node, which has few clients.
 const NODE_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Which MQTT to speak.
+/// The MQTT protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {
     /// MQTT 5; 3.1.1 if the broker refuses 5, hangs up on it or does not answer.
@@ -60,7 +60,7 @@ impl FromStr for Version {
     }
 }
 
-/// A text that names no version of MQTT that we speak.
+/// The error for an unknown MQTT version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write 5, 3.1.1 or auto")]
 pub struct VersionError;
@@ -176,7 +176,7 @@ pub struct Options {
     pub(crate) local_sockets: Vec<String>,
 }
 
-/// Why [`crate::connect`] did not start.
+/// An invalid broker option.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OptionsError {
@@ -209,9 +209,9 @@ pub enum OptionsError {
     /// A value outside its range.
     #[error("{option} must be {range}")]
     OutOfRange {
-        /// The field of [`Options`].
+        /// The option's name.
         option: &'static str,
-        /// What it may be.
+        /// The allowed values.
         range: &'static str,
     },
     /// Called outside a tokio runtime, so there is nowhere to run the session.

@@ -8,7 +8,7 @@ use crate::answer::Answer;
 use crate::tls::TlsFault;
 use crate::url::BrokerUrl;
 
-/// Why there is no session (any more). The messages say what to check; none holds a password.
+/// The reason why a broker connection failed or ended. Its message says what to check, and never contains a password.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DisconnectReason {
@@ -28,7 +28,7 @@ pub enum DisconnectReason {
         /// What the system said.
         source: Arc<io::Error>,
     },
-    /// The broker knows us but does not let us in.
+    /// The broker does not authorise this client.
     #[error(
         "the broker refused the connection: not authorised; check the user name, the password and the broker's ACL"
     )]
@@ -44,7 +44,7 @@ pub enum DisconnectReason {
         /// The id in CONNECT.
         client_id: String,
     },
-    /// The broker speaks another MQTT.
+    /// The broker does not support this MQTT version.
     #[error(
         "the broker does not speak MQTT {version}; choose the other version or let it be found"
     )]
@@ -96,7 +96,7 @@ pub enum DisconnectReason {
         /// The HTTP status or what else went wrong.
         detail: String,
     },
-    /// The other side does not keep to MQTT.
+    /// The peer violated the MQTT protocol.
     #[error(
         "the other side does not speak MQTT as it should: {detail}; check that the port is an MQTT port"
     )]
@@ -125,7 +125,7 @@ pub enum DisconnectReason {
         /// What is wrong.
         detail: String,
     },
-    /// The broker answered nothing although asked.
+    /// The broker did not answer a ping.
     #[error("the broker has not answered for {silent_for:.1?}")]
     Stalled {
         /// Since its last byte.
@@ -134,7 +134,7 @@ pub enum DisconnectReason {
     /// Connecting took longer than the connect timeout.
     #[error("the broker did not answer within {timeout:?} while {doing}")]
     ConnectTimeout {
-        /// [`crate::Options::connect_timeout`].
+        /// The connect timeout.
         timeout: Duration,
         /// The step that did not finish.
         doing: &'static str,
@@ -150,13 +150,12 @@ pub enum DisconnectReason {
         "another client connected with this client id: give each process its own or, where the broker takes the user's name for it, a user of its own"
     )]
     TakenOver,
-    /// The broker hangs up again and again soon after it has accepted us, without a reason, and our client id
-    /// was always the same.
+    /// The broker repeatedly disconnects this client id soon after accepting it, without giving a reason.
     #[error(
         "the broker hangs up again and again soon after it has accepted the connection, as it does when another client connects with this client id: give each process its own or, where the broker takes the user's name for it, a user of its own; some brokers also do so when their access list forbids a message, which `mqraft doctor` finds out"
     )]
     Contested,
-    /// The same, and each time we had another client id.
+    /// The broker repeatedly disconnects soon after accepting, even with different client ids.
     #[error(
         "the broker hangs up again and again soon after it has accepted the connection, as some do when their access list forbids a message: `mqraft doctor` finds out which; or the broker takes the user's name for the client id, and another client connects as this user: give each process a user of its own"
     )]
@@ -168,7 +167,7 @@ pub enum DisconnectReason {
     PacketLimit {
         /// What it announced.
         max: usize,
-        /// [`crate::Options::min_packet`].
+        /// The smallest packet limit that works.
         needed: usize,
     },
     /// A packet exceeds what we or the broker accept.
@@ -319,7 +318,7 @@ impl DisconnectReason {
         matches!(self, Self::ClosedByBroker { detail: Some(detail) } if detail == AT_SUBSCRIBE)
     }
 
-    /// The reason without the broker's own words: what to match on.
+    /// Returns the reason without the broker's explanation, for matching.
     pub fn kind(&self) -> &Self {
         match self {
             Self::Explained { refusal, .. } => refusal,
@@ -327,15 +326,13 @@ impl DisconnectReason {
         }
     }
 
-    /// Whether another client may have our client id: it ends our session whenever it connects, and we end
-    /// its.
+    /// Returns whether another client may be using the same client id.
     pub fn is_contest(&self) -> bool {
         matches!(self, Self::TakenOver | Self::Contested | Self::HangsUp)
     }
 
-    /// Whether this is a fault of configuration that no retry will mend: the connection itself is refused. What a broker
-    /// says once it has let this client in never is. The session retries all the same, at its slowest pace, since the
-    /// fault may be mended on the broker.
+    /// Returns whether the broker refused the connection because of a configuration error. The session still retries
+    /// slowly, since the error may be fixed on the broker.
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Explained { refusal, .. } => refusal.is_permanent(),

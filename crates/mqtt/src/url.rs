@@ -118,24 +118,24 @@ pub struct BrokerUrl {
     credentials: Option<Credentials>,
 }
 
-/// Why a text is no [`BrokerUrl`]. The text itself is not repeated: it may hold a password.
+/// The reason why a broker URL is invalid. It does not include the URL, which may contain a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UrlError {
     /// No `scheme://` in front.
     #[error("the broker's address has no scheme: write mqtt:// before it, or mqtts:// for TLS")]
     NoScheme,
-    /// A scheme that is not ours.
+    /// The scheme is not supported.
     #[error("a broker URL begins with mqtt://, mqtts://, ws:// or wss://")]
     Scheme,
-    /// What others call one of ours.
+    /// The scheme is another library's name for a supported one.
     #[error(
         "a broker URL begins with mqtt://, mqtts://, ws:// or wss://: write {ours}:// in place of {theirs}://"
     )]
     OtherScheme {
-        /// What was written.
+        /// The scheme that was given.
         theirs: &'static str,
-        /// What it is called here.
+        /// The scheme to use instead.
         ours: &'static str,
     },
     /// The host is missing or holds characters that no host has.
@@ -152,7 +152,7 @@ pub enum UrlError {
     /// The part before `@` is not `user` or `user:password`.
     #[error("write the user as user:password@host, with %40 for @, %3A for : and %2F for /")]
     Credentials,
-    /// A `%` in the user or the password that begins no code of a character.
+    /// The user or password has an invalid percent escape.
     #[error(
         "the user or password in the broker URL has a % that begins no code such as %40: write %25 for % itself, or give the password apart from the URL"
     )]

@@ -96,16 +96,14 @@ pub enum ChangeError {
     Settings,
 }
 
-/// Settings that must be equal everywhere, since safety of exclusive leadership rests on them:
-/// replicated with the configuration, never one node's flags.
+/// Cluster-wide settings on which exclusive leadership depends. They are replicated, so that all nodes use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
 pub struct Settings {
-    /// How long after the send time of a quorum-confirmed round a leader may claim to be the
-    /// only one. Milliseconds, 10 to 600,000; default 1,000.
+    /// How long a leader stays exclusive after sending a heartbeat that a quorum confirms. From 10 to 600,000 ms; the
+    /// default is 1,000.
     #[n(0)]
     pub lease_ms: u32,
-    /// How much faster or slower than real time any member's clock may run, in parts per
-    /// million, below 100,000; default 1,000 (a bad quartz drifts 100).
+    /// The maximum clock drift of any member, in parts per million. It must be below 100,000; the default is 1,000.
     #[n(1)]
     pub drift_ppm: u32,
     /// Whether a leader answers reads within its lease without asking a quorum; default off. While
@@ -132,12 +130,12 @@ impl Settings {
         Settings { lease_ms, ..self }
     }
 
-    /// Whether every one of them is within its range.
+    /// Returns whether all settings are within their ranges.
     pub fn are_valid(self) -> bool {
         (10..=600_000).contains(&self.lease_ms) && self.drift_ppm < 100_000
     }
 
-    /// The lease L on the leader's own clock.
+    /// Returns the lease as a `Duration`.
     pub fn lease(self) -> Duration {
         Duration::from_millis(u64::from(self.lease_ms))
     }

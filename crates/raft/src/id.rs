@@ -10,10 +10,10 @@ use std::time::Duration;
 use minicbor::decode::{Decode, Decoder, Error as DecodeError};
 use minicbor::encode::{Encode, Encoder, Error as EncodeError, Write};
 
-/// A reading of a monotonic clock in microseconds, supplied by the caller with each input.
+/// A reading of a monotonic clock, in microseconds.
 ///
-/// Only differences mean anything. In production it counts suspended time too, since a lease runs
-/// out while a machine sleeps, and is not slewed by NTP.
+/// Only differences between readings are meaningful. In production the clock includes time in suspend, and is not
+/// slewed by NTP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
@@ -60,7 +60,7 @@ macro_rules! counter {
         pub struct $name(#[n(0)] pub u64);
 
         impl $name {
-            /// The value after this one. Sixty-four bits outlast any cluster.
+            /// Returns the next value.
             pub fn next(self) -> $name {
                 $name(self.0.saturating_add(1))
             }
@@ -134,26 +134,25 @@ impl Sub<Index> for Index {
 }
 
 impl Index {
-    /// The position before this one; zero has none before it and stays.
+    /// Returns the previous index, saturating at zero.
     pub fn previous(self) -> Index {
         Index(self.0.saturating_sub(1))
     }
 }
 
-/// A node's identity in consensus: 128 random bits drawn when its data directory was made.
+/// The node id: 128 random bits that are generated with the node's data directory.
 ///
-/// Votes and acknowledgements count by key, never by name: a node that lost its disk comes back
-/// under a new key and cannot vote as its former self.
+/// Votes are counted by node id, not by name. A node that loses its disk gets a new id, so it cannot vote twice.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeKey(pub u128);
 
 impl NodeKey {
-    /// The key as it stands on the wire and on disk: 16 bytes, big-endian.
+    /// Returns the id as 16 big-endian bytes.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// The key that `bytes` spell.
+    /// Creates an id from 16 big-endian bytes.
     pub fn from_bytes(bytes: [u8; 16]) -> NodeKey {
         NodeKey(u128::from_be_bytes(bytes))
     }
@@ -266,11 +265,12 @@ impl fmt::Display for LeaseEpoch {
     }
 }
 
-/// The fencing token of an exclusive leadership: greater than that of every earlier one. The term
-/// times 65,536, plus the number of the lease epoch.
+/// A leader's fencing token, which is higher than that of every earlier leader.
 ///
-/// A resource that remembers the greatest token it has seen, and refuses smaller ones, is safe even
-/// from a leader that was paused and does not know yet that its time is over.
+/// A resource that remembers the highest token it has seen, and rejects lower ones, is safe even from a leader that was
+/// paused and has not noticed that it was replaced.
+///
+/// The number is the term times 65,536, plus the lease epoch within that term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeadershipToken(pub u64);
 

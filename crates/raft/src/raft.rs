@@ -125,23 +125,23 @@ const RESTS_AFTER: Duration = Duration::from_secs(1);
 /// How many messages wait for the disk. Beyond it the newest are not sent: the peers ask again.
 const MAX_WITHHELD: usize = 1_024;
 
-/// What a node is in consensus.
+/// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Holds the log without a vote: not, or not yet, among the voters.
+    /// Receives the log, but has no vote.
     Learner,
     /// Follows a leader or waits for one.
     Follower,
-    /// Asks whether it would win.
+    /// Checks whether it could win an election before starting one.
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads its term. Not yet a claim to be the only one: that is [`Raft::lease`].
+    /// Has won the election of its term. It becomes the exclusive leader only once all earlier leases have ended.
     Leader,
 }
 
 impl Role {
-    /// The role in a word, as `mqraft node -o json` prints it.
+    /// Returns the role as a lower-case word, as `mqraft node -o json` prints it.
     pub fn name(self) -> &'static str {
         match self {
             Role::Learner => "learner",

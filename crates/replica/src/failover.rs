@@ -40,11 +40,11 @@ const MOST_RENEWALS: u32 = 6;
 /// The time that a holder should have to find a new leader and to renew its claim there.
 const RENEWAL: Duration = Duration::from_secs(1);
 
-/// How long a service may be down after its machine vanishes.
+/// The longest time for which a service may be down after its machine fails. Other timeouts are derived from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover(Duration);
 
-/// A failover time that cannot work.
+/// A failover time that is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FailoverError {
     /// Below 500 ms.
@@ -64,10 +64,10 @@ impl Failover {
     /// The share of the time that a service's claim lasts, in percent. A new leader counts it anew after its election.
     pub const CLAIM_PERCENT: u32 = 65;
 
-    /// Checks the time.
+    /// Creates a failover time.
     ///
     /// # Errors
-    /// When it is not between 500 ms and 15 min.
+    /// Fails if it is not between 500 ms and 15 min.
     pub fn new(time: Duration) -> Result<Failover, FailoverError> {
         match time {
             _ if time < LEAST => Err(FailoverError::TooShort(time)),
@@ -85,7 +85,7 @@ impl Failover {
         fitting.unwrap_or(Failover(MOST))
     }
 
-    /// The time itself.
+    /// Returns the time as a `Duration`.
     pub fn time(self) -> Duration {
         self.0
     }
@@ -146,6 +146,7 @@ impl Failover {
     }
 
     /// The timing of consensus.
+    #[doc(hidden)]
     pub fn options(self) -> Options {
         let usual = Options::default();
         let is_rare = self.heartbeat_interval() >= Options::RARE_HEARTBEATS;

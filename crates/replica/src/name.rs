@@ -10,16 +10,15 @@ pub(crate) const ALL: &str = "all";
 /// The longest name of a node, a cluster or a prefix level, in bytes.
 pub const MAX_NAME: usize = 64;
 
-/// A name of a node or a cluster: one level of an MQTT topic.
+/// The name of a node or a cluster, which is used as one level of an MQTT topic.
 ///
-/// 1 to 64 bytes of ASCII letters, digits, `.`, `_` and `-`, beginning with a letter or a digit.
-/// That leaves out what MQTT gives a meaning (`/`, `+`, `#`, a leading `$`) and `:`, which the
-/// npm package node-raft-over-mqtt reads as part of a term. `all` is taken: it stands in the
-/// topic of what goes to every node, and what is meant for one must not reach all.
+/// It has 1 to 64 ASCII letters, digits, `.`, `_` and `-`, and begins with a letter or digit. That excludes the
+/// characters that are special in MQTT, and `:`, which node-raft-over-mqtt 1.2.1 uses as a separator. The name `all` is
+/// reserved for broadcasts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>);
 
-/// Why a text is no [`Name`].
+/// The reason why a text is not a valid [`Name`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// It is empty.
@@ -28,22 +27,22 @@ pub enum NameError {
     /// It is too long.
     #[error("a name has at most {MAX_NAME} bytes, this one has {0}")]
     TooLong(usize),
-    /// It holds a character that a name may not hold.
+    /// It contains this forbidden character.
     #[error("a name holds only letters, digits, '.', '_' and '-', not {0:?}")]
     Character(char),
-    /// It begins with a character that a name may not begin with.
+    /// It begins with a character other than a letter or digit.
     #[error("a name begins with a letter or a digit, not {0:?}")]
     First(char),
-    /// It means every node where a node's name may stand.
+    /// It is `all`, which is reserved for broadcasts.
     #[error("{ALL:?} means every node and is no name")]
     Reserved,
 }
 
 impl Name {
-    /// Checks `text`.
+    /// Validates a name.
     ///
     /// # Errors
-    /// [`NameError`] says what is wrong with it.
+    /// Returns the rule that the text breaks.
     pub fn new(text: &str) -> Result<Name, NameError> {
         let first = text.chars().next().ok_or(NameError::Empty)?;
         if text.len() > MAX_NAME {
@@ -88,15 +87,14 @@ impl std::str::FromStr for Name {
     }
 }
 
-/// How well a node suits to lead: lower is better. Any finite number. The default is a metric that is not set:
-/// its number is 0, and every metric that is set is better.
+/// A finite number that ranks a node as leader. The lowest is preferred.
 ///
-/// Older builds make no such difference. So a metric that is not set travels as 0, as theirs does, and a 0 that
-/// is set as -0, which they read as 0.
+/// The default is an unset metric, which reads as 0 and is worse than any that is set. For compatibility with older
+/// nodes, an unset metric is sent as 0, and a metric of 0 as -0.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Metric(f64);
 
-/// A metric that is no number: NaN or infinite.
+/// The error for a metric that is NaN or infinite.
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
 #[error("a metric is a finite number, not {0}")]
 pub struct MetricError(f64);
@@ -108,10 +106,10 @@ impl Metric {
     /// Published by a node whose work has failed. It is worse than [`Metric::STEPPED_DOWN`].
     pub const FAILED: Metric = Metric(1e308);
 
-    /// Checks `value`.
+    /// Validates a metric.
     ///
     /// # Errors
-    /// When it is NaN or infinite.
+    /// Fails if it is NaN or infinite.
     pub fn new(value: f64) -> Result<Metric, MetricError> {
         Metric::received(if value == 0.0 { -0.0 } else { value })
     }
@@ -129,7 +127,7 @@ impl Metric {
         self.0
     }
 
-    /// The number.
+    /// Returns the number, which is 0 for an unset metric.
     pub fn value(self) -> f64 {
         // -0 becomes 0.
         self.0 + 0.0

@@ -24,28 +24,28 @@ pub const MAX_TAG_VALUE: usize = 256;
 )]
 pub struct Tags(Arc<BTreeMap<String, String>>);
 
-/// Why keys and values are no [`Tags`].
+/// The reason why [`Tags`] are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TagError {
-    /// Too many.
+    /// There are more than 16 tags.
     #[error("a node has at most {MAX_TAGS} tags, not {0}")]
     TooMany(usize),
-    /// A key without a byte, or with too many.
+    /// A key is empty or too long.
     #[error("the key of a tag has 1 to {MAX_TAG_KEY} bytes, {0:?} has not")]
     Key(String),
-    /// A value with too many bytes.
+    /// A value is too long.
     #[error("the value of tag {0} has more than {MAX_TAG_VALUE} bytes")]
     Value(String),
-    /// A control character.
+    /// A key or value contains a control character.
     #[error("tag {0:?} holds a control character")]
     Control(String),
 }
 
 impl Tags {
-    /// Checks keys and values; of a key that comes twice the last value counts.
+    /// Validates tags. If a key occurs twice, its last value is used.
     ///
     /// # Errors
-    /// [`TagError`] says which does not fit.
+    /// Returns the limit that was exceeded.
     pub fn new<K, V>(tags: impl IntoIterator<Item = (K, V)>) -> Result<Tags, TagError>
     where
         K: Into<String>,
@@ -57,19 +57,19 @@ impl Tags {
         BTreeMap::from_iter(pairs).try_into()
     }
 
-    /// The value of a key.
+    /// Returns the value of a tag.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
 
-    /// Every key with its value, by key.
+    /// Iterates over the tags, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0
             .iter()
             .map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no tags.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -41,10 +41,10 @@ pub enum Topic {
     },
 }
 
-/// Why a prefix cannot stand before a topic.
+/// The reason why a topic prefix is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
-    /// A level of it cannot stand in a topic.
+    /// One of its levels is not a valid name.
     #[error("prefix level {level:?}: {source}")]
     Level {
         /// The level.
@@ -52,7 +52,7 @@ pub enum PrefixError {
         /// What is wrong with it.
         source: NameError,
     },
-    /// More levels than leave room: brokers allow as few as seven slashes.
+    /// It has too many levels. Some brokers allow only seven slashes in a topic.
     #[error("a prefix has at most {MAX_PREFIX_LEVELS} levels, this one has {0}")]
     TooDeep(usize),
 }
@@ -66,13 +66,13 @@ const MAX_TOPIC: usize = 256;
 /// What a client of the cluster is called, `client-` and 16 digits, in bytes.
 const CLIENT_NAME: usize = 23;
 
-/// Prefix, cluster and node names are too long together to stand in one topic.
+/// The prefix, cluster name and node names together make a topic too long.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "topics would have up to {length} bytes, and not every broker takes more than {MAX_TOPIC}: shorten the {what} {name:?}; only a node that joins a cluster with such names, and is given neither voters nor their number, starts with them"
 )]
 pub struct TopicLengthError {
-    /// The longest topic.
+    /// The length of the longest topic.
     pub length: usize,
     /// Which of the names is the longest: `"prefix"`, `"cluster name"` or `"node name"`.
     pub what: &'static str,
@@ -80,24 +80,24 @@ pub struct TopicLengthError {
     pub name: String,
 }
 
-/// Why a prefix cannot stand before the topics of others that a node publishes on.
+/// The reason why the topic prefix of an integration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OtherPrefixError {
     /// It is empty, or too long.
     #[error("it has 1 to {MAX_OTHER_PREFIX} bytes, not {0}")]
     Length(usize),
-    /// It holds what a topic to publish on cannot hold.
+    /// It contains a character that is not allowed in a topic name.
     #[error("it holds no {0:?}")]
     Character(char),
-    /// The broker's own topics begin like this.
+    /// It begins like the broker's own topics.
     #[error("it does not begin with '$'")]
     Reserved,
-    /// Brokers allow as few as seven slashes.
+    /// It has too many levels. Some brokers allow only seven slashes in a topic.
     #[error("it has at most {most} levels, not {levels}")]
     TooDeep {
-        /// How many it has.
+        /// The number of levels.
         levels: usize,
-        /// How many leave room for the rest.
+        /// The maximum number of levels.
         most: usize,
     },
 }

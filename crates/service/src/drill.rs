@@ -35,7 +35,7 @@ pub struct DrillRecord {
 pub struct DrillLeg {
     /// The machine.
     pub machine: String,
-    /// The time from the stop on the machine before until the program worked here.
+    /// The downtime between the stop on the previous machine and the program working on this one.
     pub down_ms: Option<u64>,
     /// Why it did not work here.
     pub failure: Option<String>,
@@ -45,13 +45,13 @@ pub struct DrillLeg {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct DrillStatus {
-    /// How far it has come.
+    /// The drill's progress.
     pub state: DrillState,
     /// When it began, in milliseconds since 1970.
     pub since_ms: u64,
     /// The machine on which it began and ends.
     pub home: String,
-    /// The results so far, the way home included.
+    /// The results so far, including the move back.
     pub legs: Vec<DrillLeg>,
     /// The standbys that could not be tried, each as a clause with the reason.
     pub skipped: Vec<String>,
@@ -59,14 +59,14 @@ pub struct DrillStatus {
     pub text: String,
 }
 
-/// How far a drill has come.
+/// The progress of a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum DrillState {
-    /// The service is on its way.
+    /// The drill is in progress.
     Running,
-    /// The program has worked on each standby that was tried, and works at home again.
+    /// The program worked on each standby that was tried, and works on its original machine again.
     Passed,
     /// The program has not worked on one of the machines.
     Failed,

@@ -27,7 +27,7 @@ impl ServiceStatus {
 }
 
 impl Standby {
-    /// Its machine, state and cause, as a clause.
+    /// Describes the standby's machine, state and cause.
     pub fn in_words(&self) -> String {
         let Standby { machine, state, .. } = self;
         let verb = match state {
@@ -44,7 +44,7 @@ impl Standby {
         self.state == StandbyState::Ready
     }
 
-    /// Whether it gets the claim when no better machine is there.
+    /// Returns whether it would get the service if no better machine were available.
     pub fn can_take_over(&self) -> bool {
         matches!(self.state, StandbyState::Ready | StandbyState::Failed)
     }

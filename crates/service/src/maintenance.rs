@@ -11,7 +11,7 @@ use crate::view::ServiceView;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Maintenance {
-    /// Ends the program in order and starts it again, under the same claim.
+    /// Stops the program cleanly and starts it again, under the same claim.
     Restart,
     /// Leaves the program alone: it is not restarted or moved for a failure, a requirement or a priority. It still ends
     /// with its claim, and then a standby takes over.
@@ -25,6 +25,7 @@ impl Maintenance {
     ///
     /// # Errors
     /// Why the order would have no effect, as a clause that follows the service's name.
+    #[doc(hidden)]
     pub fn write(
         self,
         view: &ServiceView,

@@ -11,7 +11,7 @@ use super::placement::rank;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
 use super::view::{Queued, ServiceKeys, ServiceView};
 
-/// Where a service runs, how it is, and which machines could take it over.
+/// The location, health and standbys of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ServiceStatus {
@@ -19,11 +19,11 @@ pub struct ServiceStatus {
     pub name: String,
     /// Its health.
     pub state: ServiceState,
-    /// Why it is not ok, as clauses that follow its name, the gravest first.
+    /// Descriptions of its problems, most serious first. Each is a clause that follows the service's name.
     pub problems: Vec<String>,
     /// How many of its machines may fail, the holder included, as far as can be known without trying.
     pub survives: usize,
-    /// The program has no check, and ends with exit code 0 again and again. That is taken for its work.
+    /// Whether the program counts as a recurring job, because it has no check and keeps exiting with code 0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
     /// An operator has paused it. If its program has ended meanwhile, the state is [`ServiceState::Stopped`].
@@ -49,13 +49,13 @@ pub struct ServiceStatus {
     /// The revision at which its history last changed; 0 without one.
     #[serde(skip)]
     pub history_revision: u64,
-    /// Why the copy of its directory is older than it may be.
+    /// The reason why the copy of its directory is outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_fault: Option<String>,
     /// Which machine has the newest files, while the copy is missing or too old.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_behind: Option<FilesBehind>,
-    /// Matters of its directory that need attention, and are no fault yet.
+    /// Warnings about its directory that are not faults yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files_warnings: Vec<String>,
     /// The directories that its machines have set aside, as far as these are online.
@@ -86,12 +86,12 @@ pub enum ServiceState {
 }
 
 impl ServiceState {
-    /// Whether the program does its work.
+    /// Returns whether the program is doing its work.
     pub fn works(self) -> bool {
         matches!(self, ServiceState::Healthy | ServiceState::Running)
     }
 
-    /// Whether an operator has to look.
+    /// Returns whether the state needs an operator's attention.
     pub fn is_fault(self) -> bool {
         use ServiceState::{Blocked, Down, Failing};
         matches!(self, Failing | Blocked | Down)
@@ -104,7 +104,7 @@ impl fmt::Display for ServiceState {
     }
 }
 
-/// A machine that does not hold a service, and could.
+/// A machine that could take over a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Standby {
@@ -114,7 +114,7 @@ pub struct Standby {
     pub priority: u32,
     /// Whether it can take over.
     pub state: StandbyState,
-    /// The cause of its unfitness, or of its latest failure.
+    /// The reason why it is unfit, or the cause of its latest failure.
     pub why: Option<String>,
     /// When the program last worked there, in milliseconds since 1970. `None` if the history knows of no such run.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -147,13 +147,13 @@ impl fmt::Display for StandbyState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Move {
-    /// The holder before.
+    /// The previous holder.
     pub from: String,
-    /// The holder after.
+    /// The new holder.
     pub to: String,
     /// When, in milliseconds since 1970.
     pub at_ms: u64,
-    /// `None` if the new holder was not there to see it.
+    /// The reason, or `None` if the new holder was not online to see it.
     pub reason: Option<MoveReason>,
     /// The reason and its cause, as a clause for people.
     pub text: String,

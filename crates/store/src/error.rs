@@ -6,7 +6,7 @@ use std::io;
 /// that a change failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has the directory.
+    /// Another process is using the directory.
     #[error(
         "{path} is in use by another process: stop that one, or give this node a data directory of its own"
     )]
@@ -14,7 +14,7 @@ pub enum OpenError {
         /// The directory.
         path: String,
     },
-    /// The disk refused. Not damage: nothing is known about the bytes.
+    /// An I/O operation failed. This does not mean that the data is damaged.
     #[error(
         "cannot {operation} {file}: {source}: {}",
         advice(operation, source, "check permissions and the disk, then start again")
@@ -27,13 +27,13 @@ pub enum OpenError {
         /// What the disk said.
         source: io::Error,
     },
-    /// No room for what opening must write.
+    /// The disk is full.
     #[error("no space left for {file}: free some and start again, nothing is lost")]
     DiskFull {
         /// The file that could not be written.
         file: String,
     },
-    /// The directory holds files that are not ours and no node's identity.
+    /// The directory contains unrelated files, and is not a data directory.
     #[error(
         "{path} holds {file}, which is not this program's: choose an empty directory for the node's data"
     )]
@@ -68,7 +68,7 @@ pub enum OpenError {
         /// The name in the directory.
         found: String,
     },
-    /// Bytes that were durable have changed.
+    /// Stored data is corrupt.
     #[error(
         "{file} is damaged at byte {offset}: {what}: do not delete single files; let this node rejoin \
          with an empty directory, and look at the disk"
@@ -81,13 +81,13 @@ pub enum OpenError {
         /// What is wrong there.
         what: String,
     },
-    /// A file that must be there is not.
+    /// A required file is missing.
     #[error("{file} is missing: put it back, or let this node rejoin with an empty directory")]
     Missing {
         /// The file.
         file: String,
     },
-    /// The checksum is right, but this program cannot read what it protects.
+    /// The checksum is correct, but this version cannot decode the data.
     #[error(
         "{file} holds at byte {offset} what this version cannot read ({what}): start the version that \
          wrote it"
@@ -102,11 +102,11 @@ pub enum OpenError {
     },
 }
 
-/// Why a write was not made durable. After any of these the node must stop: what is on disk is
-/// known again only after [`crate::Store::open`].
+/// The reason why a write to disk failed. The node must then stop, because the disk's contents are unknown until the
+/// directory is opened again.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// No room.
+    /// The disk is full.
     #[error(
         "no space left for {file}: nothing acknowledged is lost; free some and start the node again"
     )]

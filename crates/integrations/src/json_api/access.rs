@@ -16,12 +16,12 @@ pub struct WriteAccess {
 }
 
 impl WriteAccess {
-    /// Requests may only read.
+    /// Allows only reads.
     pub fn read_only() -> WriteAccess {
         WriteAccess::default()
     }
 
-    /// Requests may write below these prefixes. An empty one is left out, since it would allow everything.
+    /// Allows writes under these prefixes. An empty prefix is ignored, because it would allow everything.
     pub fn below(prefixes: impl IntoIterator<Item = impl Into<Bytes>>) -> WriteAccess {
         let prefixes = prefixes.into_iter().map(Into::into);
         WriteAccess {
@@ -31,7 +31,7 @@ impl WriteAccess {
         }
     }
 
-    /// Requests may do everything but write the cluster's own keys: for clients that have shown a secret.
+    /// Allows everything except writing the cluster's own keys. Use it only for authenticated clients.
     pub fn everywhere() -> WriteAccess {
         WriteAccess {
             prefixes: vec![Bytes::new(), Bytes::from_static(RESERVED)],

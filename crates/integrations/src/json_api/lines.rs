@@ -17,14 +17,14 @@ use serde_json::{Map, Value as Json};
 
 use super::document::{not_null, text_or_base64};
 
-/// A key with its value, as one line holds it.
+/// A key and its value, as one line of an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyLine {
     /// The key.
     pub key: Bytes,
     /// Its value.
     pub value: Bytes,
-    /// How long the key still lives, in milliseconds; `None` if it does not expire.
+    /// The key's remaining lifetime in milliseconds, or `None` if it does not expire.
     pub ttl_ms: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ struct LineForm {
 }
 
 impl KeyLine {
-    /// The line, without its end. Text stays text, so that people can read and edit it.
+    /// Encodes the line as JSON, without a line break. Text stays readable.
     pub fn to_json(&self) -> String {
         let mut fields = Map::new();
         for (name, bytes) in [("key", &self.key), ("value", &self.value)] {
@@ -70,10 +70,10 @@ impl KeyLine {
         Json::Object(fields).to_string()
     }
 
-    /// Reads all lines of a text. Empty ones are skipped.
+    /// Parses all lines of a text, and skips empty ones.
     ///
     /// # Errors
-    /// The first line that is no key, passes a limit, or repeats a key.
+    /// Reports the first line that is invalid, exceeds a limit, or repeats a key.
     pub fn parse_all(text: &str) -> Result<Vec<KeyLine>, LineError> {
         let (mut all, mut seen) = (Vec::new(), BTreeMap::new());
         for (line, text) in (1..).zip(text.lines()) {
@@ -114,7 +114,7 @@ impl KeyLine {
     /// Checks that a user may write this key.
     ///
     /// # Errors
-    /// The limit that it passes, or that it is one of the cluster's own.
+    /// Fails if it exceeds a limit, or is reserved for the cluster.
     pub fn check(&self) -> Result<(), String> {
         let fits = key_fits(&self.key).and(value_fits(&self.value));
         fits.map_err(|excess| excess.to_string())?;

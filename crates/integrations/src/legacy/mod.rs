@@ -42,7 +42,7 @@ use replica::{
 
 use message::{LegacyMessage, Term};
 
-/// The role of the fleet's nodes in a list of nodes.
+/// The role under which nodes of node-raft-over-mqtt 1.2.1 appear in presence.
 pub const LEGACY_ROLE: &str = "legacy";
 
 /// How many of the fleet's nodes are tracked. Beyond it, new nodes are passed over until others go.

@@ -27,7 +27,7 @@ use hub::Hub;
 /// When a connection that could not be accepted is tried again.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 
-/// Why the broker did not start.
+/// An error in starting the broker.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start the embedded broker: {source}")]
 pub struct BrokerError {
@@ -76,12 +76,12 @@ impl EmbeddedBroker {
         }
     }
 
-    /// `mqtt://127.0.0.1:port`
+    /// Returns the broker's URL, `mqtt://127.0.0.1:PORT`.
     pub fn url(&self) -> String {
         format!("mqtt://{}", self.address)
     }
 
-    /// The TCP port.
+    /// Returns the broker's TCP port.
     pub fn port(&self) -> u16 {
         self.address.port()
     }

@@ -35,7 +35,7 @@ pub enum Proxy {
 #[derive(Clone, PartialEq, Eq)]
 pub struct ProxyUrl(BrokerUrl);
 
-/// Why a text is no [`Proxy`]. The text itself is not repeated: it may hold a password.
+/// The reason why a proxy URL is invalid. It does not include the URL, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProxyError {

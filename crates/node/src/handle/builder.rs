@@ -16,19 +16,23 @@ use crate::handle::node::RaftNode;
 use crate::log::LogFunction;
 use crate::timeout::Timeout;
 
-/// The levels before the cluster's name in every topic, unless said otherwise.
+/// The default topic prefix.
 pub const DEFAULT_PREFIX: &str = "raft";
 
-/// The cluster's name, unless said otherwise.
+/// The default cluster name.
 pub const DEFAULT_CLUSTER: &str = "default";
 
-/// How long a request may take, unless said otherwise.
+/// The default request timeout.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The default of [`NodeBuilder::stall_timeout`].
 const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Builds a [`RaftNode`].
+/// The settings of a node, from [`RaftNode::elect`] or [`RaftNode::initialize`].
+///
+/// Finish with [`start`](Self::start), or with [`start_blocking`](Self::start_blocking) in a program without async.
+/// Most programs need only [`metric`](Self::metric), [`cluster`](Self::cluster), [`cluster_key`](Self::cluster_key) and
+/// [`data_dir`](Self::data_dir).
 #[must_use]
 pub struct NodeBuilder {
     pub(crate) mqtt: Mqtt,
@@ -87,7 +91,11 @@ impl fmt::Debug for NodeBuilder {
 }
 
 impl RaftNode {
-    /// The node `id` that meets its cluster at `mqtt`.
+    /// Configures a node named `id` without the defaults of [`elect`](Self::elect). Its cluster is safe on any broker.
+    ///
+    /// The builder also needs a [`data_dir`](NodeBuilder::data_dir), either a [`cluster_key`](NodeBuilder::cluster_key)
+    /// or [`insecure`](NodeBuilder::insecure), and a way to find its voters, such as [`voters`](NodeBuilder::voters) or
+    /// [`auto`](NodeBuilder::auto).
     pub fn initialize(mqtt: Mqtt, id: impl Into<String>) -> NodeBuilder {
         NodeBuilder {
             mqtt,
@@ -133,63 +141,61 @@ impl RaftNode {
 }
 
 impl NodeBuilder {
-    /// The levels before the cluster's name in every topic, up to three; default `raft`.
+    /// Sets the topic prefix, which can have up to three levels. The default is `raft`.
     pub fn prefix(mut self, prefix: impl Into<String>) -> NodeBuilder {
         self.prefix = prefix.into();
         self
     }
 
-    /// The cluster's name; default `default`.
+    /// Sets the cluster's name, so that several clusters can share a broker. The default is `default`.
     pub fn cluster(mut self, cluster: impl Into<String>) -> NodeBuilder {
         self.cluster = cluster.into();
         self
     }
 
-    /// The nodes that form the cluster and vote, the same list on each. Their first start needs
-    /// all of them. A node that is not among them, or an empty list, is an observer: it follows
-    /// without a vote.
+    /// Names the nodes that vote. Pass the same list on every node.
+    ///
+    /// All of them must be running at the cluster's first start. A node that is not in the list follows without a vote.
     pub fn voters<T: Into<String>>(mut self, voters: impl IntoIterator<Item = T>) -> NodeBuilder {
         self.voters = voters.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Makes the node a witness: it stores the log and votes, so that two more nodes that hold the
-    /// state survive the loss of any one of the three. It applies nothing, answers no reads, takes
-    /// no writes and leads only to hand over; [`RaftNode::is_leader`] is never true here.
+    /// Makes this node a witness, which votes and stores the log but holds no state.
     ///
-    /// The other voters learn it when the cluster is formed; a witness that is added later is added
-    /// as one (`mqraft member add --witness`).
+    /// Two full nodes and a witness survive the loss of any one. A witness serves no reads or writes, and
+    /// [`RaftNode::is_leader`] is never true on it. To add one to an existing cluster, use `mqraft member add
+    /// --witness`.
     pub fn witness(mut self) -> NodeBuilder {
         self.witness = true;
         self
     }
 
-    /// In place of [`NodeBuilder::voters`]: the cluster is formed by so many of the empty nodes
-    /// that expect this number, 1 to 9; those of the smallest names vote, the others follow.
+    /// Forms the cluster once this many new nodes, from 1 to 9, are running. Those with the smallest names vote.
     ///
-    /// **Safe only while fewer than twice as many nodes are ever started so**, a node that lost
-    /// its data directory counted again: twice as many that do not all hear each other can form
-    /// two clusters. Name the voters where you can.
+    /// **This is safe only if fewer than twice that number are ever started with this setting.** A node that loses its
+    /// data directory counts again. Otherwise two groups that cannot hear each other may form two clusters, so prefer
+    /// [`voters`](Self::voters).
     pub fn expect_voters(mut self, expect: u32) -> NodeBuilder {
         self.expect_voters = Some(expect);
         self
     }
 
-    /// In place of [`NodeBuilder::voters`]: the node joins the cluster that is there, or founds it.
+    /// Joins the existing cluster, or creates one, without a list of voters.
     ///
-    /// Among such nodes, the one with the smallest name founds the cluster, after it has listened for a second. Votes
-    /// follow the nodes: one voter, then three, then five.
+    /// If there is no cluster after a second, the node with the smallest name creates it. The number of voters grows
+    /// from one to three and five as nodes join.
     ///
-    /// **Two nodes that do not hear each other may found two clusters.** When those meet, one gives
-    /// way: docs/operations.md. Where that must not happen, let all nodes but one only [`join`](Self::join), or name
-    /// the voters.
+    /// **Nodes that cannot hear each other may create two clusters.** When those meet, one gives way, as
+    /// `docs/operations.md` describes. To rule that out, use [`join`](Self::join) on all nodes but one, or name the
+    /// [`voters`](Self::voters).
     pub fn auto(mut self) -> NodeBuilder {
         self.auto = true;
         self
     }
 
-    /// As [`auto`](Self::auto), but the node waits for a cluster instead of founding one. So with a new disk it
-    /// cannot found a second cluster while the others are still booting.
+    /// Like [`auto`](Self::auto), but waits for a cluster instead of creating one. A node with a new disk then cannot
+    /// create a second cluster while the others are still booting.
     pub fn join(mut self) -> NodeBuilder {
         self.only_joins = true;
         self.auto()
@@ -212,98 +218,116 @@ impl NodeBuilder {
         self
     }
 
-    /// Listens for the other nodes on `ADDRESS:PORT`, such as `0.0.0.0:7374`; port 0 picks one, and keeps it over
-    /// restarts where it can. Default `off`: no port is opened.
+    /// Listens for direct connections from other nodes on `ADDRESS:PORT`, such as `0.0.0.0:7374`.
     ///
-    /// Nodes tell each other their addresses, keep them in their data directories, and speak MQTT directly beside the
-    /// broker. So the cluster goes on while the broker is away, and so does a [`Client`](crate::Client) on a node's
-    /// machine. With the address of another node in [`Mqtt::new`], as `direct://HOST:PORT`, no broker is needed at all.
-    /// Only holders of the cluster key get in; without a key, the address must be a loopback one. See docs/direct.md.
+    /// The default is `off`, which opens no port. Port 0 picks a free port, and tries to keep it across restarts.
+    ///
+    /// Nodes exchange and remember their addresses, so the cluster keeps working while the broker is down. So does a
+    /// [`Client`](crate::Client) on a node's machine. With a `direct://HOST:PORT` URL in [`Mqtt::new`], no broker is
+    /// needed at all.
+    ///
+    /// Only holders of the cluster key can connect. Without a key, the address must be a loopback address. See
+    /// `docs/direct.md`.
     pub fn direct(mut self, address: impl Into<String>) -> NodeBuilder {
         self.direct = Some(address.into());
         self
     }
 
-    /// Lets `list` name the addresses that are announced for a [`direct`](Self::direct) listener on `0.0.0.0` or `[::]`,
-    /// on a machine with several networks or with floating addresses. It is asked every few seconds, and may block. By
-    /// default, and where it fails, they are those from which the machine reaches its brokers and its default routers.
+    /// Sets a function that lists the addresses to announce for a [`direct`](Self::direct) listener on `0.0.0.0` or
+    /// `[::]`.
+    ///
+    /// It is called every few seconds, and may block. By default, or if it fails, the node announces the addresses from
+    /// which it reaches its brokers and default routers.
     pub fn direct_addresses(mut self, list: fn() -> std::io::Result<Vec<IpAddr>>) -> NodeBuilder {
         self.list_addresses = Some(list);
         self
     }
 
-    /// Says something of the node beside its name: where it stands, what it can do. All nodes and clients
-    /// see it in the list of active nodes. At most 16 tags; a key has 1 to 64 bytes, a value at most 256,
-    /// neither a control character. Of a key that comes twice the last value counts.
+    /// Adds a tag, such as a location or a capability, which other nodes see in [`presence`](crate::presence).
+    ///
+    /// A node can have 16 tags. Keys have 1 to 64 bytes and values up to 256, without control characters. Setting a key
+    /// again replaces its value. [`RaftNode::set_tags`] changes the tags later.
     pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> NodeBuilder {
         self.tags.push((key.into(), value.into()));
         self
     }
 
-    /// The node's preference to lead: lower is better, and any is better than none, the default. It
-    /// decides which node stands first, never which may win.
+    /// Sets the node's metric. The lowest metric is preferred as leader, and any metric is better than none.
+    ///
+    /// The metric is only a preference, and never affects safety. [`RaftNode::set_metric`] changes it later.
     pub fn metric(mut self, metric: f64) -> NodeBuilder {
         self.metric = Some(metric);
         self
     }
 
-    /// How long a service may be down after its machine vanishes: 1 s to 15 min, or from 500 ms with
-    /// [`direct`](Self::direct). The election timeout, the leader's
-    /// lease, heartbeats and the MQTT keep-alive follow from it unless they are set: docs/timing.md.
+    /// Sets the longest downtime after the leader's machine fails: 1 s to 15 min, or from 500 ms with
+    /// [`direct`](Self::direct).
+    ///
+    /// The election timeout, lease, heartbeat interval and MQTT keep-alive are derived from it, unless you set them.
+    /// See `docs/timing.md`.
     pub fn failover(mut self, time: Duration) -> NodeBuilder {
         self.failover = Some(time);
         self
     }
 
-    /// With `"broker"`, the broker decides which of two nodes goes on when the other is missing; `"none"` is the default.
-    /// To be given to both: docs/pair.md.
+    /// Sets how a cluster of two nodes decides which one continues alone: `"broker"` or `"none"`.
     ///
-    /// **It trusts one broker process.** With a clustered or bridged broker both nodes may go on.
+    /// Use the same value on both nodes. The default is `"none"`, except after [`RaftNode::elect`]. See `docs/pair.md`.
+    ///
+    /// **`"broker"` trusts the broker to be a single process.** With a clustered or bridged broker, both nodes may
+    /// continue.
     pub fn tiebreaker(mut self, tiebreaker: impl Into<String>) -> NodeBuilder {
         self.tiebreaker = Some(tiebreaker.into());
         self
     }
 
-    /// A shell command that switches the other machine of a pair off, so that this node may go on alone. To be given to
-    /// both: docs/pair.md. `MQRAFT_PEER` names the other node, and the command has 60 s. It is killed if that node answers.
+    /// Sets a shell command that powers off the other machine of a pair, so that this node can continue alone.
     ///
-    /// **It must end with 0 only if that machine was off at some moment after the command began.**
+    /// Set it on both nodes. The command gets the other node's name in `MQRAFT_PEER`. It is killed after 60 s, or when
+    /// that node answers. See `docs/pair.md`.
+    ///
+    /// **The command must exit with 0 only if the other machine was off at some time after the command started.**
     pub fn fence(mut self, command: impl Into<String>) -> NodeBuilder {
         self.fence = Some(command.into());
         self
     }
 
-    /// Lets a node of a pair go on where its tiebreaker cannot decide, once it has reached the broker for so long without
-    /// a sign of its peer. It needs a tiebreaker and one broker, and is at least twice the failover time. To be given to
-    /// both: docs/pair.md.
+    /// Lets one node of a pair continue even when the tiebreaker cannot decide, once it has been connected to the
+    /// broker for `time` without hearing from its peer.
     ///
-    /// **Writes that only the peer had are missing afterwards.** The peer keeps them in a snapshot when it returns.
+    /// Set it on both nodes. It requires a tiebreaker and a single broker, and must be at least twice the failover
+    /// time. See `docs/pair.md`.
+    ///
+    /// **Writes that only the peer had are lost.** The peer saves them in a snapshot when it returns.
     pub fn take_over_after(mut self, time: Duration) -> NodeBuilder {
         self.take_over_after = Some(time);
         self
     }
 
-    /// The time that a voter waits for a silent leader. 50 ms to 10 min; by default 1 s, and more on a
-    /// slow link. A value that is given here stays as it is. It is also
-    /// the lease that the cluster is formed with, so the voters must agree on it at their first
-    /// start. With 40 s an idle cluster says next to nothing, for brokers where messages are paid
-    /// for. How to choose it: docs/timing.md.
+    /// Sets how long a voter waits for a silent leader, from 50 ms to 10 min.
+    ///
+    /// The default is 1 s, and grows on a slow link. A value set here is fixed. It also becomes the leader's lease when
+    /// the cluster is formed, so all voters must use the same value at their first start. At 40 s, an idle cluster
+    /// sends almost no messages. See `docs/timing.md`.
     pub fn election_timeout(mut self, timeout: Duration) -> NodeBuilder {
         self.election_timeout = timeout;
         self.follows_link = false;
         self
     }
 
-    /// The interval of heartbeats of a leader with nothing else to say. At most half the election
-    /// timeout; default two fifths of it, and while it leads never longer than two fifths of the lease.
+    /// Sets how often an idle leader sends a heartbeat.
+    ///
+    /// It can be at most half of the election timeout, and the default is two fifths. A leader never waits longer than
+    /// two fifths of its lease.
     pub fn heartbeat_interval(mut self, interval: Duration) -> NodeBuilder {
         self.heartbeat_interval = Some(interval);
         self
     }
 
-    /// The conditions on which this node, while it leads, hands over to a voter with a better
-    /// metric; `None`: only when it is asked to. Default: after 5 s, and not before it has led for
-    /// 10 s.
+    /// Sets when this node, as leader, hands over to one with a better metric. With `None`, it never does.
+    ///
+    /// After [`RaftNode::initialize`], the default is [`HandOver::default`]: the other metric must be better for 5 s,
+    /// and this node must have led for 10 s. [`RaftNode::elect`] reacts faster.
     pub fn hand_over(mut self, hand_over: Option<HandOver>) -> NodeBuilder {
         self.hand_over = hand_over;
         self.follows_clear_changes = false;
@@ -320,62 +344,63 @@ impl NodeBuilder {
         self
     }
 
-    /// Keeps the number of voters while this node leads: a voter that stays silent gives its vote
-    /// to an observer. Off by default; to be the same on all voters.
+    /// Gives the vote of a voter that stays silent to a node without one.
+    ///
+    /// This is off by default. Use the same setting on all voters.
     pub fn autopilot(mut self, autopilot: Autopilot) -> NodeBuilder {
         self.autopilot = Some(autopilot);
         self
     }
 
-    /// The time that a request waits for its answer; by default 10 s, and more on a slow link or disk.
+    /// Sets the timeout of reads and writes. The default is 10 s, and grows on a slow link or disk.
     pub fn request_timeout(mut self, timeout: Duration) -> NodeBuilder {
         self.request_timeout = Timeout::each(timeout);
         self
     }
 
-    /// The secrets that the members share while one replaces the other: the first seals, all are
-    /// accepted. See [`crate::KeyFile`].
+    /// Sets the cluster keys, as read from a [`KeyFile`](crate::KeyFile). The first encrypts, and all are accepted.
     pub fn keys(mut self, keys: KeyRing) -> NodeBuilder {
         self.ring = Some(keys);
         self
     }
 
-    /// The secret that the members share. This or [`NodeBuilder::insecure`] is required.
+    /// Sets the secret with which the nodes encrypt and authenticate their messages. A broker on another machine
+    /// requires one.
     pub fn cluster_key(mut self, key: ClusterKey) -> NodeBuilder {
         self.ring = Some(KeyRing::of(key));
         self
     }
 
-    /// Frames without a key: only for a broker on this machine, or one that
-    /// [stands for the key](crate::Mqtt::trust_broker).
+    /// Runs without a cluster key. This is allowed only with a broker on this machine, or a
+    /// [trusted](crate::Mqtt::trust_broker) one.
     pub fn insecure(mut self) -> NodeBuilder {
         self.ring = Some(KeyRing::insecure());
         self
     }
 
-    /// The newest frame version to speak, 1 to 3, for a rolling upgrade or downgrade; default 3. At
-    /// 1 the node does as a build that knows no newer one, and while it is there no node begins
-    /// what that would not understand: no change of members, no transfer of the lead.
+    /// Limits the protocol version, from 1 to 3, for a rolling upgrade or downgrade. The default is 3.
+    ///
+    /// While a node with version 1 is online, the cluster can neither change its members nor transfer leadership.
     pub fn frame_version(mut self, newest: u8) -> NodeBuilder {
         self.frame_version = newest;
         self
     }
 
-    /// Keeps a fleet of node-raft-over-mqtt 1.2.1 nodes, whose certificates have this common name, as
-    /// followers of this cluster's leader: docs/legacy.md. Off by default; to be given to all nodes
-    /// of one cluster. They count as there in [`RaftNode::presence_manager`], in the role
-    /// [`crate::LEGACY_ROLE`], and neither vote nor lead.
+    /// Makes nodes of node-raft-over-mqtt 1.2.1 follow this cluster's leader. `prefix` is the common name of their
+    /// certificates.
+    ///
+    /// Set it on all nodes. The 1.2.1 nodes appear in [`presence`](crate::presence), but neither vote nor lead. See
+    /// `docs/legacy.md`.
     pub fn legacy(mut self, prefix: impl Into<String>) -> NodeBuilder {
         self.legacy = Some(prefix.into());
         self
     }
 
-    /// Keeps all topics where node-raft-over-mqtt 1.2.1 has them: below `<name>/raft`, for the common name of the
-    /// client's certificate, which is empty if it has none. This sets [`prefix`](Self::prefix),
-    /// [`cluster`](Self::cluster) and [`legacy`](Self::legacy).
+    /// Uses the topics of node-raft-over-mqtt 1.2.1, which are under `<name>/raft`.
     ///
-    /// It also takes names that `prefix` refuses, such as the empty one or a URL. A [`crate::Client`] cannot reach
-    /// such a cluster.
+    /// `name` is the common name of the client certificate, or empty if there is none. This sets
+    /// [`prefix`](Self::prefix), [`cluster`](Self::cluster) and [`legacy`](Self::legacy). It also accepts names that
+    /// are not valid prefixes, such as a URL, but a [`Client`](crate::Client) cannot reach such a cluster.
     pub fn common_name(mut self, name: &str) -> NodeBuilder {
         let map = common_name::prefix_map(name);
         for options in &mut self.mqtt.brokers {
@@ -387,36 +412,39 @@ impl NodeBuilder {
             .legacy(prefix)
     }
 
-    /// Shows the cluster in Home Assistant, as one device with leader, members and health, by MQTT
-    /// discovery below this prefix, there `homeassistant` by default: docs/homeassistant.md. Off by
-    /// default; to be given to all voters. [`crate::remove_from_home_assistant`] removes it.
+    /// Shows the cluster as a device in Home Assistant. `prefix` is the MQTT discovery prefix, usually `homeassistant`.
+    ///
+    /// Set it on all voters. See `docs/homeassistant.md`, and
+    /// [`remove_from_home_assistant`](crate::admin::remove_from_home_assistant) to remove the device.
     pub fn home_assistant(mut self, prefix: impl Into<String>) -> NodeBuilder {
         self.home_assistant = Some(prefix.into());
         self
     }
 
-    /// Answers requests of any MQTT client, in JSON, while this node leads: docs/mqtt-api.md. They may
-    /// read all keys but the cluster's own, and write where `access` says. Off by default; to be given
-    /// to all voters alike.
+    /// Answers JSON requests from any MQTT client. They can read all user keys, and write what `access` allows.
     ///
-    /// Any client that may publish on `<prefix>/<cluster>/req/<name>` can send requests, without the
-    /// cluster key: only the broker's access list protects them.
+    /// This is off by default. Use the same setting on all voters. See `docs/mqtt-api.md`.
+    ///
+    /// **These requests need no cluster key.** Use the broker's access list to control who may publish to
+    /// `<prefix>/<cluster>/req/<name>`.
     pub fn requests(mut self, access: WriteAccess) -> NodeBuilder {
         self.requests = Some(access);
         self
     }
 
-    /// Publishes the keys that begin with one of these as retained messages on
-    /// `<prefix>/<cluster>/kv/<key>`, while this node leads: docs/mqtt-api.md. An empty prefix is all
-    /// keys but the cluster's own. Off by default; to be given to all voters alike.
+    /// Publishes the keys with these prefixes as retained messages on `<prefix>/<cluster>/kv/<key>`.
+    ///
+    /// An empty prefix selects all user keys. This is off by default. Use the same setting on all voters. See
+    /// `docs/mqtt-api.md`.
     pub fn mirror<T: Into<String>>(mut self, prefixes: impl IntoIterator<Item = T>) -> NodeBuilder {
         self.mirror = prefixes.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Uses the node's own session with the broker for [`NodeBuilder::requests`] and
-    /// [`NodeBuilder::mirror`], where a broker allows a single session for each user or client id.
-    /// Without it the node finds that out when it starts, at the price of a short interruption.
+    /// Uses a single broker connection, even for [`requests`](Self::requests) and [`mirror`](Self::mirror).
+    ///
+    /// Set this if the broker allows only one session per user or client id. Otherwise the node detects that at its
+    /// start, which causes a short interruption.
     pub fn one_session(mut self) -> NodeBuilder {
         self.one_session = true;
         self
@@ -424,12 +452,14 @@ impl NodeBuilder {
 
     /// This process opens further sessions with the broker as the same user, as a dashboard does. The node finds out
     /// when it starts whether the broker allows them: [`RaftNode::allows_sessions`].
+    #[doc(hidden)]
     pub fn opens_sessions(mut self) -> NodeBuilder {
         self.opens_sessions = true;
         self
     }
 
-    /// Called with every line that the node logs, beside `tracing`. [`RaftNode::set_log_function`] replaces it later.
+    /// Sets a function that receives every line of the node's log, in addition to `tracing`. It must neither block nor
+    /// panic.
     pub fn log_function(mut self, log: impl Fn(&str) + Send + Sync + 'static) -> NodeBuilder {
         self.log_function = Some(Arc::new(log));
         self

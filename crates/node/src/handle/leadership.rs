@@ -16,7 +16,10 @@ use crate::error::{Error, Result};
 use crate::handle::node::RaftNode;
 use crate::handle::shared::{Holder, Shared};
 
-/// The claim to be the only leader, as [`RaftNode::leadership`] gives it.
+/// The right to act as the only leader, with its fencing token.
+///
+/// [`RaftNode::lead`] passes one to its work. To manage it yourself, call [`RaftNode::leadership`], and drop the value
+/// as soon as it is [`lost`](Self::lost), because a hand-over waits for that.
 ///
 /// ```no_run
 /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
@@ -38,29 +41,31 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// The fencing token, to be shown to each resource that this leader acts on: greater than the
-    /// token of every leadership before. A resource that refuses smaller ones than it has seen is
-    /// safe even from a leader that was paused and does not know yet that its time is over.
+    /// Returns the fencing token, which is higher than that of every earlier leader.
+    ///
+    /// Pass it to each resource that you change. A resource that rejects tokens lower than the highest it has seen is
+    /// safe even from a leader that was paused and has not noticed that it was replaced.
     pub fn token(&self) -> LeadershipToken {
         self.epoch.token()
     }
 
-    /// Whether the claim holds at this moment, by the clock.
+    /// Returns whether this node is still the only leader.
     pub fn is_held(&self) -> bool {
         self.remaining() > Duration::ZERO
     }
 
-    /// The time for which the claim holds even if no quorum confirms it again, as things are now: a
-    /// hand-over, or a shorter lease that is being settled, ends it sooner, and
-    /// [`Leadership::lost`] says so. Zero once it is lost.
+    /// Returns how long the leadership lasts if it is not renewed, or zero if it is lost.
+    ///
+    /// A hand-over or a change to a shorter lease can end it sooner.
     pub fn remaining(&self) -> Duration {
         let lease = self.shared.current_lease();
         let lease = lease.filter(|lease| lease.epoch == self.epoch);
         lease.map_or(Duration::ZERO, |lease| lease.until.since(clock::now()))
     }
 
-    /// Waits until the claim is lost: at the end of its lease, or as soon as it is known to end
-    /// before. A transfer of leadership waits up to ten seconds for this value to be dropped.
+    /// Waits until the leadership is lost, because its lease has ended or a hand-over has begun.
+    ///
+    /// A hand-over waits up to ten seconds for this value to be dropped.
     pub async fn lost(&self) {
         let mut leases = self.shared.leases();
         loop {
@@ -81,10 +86,10 @@ impl Leadership {
 }
 
 impl RaftNode {
-    /// Waits until this node is the only leader, for certain.
+    /// Waits until this node is the only leader. Most programs use [`lead`](Self::lead) instead.
     ///
     /// # Errors
-    /// When the node stops before.
+    /// Fails if the node stops first.
     pub async fn leadership(&self) -> Result<Leadership> {
         let mut leases = self.shared().leases();
         loop {

@@ -21,8 +21,10 @@ use crate::state::command::Command;
 use crate::state::kv::{Asks, Kv};
 use crate::timeout::Timeout;
 
-/// One node of a cluster. Clones are handles to the same node; when the last is dropped the node
-/// shuts down.
+/// A handle to a running node.
+///
+/// Create one with [`elect`](Self::elect) or [`initialize`](Self::initialize), and pass the leader's work to
+/// [`lead`](Self::lead). Clones are handles to the same node, which shuts down when the last of them is dropped.
 ///
 /// ```no_run
 /// use raft_over_mqtt::{Mqtt, RaftNode};
@@ -96,43 +98,42 @@ impl RaftNode {
         &self.configured.log.node
     }
 
-    /// Whether this node is the only leader, for certain, at this moment.
+    /// Returns whether this node is the only leader right now.
     ///
-    /// True only while a quorum confirmed it within the lease, and not before every older
-    /// leader's lease has ended: no two nodes return true at the same time, as long as no clock
-    /// drifts more than the cluster's bound (docs/timing.md). It answers for the moment of the
-    /// call: what takes long afterwards needs [`RaftNode::fencing_token`] with it.
+    /// It is true on at most one node at a time, provided that clocks stay within the drift bound in `docs/timing.md`.
+    /// The answer can change at any moment, so use [`lead`](Self::lead) for work that takes time.
     pub fn is_leader(&self) -> bool {
         self.shared.current_lease().is_some()
     }
 
-    /// The fencing token of an exclusive leadership. It only ever grows.
+    /// Returns the current [fencing token](crate::Leadership::token), or `None` if this node is not the leader.
     pub fn fencing_token(&self) -> Option<LeadershipToken> {
         let lease = self.shared.current_lease();
         lease.map(|lease| lease.epoch.token())
     }
 
-    /// The node's role in consensus; `None` while its cluster is not formed. More than one node
-    /// may believe to lead for a moment: [`RaftNode::is_leader`] is the claim to rely on.
+    /// Returns the node's Raft role, or `None` until the cluster is formed.
+    ///
+    /// Two nodes can briefly both have the role `Leader`. Rely on [`is_leader`](Self::is_leader) instead.
     pub fn role(&self) -> Option<Role> {
         self.shared.status.borrow().role
     }
 
-    /// The newest term that the node has taken part in.
+    /// Returns the node's current Raft term.
     pub fn term(&self) -> u64 {
         self.shared.status.borrow().term
     }
 
-    /// The leader's name, as far as this node knows.
+    /// Returns the leader's name, if this node knows one.
     pub fn leader(&self) -> Option<String> {
         self.shared.status.borrow().leader.clone()
     }
 
-    /// Waits until the node knows a leader, no longer than `timeout`, and returns the leader's name.
+    /// Waits up to `timeout` until this node knows a leader, and returns its name.
     ///
     /// # Errors
-    /// [`Error::NotFormed`] names the voters that are missing at the cluster's first start;
-    /// [`Error::TimedOut`] if a majority of a formed cluster is missing; why the node stopped, if it did.
+    /// [`Error::NotFormed`] if voters are missing at the cluster's first start, and [`Error::TimedOut`] if there is no
+    /// majority. Also fails if the node stops.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<String> {
         let mut status = self.watch_status();
         let known = status.wait_for(|status| status.leader.is_some());
@@ -147,15 +148,15 @@ impl RaftNode {
         }
     }
 
-    /// The node's metric: lower is better. 0 if none was set, which is worse than any that was.
+    /// Returns this node's metric, or 0 if it has none.
     pub fn metric(&self) -> f64 {
         lock(&self.configured.metric).value()
     }
 
-    /// Changes the metric; the other nodes learn of it without an election.
+    /// Changes this node's metric. The lowest metric is preferred as leader.
     ///
     /// # Errors
-    /// When it is NaN or infinite, or the node has stopped.
+    /// Fails if the metric is NaN or infinite, or if the node has stopped.
     pub async fn set_metric(&self, metric: f64) -> Result<()> {
         let metric = Metric::new(metric)?;
         let place = self.commands.reserve().await.map_err(|_| Error::Closed)?;
@@ -179,24 +180,23 @@ impl RaftNode {
         self.send(Command::SetTags(Tags::new(tags)?)).await
     }
 
-    /// The election timeout that the node started with: [`crate::NodeBuilder::election_timeout`]. One that was not
-    /// set is a minimum, and the node waits longer on a slow link.
+    /// Returns the [election timeout](crate::NodeBuilder::election_timeout) that the node started with. If you did not
+    /// set it, the node waits longer on a slow link.
     pub fn election_timeout(&self) -> Duration {
         self.configured.election_timeout
     }
 
-    /// The heartbeat interval that the node started with: [`crate::NodeBuilder::heartbeat_interval`].
+    /// Returns the [heartbeat interval](crate::NodeBuilder::heartbeat_interval) that the node started with.
     pub fn heartbeat_interval(&self) -> Duration {
         self.configured.heartbeat_interval
     }
 
-    /// Changes the cluster keys while the node runs: the first seals, all are accepted. No frame is
-    /// lost as long as each node accepts what the others seal with; see [`crate::KeyFile`] for the
-    /// order of steps. The will that the present session has left at the broker stays under the
-    /// key of its beginning.
+    /// Replaces the cluster keys while the node runs. [`KeyFile`](crate::KeyFile) describes how to rotate a key.
+    ///
+    /// The Last Will of the current broker connection keeps using the key with which that connection began.
     ///
     /// # Errors
-    /// When there is no key, since a running node does not become insecure, or the node has stopped.
+    /// Fails if `keys` is empty, or if the node has stopped.
     pub async fn set_keys(&self, keys: impl Into<KeyRing>) -> Result<()> {
         let keys = keys.into();
         if keys.is_insecure() {
@@ -214,37 +214,37 @@ impl RaftNode {
         self.send(Command::SetConfigTrouble(why)).await
     }
 
-    /// The leader's metric, as it last said.
+    /// Returns the metric that the leader last reported.
     pub fn leader_metric(&self) -> Option<f64> {
         self.shared.status.borrow().leader_metric
     }
 
-    /// The nodes that are there.
+    /// Returns a handle that shows which nodes are online. See [`presence`](crate::presence).
     pub fn presence_manager(&self) -> PresenceManager {
         PresenceManager {
             shared: Arc::clone(&self.shared),
         }
     }
 
-    /// The node's state: role, term, leader, log and brokers.
+    /// Returns a snapshot of the node's role, term, leader, log and brokers.
     pub fn status(&self) -> Status {
         self.shared.status.borrow().clone()
     }
 
-    /// Every change of how the node is.
+    /// Watches the node's [`status`](Self::status) for changes.
     pub fn watch_status(&self) -> watch::Receiver<Status> {
         self.shared.status.subscribe()
     }
 
-    /// The number of messages that were not taken, by reason.
+    /// Returns the number of rejected messages, by cause.
     pub fn rejections(&self) -> BTreeMap<String, u64> {
         self.shared.rejections()
     }
 
-    /// The node's counters and measurements since its start, and its present sizes.
+    /// Returns the node's counters and histograms, for monitoring.
     ///
     /// # Errors
-    /// When the node has stopped.
+    /// Fails if the node has stopped.
     pub async fn metrics(&self) -> Result<Metrics> {
         let (answer, answered) = oneshot::channel();
         self.send(Command::Metrics(answer)).await?;
@@ -253,25 +253,26 @@ impl RaftNode {
 
     /// Whether the brokers allow the node's user more sessions than the node's own. With
     /// [`opens_sessions`](crate::NodeBuilder::opens_sessions) this waits until that is found out.
+    #[doc(hidden)]
     pub async fn allows_sessions(&self) -> bool {
         self.shared.allows_sessions().await
     }
 
-    /// Adds a line of the program to the node's log, at the level `info`. The log function has it when this returns.
+    /// Adds a line to the node's log at level `info`, and passes it to the log function before returning.
     pub fn log(&self, message: impl AsRef<str>) {
         self.configured.log.info(message.as_ref());
     }
 
-    /// The function that is called with every line of the node's log, if there is one.
+    /// Returns the current log function, if there is one.
     pub fn log_function(&self) -> Option<LogFunction> {
         self.configured.log.hook.get()
     }
 
-    /// Replaces the log function, for all clones of this handle. To get the first lines too, use
-    /// [`crate::NodeBuilder::log_function`].
+    /// Replaces the log function. To receive the first lines too, use
+    /// [`NodeBuilder::log_function`](crate::NodeBuilder::log_function).
     ///
-    /// The node's task calls it, so it must neither block nor panic. If it owns a clone of this handle, the node runs
-    /// until [`RaftNode::shutdown`].
+    /// The function runs in the node's task, so it must neither block nor panic. If it owns a clone of this handle, the
+    /// node runs until [`shutdown`](Self::shutdown).
     pub fn set_log_function(&self, log: impl Fn(&str) + Send + Sync + 'static) {
         self.configured.log.hook.replace(Some(Arc::new(log)));
     }
@@ -286,46 +287,47 @@ impl RaftNode {
         self.configured.log.stderr.set_on(is_on);
     }
 
-    /// The newest lines of the node's log after line `number`, 256 at most.
+    /// Returns the most recent log lines after line `number`, at most 256.
     pub fn log_lines(&self, number: u64) -> Vec<LogLine> {
         self.shared.history.after(number)
     }
 
-    /// The number of the newest line of the node's log, whenever there is one more.
+    /// Watches the number of the latest log line.
     pub fn watch_log(&self) -> watch::Receiver<u64> {
         self.shared.history.watch()
     }
 
-    /// Changes the replicated state. Done once a majority has it on disk.
+    /// Applies a write, and returns once a majority has it on disk.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if no answer came in time: the write may have been applied or may yet
-    /// be. [`Error::TimedOut`], [`Error::TooLarge`] and [`Error::Busy`]: nothing was changed.
+    /// See [`Kv::propose`]. After [`Error::Unknown`], the write may or may not have been applied.
     pub async fn propose(&self, write: Write) -> Result<Written> {
         self.kv().propose(write).await
     }
 
-    /// Sets a key.
+    /// Sets a key, and returns once a majority has it on disk. Any node can write, not only the leader.
     ///
     /// # Errors
-    /// As [`RaftNode::propose`].
+    /// See [`Kv::propose`].
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Written> {
         self.kv().put(key, value).await
     }
 
-    /// Removes a key; `applied` says whether it was there.
+    /// Deletes a key. [`Written::applied`] tells whether it existed.
     ///
     /// # Errors
-    /// As [`RaftNode::propose`].
+    /// See [`Kv::propose`].
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Written> {
         self.kv().delete(key).await
     }
 
-    /// Sets a key, or removes it for a `value` of `None`, if it has the expected value, where
-    /// `None` expects it to be absent; `applied` says whether it had.
+    /// Sets a key only if its current value is `expected`.
+    ///
+    /// An `expected` of `None` requires the key to be absent, and a `value` of `None` deletes it. [`Written::applied`]
+    /// tells whether the comparison succeeded.
     ///
     /// # Errors
-    /// As [`RaftNode::propose`].
+    /// See [`Kv::propose`].
     pub async fn compare_and_swap(
         &self,
         key: impl Into<Bytes>,
@@ -335,7 +337,9 @@ impl RaftNode {
         self.kv().compare_and_swap(key, expected, value).await
     }
 
-    /// Reads a key, linearizably: what was written before the call is seen (ReadIndex).
+    /// Reads a key. The read is linearizable: it sees every write that completed before the call.
+    ///
+    /// For a borrowed key, use [`get_str`](Self::get_str) or pass `key.to_owned()`.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -360,10 +364,10 @@ impl RaftNode {
         self.kv().put_str(key, value).await
     }
 
-    /// Reads a key as it stands on this node: at once, without a leader, and perhaps behind.
+    /// Reads a key from this node's own copy. This needs no leader, but the value may be outdated.
     ///
     /// # Errors
-    /// When the node has stopped, or is a witness: [`Error::Refused`].
+    /// Fails if the node has stopped or is a witness.
     pub async fn get_stale(&self, key: impl Into<Bytes>) -> Result<Reading> {
         if self.shared.status.borrow().witness {
             return Err(Error::Refused("a witness holds no state".to_owned()));
@@ -377,29 +381,28 @@ impl RaftNode {
         answered.await.map_err(|_| Error::Closed)
     }
 
-    /// Changes how long a transfer waits for each [`crate::Leadership`] to be dropped; at first ten seconds. The next leader
-    /// is exclusive only after the lease if one is not dropped by then.
+    /// Sets how long a hand-over waits for each [`Leadership`](crate::Leadership) to be dropped. The default is 10 s.
+    ///
+    /// After that time, the next leader waits for the lease to end instead.
     ///
     /// # Errors
-    /// When the node has stopped.
+    /// Fails if the node has stopped.
     pub async fn set_relinquish_timeout(&self, timeout: Duration) -> Result<()> {
         self.send(Command::SetRelinquishTimeout(timeout)).await
     }
 
-    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader.
+    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader's name.
     ///
-    /// The work that leadership protects stops first: every [`crate::Leadership`] is told to end, and
-    /// the transfer waits for them to be dropped: [`RaftNode::set_relinquish_timeout`].
+    /// The old leader's work [stops first](Self::set_relinquish_timeout).
     ///
     /// # Errors
-    /// [`Error::Refused`] and [`Error::NotYet`] say why leadership stayed; [`Error::Unknown`] if no
-    /// answer came in time.
+    /// [`Error::Refused`] or [`Error::NotYet`] if the leader stayed, and [`Error::Unknown`] if no answer came in time.
     pub async fn transfer(&self, to: Option<&str>) -> Result<String> {
         let from = self.leader().filter(|_| to.is_none());
         self.kv().transfer(to, from).await
     }
 
-    /// The members of the cluster and what it has settled, linearizably.
+    /// Reads the cluster's members and settings linearizably.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
@@ -407,17 +410,16 @@ impl RaftNode {
         self.kv().members().await
     }
 
-    /// Changes members and settings, all at once, by joint consensus; returns the members then.
+    /// Changes members and settings atomically, and returns the resulting members.
     ///
     /// # Errors
-    /// [`Error::Refused`] and [`Error::NotYet`]: nothing was changed, for that reason.
-    /// [`Error::Unknown`]: no answer came in time.
+    /// [`Error::Refused`] or [`Error::NotYet`] if nothing was changed, and [`Error::Unknown`] if no answer came in
+    /// time.
     pub async fn change(&self, change: Change) -> Result<Members> {
         self.kv().change(change).await
     }
 
-    /// The replicated state: transactions, ranges, watches, leases. What is asked of it goes to the
-    /// leader; watches are answered from this node's own copy.
+    /// Returns a handle to the [key-value store](crate::kv), with transactions, ranges, watches and leases.
     pub fn kv(&self) -> Kv {
         let kv = Kv::new(Asks::Node(self.commands.clone()), self.request_timeout);
         kv.of_clusters(&self.shared.clusters_left)
@@ -439,10 +441,10 @@ impl RaftNode {
         self.commands.send(command).await.map_err(|_| Error::Closed)
     }
 
-    /// Waits until the node has stopped by itself or was shut down.
+    /// Waits until the node has stopped or was shut down.
     ///
     /// # Errors
-    /// Why it had to stop.
+    /// Returns the error that stopped the node, if there was one.
     pub async fn stopped(&self) -> std::result::Result<(), Arc<Error>> {
         let mut stopped = self.stopped.clone();
         let outcome = match stopped.wait_for(Option::is_some).await {
@@ -452,11 +454,12 @@ impl RaftNode {
         outcome.unwrap_or_else(|| Err(Arc::new(Error::Closed)))
     }
 
-    /// Hands the lead over if it has it, says farewell and stops; the data directory is free
-    /// afterwards.
+    /// Hands over the lead, tells the other nodes, and stops. The data directory is free afterwards.
+    ///
+    /// Call this before your program exits, so that the others need not wait for a timeout.
     ///
     /// # Errors
-    /// Why the node had stopped before, if it had.
+    /// Returns the error that had stopped the node earlier, if there was one.
     pub async fn shutdown(&self) -> Result<()> {
         // A node that has stopped by itself takes no command, and says why below.
         let _ = self.commands.send(Command::Shutdown).await;

@@ -21,7 +21,8 @@ use crate::log::stderr::Stderr;
 
 pub(crate) use cluster::{Claim, ClusterLog, Seen};
 
-/// A function that is called with every line that a node logs: [`crate::RaftNode::set_log_function`].
+/// A function that receives every line of a node's log. See
+/// [`RaftNode::set_log_function`](crate::RaftNode::set_log_function).
 pub type LogFunction = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// The log function of a node. It is neither called nor dropped under the lock, so it may replace itself.

@@ -105,12 +105,15 @@ struct Handles {
 }
 
 impl NodeBuilder {
-    /// Opens the data directory and starts the node on the current tokio runtime. The broker
-    /// need not be there yet: the node tries until it is.
+    /// Opens the data directory, and starts the node on the current tokio runtime.
+    ///
+    /// This does not wait for the broker. The node connects in the background, and keeps retrying. It works only while
+    /// the runtime is running, so use [`start_blocking`](Self::start_blocking) in a program that is otherwise
+    /// synchronous.
     ///
     /// # Errors
-    /// When something was given that cannot work, or the data directory cannot be opened. What
-    /// goes wrong later is told by [`RaftNode::stopped`].
+    /// Fails if a setting is invalid, or if the data directory cannot be opened. [`RaftNode::stopped`] reports later
+    /// failures.
     pub async fn start(self) -> Result<RaftNode> {
         self.starting().await
     }
@@ -157,12 +160,10 @@ impl NodeBuilder {
         })
     }
 
-    /// Checks what was given as [`start`](NodeBuilder::start) does, without a connection, and without a change to
-    /// the data directory.
+    /// Checks the settings without connecting, and without changing the data directory.
     ///
     /// # Errors
-    /// When something was given that cannot work, or that is certainly a mistake: a voter that stands in the list
-    /// twice.
+    /// Fails if a setting is invalid, or if a voter is listed twice.
     pub fn verify(&self) -> Result<()> {
         let checked = self.check()?;
         match duplicate(&checked.names.voters) {

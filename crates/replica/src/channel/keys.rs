@@ -23,7 +23,9 @@ pub const KEY_BYTES: usize = 32;
 /// What a key file begins with.
 const KEY_PREFIX: &str = "mqraft-key-1:";
 
-/// The secret that the members of one cluster share.
+/// The secret with which the members of a cluster encrypt and authenticate their messages.
+///
+/// Create one with `generate_cluster_key` or `mqraft keygen`, and give it to every node and client.
 #[derive(Clone)]
 pub struct ClusterKey {
     bytes: [u8; KEY_BYTES],
@@ -37,21 +39,21 @@ pub(crate) struct KeyId(pub(crate) u8);
 /// Frames without a key: a checksum instead of a seal.
 pub(crate) const INSECURE: KeyId = KeyId(0);
 
-/// Why a text is no cluster key.
+/// An error in parsing a cluster key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// It does not begin as a key file does.
+    /// The text does not begin with the prefix of a key.
     #[error(
         "not a cluster key: a key file holds a line that begins with {KEY_PREFIX:?}; copy it from another machine, or make the first with `mqraft keygen`"
     )]
     Prefix,
-    /// It is not 32 bytes of hexadecimal.
+    /// The key is not 32 bytes in hexadecimal.
     #[error("a damaged cluster key: {KEY_PREFIX:?} is followed by {} hexadecimal digits", 2 * KEY_BYTES)]
     Digits,
 }
 
 impl ClusterKey {
-    /// The key with these bytes, which must come from a cryptographic random source.
+    /// Creates a key from bytes, which must come from a cryptographic random source.
     pub fn from_bytes(bytes: [u8; KEY_BYTES]) -> ClusterKey {
         let digest = digest::digest(&digest::SHA256, &[b"key id", &bytes[..]].concat());
         // Zero is taken: it means no key.
@@ -59,10 +61,10 @@ impl ClusterKey {
         ClusterKey { bytes, id }
     }
 
-    /// Reads a key as [`ClusterKey::to_text`] writes it; surrounding white space is allowed.
+    /// Parses the output of [`to_text`](Self::to_text). Surrounding whitespace is ignored.
     ///
     /// # Errors
-    /// [`KeyError`] says what is wrong with it.
+    /// Fails if the text is not a key.
     pub fn parse(text: &str) -> Result<ClusterKey, KeyError> {
         let digits = text
             .trim()
@@ -74,13 +76,12 @@ impl ClusterKey {
         ))
     }
 
-    /// Stands in the clear on every frame that is sealed under it: tells keys apart, one in 255 times
-    /// not.
+    /// Returns the one-byte id that frames carry unencrypted. About one in 255 pairs of keys have the same id.
     pub fn id(&self) -> u8 {
         self.id.0
     }
 
-    /// The key as it stands in a key file.
+    /// Returns the key in the format of a key file.
     pub fn to_text(&self) -> String {
         format!("{KEY_PREFIX}{}", hex(&self.bytes))
     }
@@ -111,24 +112,24 @@ impl fmt::Debug for ClusterKey {
     }
 }
 
-/// The keys that a node accepts; the first is the one it seals with. Empty: insecure.
+/// The cluster keys that a process accepts. It encrypts with the first one.
 #[derive(Clone, Debug, Default)]
 pub struct KeyRing {
     keys: Vec<ClusterKey>,
 }
 
 impl KeyRing {
-    /// Frames carry a checksum only: for a loopback broker.
+    /// Returns an empty ring. Messages then have only a checksum, which is meant for a broker on this machine.
     pub fn insecure() -> KeyRing {
         KeyRing::default()
     }
 
-    /// Seals with `key`.
+    /// Returns a ring that encrypts with `key`.
     pub fn of(key: ClusterKey) -> KeyRing {
         KeyRing { keys: vec![key] }
     }
 
-    /// Accepts `key` too, while it is being replaced.
+    /// Adds a key that is accepted too, as during a rotation.
     pub fn also(mut self, key: ClusterKey) -> KeyRing {
         self.keys.push(key);
         self
@@ -147,12 +148,12 @@ impl KeyRing {
         bytes(self) == bytes(other)
     }
 
-    /// What tells the keys apart, see [`ClusterKey::id`]; the first is the one that seals.
+    /// Returns the [id](ClusterKey::id) of each key, beginning with the one that encrypts.
     pub fn ids(&self) -> Vec<u8> {
         self.keys.iter().map(ClusterKey::id).collect()
     }
 
-    /// Whether frames carry a checksum only.
+    /// Returns whether the ring is empty.
     pub fn is_insecure(&self) -> bool {
         self.keys.is_empty()
     }
@@ -174,12 +175,14 @@ impl KeyRing {
     }
 
     /// Proves that this process holds the key that seals, in the login on a direct path that began with `transcript`.
+    #[doc(hidden)]
     pub fn prove_login(&self, transcript: &[u8]) -> [u8; 32] {
         let proof = hmac::sign(&login_key(self.sealing()), transcript);
         proof.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
     /// Whether `proof` is that of [`KeyRing::prove_login`] under any of the keys.
+    #[doc(hidden)]
     pub fn verify_login(&self, transcript: &[u8], proof: &[u8]) -> bool {
         let fits = |key| hmac::verify(&login_key(key), transcript, proof).is_ok();
         match self.keys.as_slice() {
@@ -237,8 +240,7 @@ fn equal(a: &str, b: &str) -> bool {
     a.len() == b.len() && differing == 0
 }
 
-/// 128 random bits drawn at each start of a process: with the sequence they make every frame
-/// of a key unique.
+/// A random 128-bit id of a process, which changes at each start.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub [u8; 16]);
 

@@ -61,15 +61,14 @@ pub(crate) fn older_leader(leader: &Name) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// Why a request came to nothing, or to nothing certain.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
 pub enum RequestError {
     /// A write got no answer in time. It may have been applied or may yet be.
     #[error("outcome unknown: no answer in time; it may have been done or may yet be")]
     #[n(0)]
     Unknown,
-    /// A read got no answer in time, or a write was never sent: there was no leader to send it to,
-    /// or none with room for those before it.
+    /// A read got no answer in time, or a write could not be sent to a leader.
     #[error("no answer in time: is there a leader? see `mqraft status`")]
     #[n(1)]
     TimedOut,
@@ -80,23 +79,23 @@ pub enum RequestError {
     )]
     #[n(2)]
     TooLarge,
-    /// This client has too many requests under way, or the leader has: nothing was changed.
+    /// The client or the leader has too many requests in progress. Nothing was changed.
     #[error("too many requests under way")]
     #[n(3)]
     Busy,
-    /// There is no such lease, or none any more; nothing was changed.
+    /// The lease has ended, or never existed. Nothing was changed.
     #[error("there is no such lease, or none any more")]
     #[n(4)]
     NoSuchLease,
-    /// The state is full, or has as many leases as it takes; nothing was changed.
+    /// The store has reached its limit of bytes or leases. Nothing was changed.
     #[error("{}", full(*.0))]
     #[n(5)]
     Full(#[n(0)] u64),
-    /// The leader does not do it, for this reason.
+    /// The leader refused the request for this reason.
     #[error("{0}")]
     #[n(6)]
     Refused(#[n(0)] String),
-    /// The leader could not do it in time, last for this reason.
+    /// The leader could not carry out the request in time, for this reason.
     #[error("not in time: {0}")]
     #[n(7)]
     NotYet(#[n(0)] String),
@@ -104,6 +103,7 @@ pub enum RequestError {
 
 impl RequestError {
     /// The error of an operation that was sent and got no answer.
+    #[doc(hidden)]
     pub fn unanswered(operation: &Operation) -> RequestError {
         match operation.is_read() {
             true => RequestError::TimedOut,

@@ -27,7 +27,7 @@ use crate::state::store::Store;
 /// Gives the writes that record a machine as the one with the newest files of all services, and none once they are applied.
 pub type OutdateFiles = fn(&Store, &Name) -> Vec<Action>;
 
-/// What decides which of two voters goes on when they no longer hear each other.
+/// The mechanism that decides which of two voters continues when they lose contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 #[non_exhaustive]
@@ -41,7 +41,7 @@ pub enum Tiebreaker {
 }
 
 impl Tiebreaker {
-    /// The flag of `mqraft` that chooses it.
+    /// Returns the `mqraft` flag that selects it.
     pub fn flag(self) -> &'static str {
         match self {
             Tiebreaker::Broker => "--tiebreaker broker",
@@ -70,16 +70,16 @@ pub struct PairStatus {
     /// The other node of the pair; `None` while the cluster is no pair.
     #[n(1)]
     pub peer: Option<String>,
-    /// Both vote, and this node would go on if the other one failed now.
+    /// Whether both nodes vote, and this one would continue if the other failed now.
     #[n(2)]
     pub is_ready: bool,
-    /// No tiebreaker can decide, and an operator may let this node take over.
+    /// Whether the tiebreaker cannot decide, so that an operator may let this node take over.
     #[n(3)]
     pub awaits_operator: bool,
-    /// Both nodes have gone on alone, and have stopped since they met.
+    /// Whether both nodes had continued alone, and stopped when they met again.
     #[n(4)]
     pub is_split: bool,
-    /// The newest file in which the node has kept its state after it lost to a take-over.
+    /// The latest file in which this node saved its state after the other one took over.
     #[n(5)]
     pub set_aside: Option<String>,
 }

@@ -23,22 +23,22 @@ use crate::state::store::Store;
 use crate::state::{Cursor, KeyEvent, KeyRange, NODES, Watched};
 use crate::tags::Tags;
 
-/// What a node is to the cluster, by the configuration in force when its record was written.
+/// A node's kind of membership at the time when its record was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AgreedRole {
-    /// It votes.
+    /// A member with a vote.
     Voter,
-    /// The leader brings it up to date; it has no vote.
+    /// A member that receives the log but has no vote.
     Learner,
-    /// It holds the log for others, with or without a vote.
+    /// A member that stores the log but not the state, with or without a vote.
     Witness,
-    /// It is no member.
+    /// Not a member.
     Observer,
 }
 
 impl AgreedRole {
-    /// As the record spells it.
+    /// Returns the role as a lower-case word.
     pub fn as_str(self) -> &'static str {
         match self {
             AgreedRole::Voter => "voter",
@@ -49,20 +49,20 @@ impl AgreedRole {
     }
 }
 
-/// One node that is there, as the cluster has agreed.
+/// A node that is online, as the cluster has agreed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgreedNode {
-    /// Its name.
+    /// The node's name.
     pub name: Name,
-    /// Its key.
+    /// The node id.
     pub key: NodeKey,
-    /// Which process of it: another one after a restart.
+    /// The id of the node's process, which changes at each restart.
     pub incarnation: Incarnation,
-    /// What it is to the cluster.
+    /// The node's kind of membership.
     pub role: AgreedRole,
-    /// Its metric; a change is agreed on at most every 10 s.
+    /// The node's metric, updated at most every 10 s.
     pub metric: Metric,
-    /// Its tags.
+    /// The node's tags.
     pub tags: Tags,
 }
 
@@ -78,12 +78,12 @@ struct Record {
 }
 
 impl AgreedNode {
-    /// The key of the state under which a node's record stands.
+    /// Returns the key under which a node's record is stored.
     pub fn state_key(name: &Name) -> Bytes {
         [NODES, name.as_str().as_bytes()].concat().into()
     }
 
-    /// The name in such a key.
+    /// Returns the node's name in such a key.
     pub fn name_in(key: &[u8]) -> Option<Name> {
         let name = key.strip_prefix(NODES)?;
         Name::new(std::str::from_utf8(name).ok()?).ok()
@@ -126,7 +126,7 @@ impl AgreedNode {
             .into()
     }
 
-    /// Reads a record; `None` where it is none, or one of a newer build.
+    /// Parses a stored record. Returns `None` if it is invalid, or from a newer version.
     pub fn read(key: &[u8], value: &[u8]) -> Option<AgreedNode> {
         let record: Record = serde_json::from_slice(value).ok()?;
         let sixteen = |digits: &str| -> Option<[u8; 16]> { hex_decode(digits)?.try_into().ok() };

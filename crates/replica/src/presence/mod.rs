@@ -74,19 +74,19 @@ const ROLL_CALL: usize = 64;
 /// How many nodes a second are to answer such a question: each waits for a moment of its own.
 const ANSWERS_A_SECOND: u32 = 1_000;
 
-/// A change of presence.
+/// The arrival, change or departure of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PresenceEvent {
-    /// A node is there.
+    /// A node came online.
     Arrived(ActiveNode),
-    /// A node changed its role or metric.
+    /// A node's role, metric or tags changed.
     Changed(ActiveNode),
-    /// A node is gone.
+    /// A node went offline.
     Departed(ActiveNode),
 }
 
 impl PresenceEvent {
-    /// Whose presence changed.
+    /// Returns the node that the event is about.
     pub fn node(&self) -> &ActiveNode {
         match self {
             PresenceEvent::Arrived(node)

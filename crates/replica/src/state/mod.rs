@@ -44,7 +44,7 @@ pub const MAX_ANSWER_BYTES: usize = 64 << 10;
 /// The bounds of a lease's time to live, in milliseconds.
 pub const LEASE_TTL_MS: std::ops::RangeInclusive<u64> = 100..=31_536_000_000;
 
-/// A lease: keys that are attached to it go when it ends. 0 is none.
+/// The id of a lease. Keys that are attached to a lease are deleted when it ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct LeaseId(#[n(0)] pub u64);
@@ -60,30 +60,30 @@ impl std::fmt::Display for LeaseId {
     }
 }
 
-/// Which keys.
+/// A single key, a prefix, or an interval of keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(flat)]
 pub enum KeyRange {
-    /// This one.
+    /// Exactly this key.
     #[n(0)]
     Key(#[cbor(n(0), with = "raft::codec")] Bytes),
-    /// Those that begin so.
+    /// All keys that begin with this prefix.
     #[n(1)]
     Prefix(#[cbor(n(0), with = "raft::codec")] Bytes),
-    /// From one on, up to another that is no longer meant.
+    /// The half-open interval `from..to`.
     #[n(2)]
     Interval {
-        /// The first.
+        /// The inclusive start.
         #[cbor(n(0), with = "raft::codec")]
         from: Bytes,
-        /// The first beyond; `None`: all that follow.
+        /// The exclusive end, or `None` for no upper bound.
         #[n(1)]
         to: Option<Value>,
     },
 }
 
 impl KeyRange {
-    /// The least key that may be in it.
+    /// Returns the smallest key that the range can contain.
     pub fn start(&self) -> &Bytes {
         match self {
             KeyRange::Key(start) | KeyRange::Prefix(start) => start,
@@ -91,7 +91,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether `key` is meant.
+    /// Returns whether `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         if key.starts_with(RESERVED) && !self.start().starts_with(RESERVED) {
             return false;
@@ -142,25 +142,25 @@ fn beyond_prefix(prefix: &[u8]) -> Option<Bytes> {
     Some(beyond.into())
 }
 
-/// A key as it stands.
+/// A key with its value and metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct KeyValue {
     /// The key.
     #[cbor(n(0), with = "raft::codec")]
     pub key: Bytes,
-    /// Its value; empty where only keys were asked for.
+    /// The value. It is empty if only keys were requested.
     #[cbor(n(1), with = "raft::codec")]
     pub value: Bytes,
-    /// The revision at which it came to be.
+    /// The revision at which the key was created.
     #[n(2)]
     pub created: u64,
-    /// The revision that last changed it.
+    /// The revision at which the key was last changed.
     #[n(3)]
     pub modified: u64,
-    /// How often it was set since it came to be; from 1.
+    /// How often the key has been set since it was created, beginning with 1.
     #[n(4)]
     pub version: u64,
-    /// The lease with which it goes.
+    /// The lease that the key is attached to, if any.
     #[cbor(n(5), with = "raft::codec::unless_default", has_nil)]
     pub lease: LeaseId,
 }
@@ -169,10 +169,10 @@ pub struct KeyValue {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum KeyEvent {
-    /// It was set; `modified` is the revision.
+    /// The key was set. [`KeyValue::modified`] is the revision of the change.
     #[n(0)]
     Put(#[n(0)] KeyValue),
-    /// It was removed.
+    /// The key was deleted.
     #[n(1)]
     Delete {
         /// The key.
@@ -185,14 +185,14 @@ pub enum KeyEvent {
 }
 
 impl KeyEvent {
-    /// Which key.
+    /// Returns the key that changed.
     pub fn key(&self) -> &Bytes {
         match self {
             KeyEvent::Put(KeyValue { key, .. }) | KeyEvent::Delete { key, .. } => key,
         }
     }
 
-    /// At which revision.
+    /// Returns the revision of the change.
     pub fn revision(&self) -> u64 {
         match self {
             KeyEvent::Put(KeyValue { modified, .. }) => *modified,
@@ -211,28 +211,27 @@ impl KeyEvent {
 
 // Transactions.
 
-/// If all conditions hold, one list of actions is carried out, else another: all of it at one
-/// revision, or nothing.
+/// An atomic if-then-else on the store. All its changes get the same revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Transaction {
-    /// What must hold; with none, it holds.
+    /// The conditions, all of which must hold. An empty list always holds.
     #[n(0)]
     pub conditions: Vec<Condition>,
-    /// What is done if all hold, in order: each sees what those before it did.
+    /// The actions to run if the conditions hold. Each sees the effects of those before it.
     #[n(1)]
     pub then: Vec<Action>,
-    /// What is done if one does not.
+    /// The actions to run if a condition fails.
     #[n(2)]
     pub otherwise: Vec<Action>,
 }
 
 impl Transaction {
-    /// Carries out the actions, without a condition.
+    /// Creates a transaction that runs the actions unconditionally.
     pub fn of(then: impl Into<Vec<Action>>) -> Transaction {
         Transaction::when([], then)
     }
 
-    /// Carries out the actions if all conditions hold, and otherwise nothing.
+    /// Creates a transaction that runs the actions if all conditions hold, and does nothing otherwise.
     pub fn when(
         conditions: impl Into<Vec<Condition>>,
         then: impl Into<Vec<Action>>,
@@ -283,56 +282,58 @@ impl Action {
     }
 }
 
-/// Something that must hold of one key.
+/// A condition on one key, in a [`Transaction`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Condition {
     /// The key.
     #[cbor(n(0), with = "raft::codec")]
     pub key: Bytes,
-    /// What is compared.
+    /// The field to compare, and the value to compare it with.
     #[n(1)]
     pub target: Target,
-    /// How it must compare.
+    /// The comparison operator.
     #[n(2)]
     pub comparison: Comparison,
 }
 
-/// What of a key is compared, with what. Of an absent key every number is 0, and its value is equal
-/// to none, neither less nor greater.
+/// A field of a key, and the value to compare it with.
+///
+/// For a missing key, all numeric fields are 0, and its value is neither equal to, less than nor greater than any
+/// other.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Target {
-    /// Its value, by bytes.
+    /// The key's value, compared bytewise.
     #[n(0)]
     Value(#[cbor(n(0), with = "raft::codec")] Bytes),
-    /// How often it was set since it came to be.
+    /// How often the key has been set since it was created.
     #[n(1)]
     Version(#[n(0)] u64),
-    /// The revision at which it came to be.
+    /// The revision at which the key was created.
     #[n(2)]
     Created(#[n(0)] u64),
-    /// The revision that last changed it.
+    /// The revision at which the key was last changed.
     #[n(3)]
     Modified(#[n(0)] u64),
-    /// Its lease.
+    /// The key's lease.
     #[n(4)]
     Lease(#[n(0)] LeaseId),
 }
 
-/// How two things compare.
+/// The operator of a [`Condition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Comparison {
-    /// The key's is equal.
+    /// The key's field equals the target.
     #[n(0)]
     Equal,
-    /// It is not.
+    /// The key's field differs from the target.
     #[n(1)]
     NotEqual,
-    /// The key's is less.
+    /// The key's field is less than the target.
     #[n(2)]
     Less,
-    /// The key's is greater.
+    /// The key's field is greater than the target.
     #[n(3)]
     Greater,
 }
@@ -350,20 +351,20 @@ pub enum Action {
         /// Its new value.
         #[cbor(n(1), with = "raft::codec")]
         value: Bytes,
-        /// With which it goes.
+        /// The lease to attach the key to.
         #[n(2)]
         lease: Option<LeaseId>,
     },
-    /// Removes keys, at most [`MAX_DELETED`].
+    /// Deletes up to 10,000 keys.
     #[n(1)]
     Delete(#[n(0)] KeyRange),
-    /// Reads keys; all reads of a transaction together at most [`MAX_TRANSACTION_READ`] bytes.
+    /// Reads keys. A transaction can read 16 KiB in total.
     #[n(2)]
     Get {
-        /// Which.
+        /// The keys to read.
         #[n(0)]
         range: KeyRange,
-        /// How many at most, those that came to be first; 0: all.
+        /// The maximum number of keys to read, oldest first, or 0 for all.
         #[n(1)]
         oldest: u32,
     },
@@ -373,71 +374,71 @@ pub enum Action {
         /// The key.
         #[cbor(n(0), with = "raft::codec")]
         key: Bytes,
-        /// How much.
+        /// The amount to add.
         #[n(1)]
         delta: i64,
     },
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Transacted {
-    /// The state's revision after it.
+    /// The store's revision after the transaction.
     #[n(0)]
     pub revision: u64,
     /// Whether the conditions held.
     #[n(1)]
     pub succeeded: bool,
-    /// What each action of the branch did.
+    /// The result of each action that ran.
     #[n(2)]
     pub results: Vec<ActionResult>,
-    /// The leader's term when it was logged: the order by it and by revision is that of the log.
+    /// The Raft term in which the transaction was logged.
     #[n(3)]
     pub term: u64,
 }
 
-/// What one action did.
+/// The result of one [`Action`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum ActionResult {
-    /// It set a key.
+    /// A key was set.
     #[n(0)]
     Put,
-    /// It removed so many.
+    /// This number of keys was deleted.
     #[n(1)]
     Deleted(#[n(0)] u64),
-    /// It read these; oldest first where a number was asked for, else in the order of keys.
+    /// The keys that were read: oldest first if their number was limited, and otherwise sorted by key.
     #[n(2)]
     Got(#[n(0)] Vec<KeyValue>),
-    /// The number that stands there now.
+    /// The counter's new value.
     #[n(3)]
     Sum(#[n(0)] i64),
 }
 
 // Reads.
 
-/// Asks for keys and values.
+/// A request for one page of a range.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct RangeRequest {
-    /// Which.
+    /// The keys to read.
     #[n(0)]
     pub range: KeyRange,
-    /// Only those after this key: how one goes on where there was more.
+    /// Starts after this key. To get the next page, pass the last key of the previous one.
     #[n(1)]
     pub after: Option<Value>,
-    /// How many at most; 0: as many as one answer holds.
+    /// The maximum number of keys, or 0 for as many as fit in a page.
     #[n(2)]
     pub limit: u32,
-    /// Without values.
+    /// Whether to leave out the values.
     #[n(3)]
     pub keys_only: bool,
-    /// Nothing but how many there are.
+    /// Whether to return only the number of keys.
     #[n(4)]
     pub count_only: bool,
 }
 
 impl RangeRequest {
-    /// All keys of `range`, without their values.
+    /// Requests the keys of `range` without their values.
     pub fn keys(range: KeyRange) -> RangeRequest {
         RangeRequest {
             keys_only: true,
@@ -445,7 +446,7 @@ impl RangeRequest {
         }
     }
 
-    /// All of `range`, from its beginning.
+    /// Requests the keys and values of `range`.
     pub fn all(range: KeyRange) -> RangeRequest {
         RangeRequest {
             range,
@@ -457,32 +458,32 @@ impl RangeRequest {
     }
 }
 
-/// Keys and values, in the order of keys.
+/// The result of reading a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct RangeReading {
-    /// The state's revision at which they were read.
+    /// The store's revision at the time of the read.
     #[n(0)]
     pub revision: u64,
-    /// The pairs.
+    /// The keys and values, sorted by key.
     #[n(1)]
     pub pairs: Vec<KeyValue>,
-    /// There are more after the last.
+    /// Whether the range has more keys after this page.
     #[n(2)]
     pub more: bool,
-    /// How many there are; only where that was asked for.
+    /// The number of keys in the range, if `count_only` was set.
     #[n(3)]
     pub count: Option<u64>,
 }
 
 // Leases.
 
-/// A lease as it was granted or kept alive.
+/// The terms on which a lease was granted or renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct LeaseGrant {
-    /// Which.
+    /// The lease's id.
     #[n(0)]
     pub lease: LeaseId,
-    /// How long it lives at least from when this was asked for, on a perfect clock.
+    /// The TTL in milliseconds, counted from the request.
     #[n(1)]
     pub ttl_ms: u64,
     /// The cluster's bound on how far any clock drifts, in parts per million.
@@ -491,8 +492,7 @@ pub struct LeaseGrant {
 }
 
 impl LeaseGrant {
-    /// For how long after it was asked for the lease certainly lives, measured on a clock that keeps
-    /// the drift bound, whatever the leader's clock does within that bound.
+    /// Returns how long after the request the lease is guaranteed to live: its TTL minus an allowance for clock drift.
     pub fn certain(&self) -> std::time::Duration {
         let drift = u128::from(self.drift_ppm.min(99_999));
         let micros = u128::from(self.ttl_ms) * 1_000 * (1_000_000 - drift) / (1_000_000 + drift);
@@ -500,19 +500,19 @@ impl LeaseGrant {
     }
 }
 
-/// How a lease stands.
+/// The status of a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct LeaseStatus {
-    /// Which.
+    /// The lease's id.
     #[n(0)]
     pub lease: LeaseId,
     /// Its time to live, in milliseconds.
     #[n(1)]
     pub ttl_ms: u64,
-    /// How long it lives yet at most, in milliseconds, by the leader's clock.
+    /// The remaining time in milliseconds, by the leader's clock.
     #[n(2)]
     pub remaining_ms: u64,
-    /// How many keys go with it.
+    /// The number of keys that are attached to it.
     #[n(3)]
     pub keys: u64,
 }

@@ -58,10 +58,10 @@ impl Founding {
     }
 }
 
-/// Why no cluster can be made of this.
+/// The reason why no new cluster can be created from a snapshot or a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FoundError {
-    /// Term or index have been raised so often that there is no room left.
+    /// The term or index is too high to be raised again.
     #[error(
         "term {term} or index {index} is too high to be raised again: this state was restored too often"
     )]
@@ -71,13 +71,13 @@ pub enum FoundError {
         /// Its index.
         index: Index,
     },
-    /// The directory knows of no cluster.
+    /// The directory's node never belonged to a cluster.
     #[error("the data directory is of no formed cluster: there is nothing in it to recover")]
     NotFormed,
     /// The directory's node had not yet received anything.
     #[error("the data directory holds no entry and no snapshot: there is nothing in it to recover")]
     Empty,
-    /// What the directory holds cannot be read.
+    /// The directory's contents cannot be decoded.
     #[error("what the data directory holds cannot be read: {0}")]
     Unreadable(String),
 }
@@ -147,6 +147,7 @@ impl SavedSnapshot {
     ///
     /// # Errors
     /// [`FoundError::TooFar`].
+    #[doc(hidden)]
     pub fn found(&self, founder: Founder) -> Result<Founding, FoundError> {
         let meta = self.meta();
         let settings = self.settings();

@@ -34,7 +34,7 @@ const HEADER: usize = 28;
 /// The SHA-256 at the end.
 const DIGEST: usize = 32;
 
-/// A saved state that was read and checked.
+/// A verified snapshot of a cluster's state.
 #[derive(Clone, Debug)]
 pub struct SavedSnapshot {
     meta: SavedMeta,
@@ -50,21 +50,21 @@ struct MetaExtension {
     lease_source: Option<LeaseSource>,
 }
 
-/// Why bytes are no saved snapshot.
+/// The reason why a snapshot cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SavedError {
-    /// Something else.
+    /// The data is not a snapshot.
     #[error("not a snapshot: `mqraft snapshot save` writes one")]
     Foreign,
-    /// Its end is missing, or something stands behind it.
+    /// The snapshot is truncated, or has trailing bytes.
     #[error("the snapshot is damaged: it has {size} of {expected} bytes")]
     Size {
-        /// How many bytes there are.
+        /// The actual size in bytes.
         size: u64,
-        /// How many there were.
+        /// The expected size in bytes.
         expected: u64,
     },
-    /// Bytes have changed since it was written.
+    /// The checksum does not match.
     #[error("the snapshot is damaged: the checksum of its {0} is wrong")]
     Checksum(&'static str),
     /// A newer build wrote it.
@@ -75,7 +75,7 @@ pub enum SavedError {
         /// Its format.
         found: u32,
     },
-    /// It is as it was written, and this build cannot read it.
+    /// The snapshot is intact, but this version cannot decode it.
     #[error("the snapshot holds what this version cannot read: {0}")]
     Unreadable(String),
 }
@@ -85,6 +85,7 @@ impl SavedSnapshot {
     ///
     /// # Errors
     /// When the state is none that this build reads, or another than `meta` says.
+    #[doc(hidden)]
     pub fn new(meta: SavedMeta, data: Bytes) -> Result<SavedSnapshot, SavedError> {
         let unreadable = |what: String| SavedError::Unreadable(what);
         let store = Store::restore(&data).map_err(|error| unreadable(error.to_string()))?;
@@ -128,22 +129,23 @@ impl SavedSnapshot {
         AgreedSettings::new(self.meta.configuration.settings, self.lease_source)
     }
 
-    /// Which state of which cluster it is.
+    /// Returns the snapshot's origin and revision.
     pub fn meta(&self) -> &SavedMeta {
         &self.meta
     }
 
     /// The state.
+    #[doc(hidden)]
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// How many bytes the state has as it stands in the file.
+    /// Returns the size of the encoded state in bytes.
     pub fn state_bytes(&self) -> usize {
         self.data.len()
     }
 
-    /// The file.
+    /// Encodes the snapshot in its file format.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut meta = to_vec(&self.meta);
         if let Some(source) = self.lease_source {
@@ -167,10 +169,10 @@ impl SavedSnapshot {
         bytes
     }
 
-    /// Reads a file.
+    /// Decodes and verifies a snapshot file.
     ///
     /// # Errors
-    /// [`SavedError`] says what is wrong with it.
+    /// Fails if the data is damaged or not a snapshot.
     pub fn from_bytes(bytes: &Bytes) -> Result<SavedSnapshot, SavedError> {
         let size = bytes.len() as u64;
         let Some(header) = bytes.first_chunk::<HEADER>() else {

@@ -38,7 +38,7 @@ pub(crate) fn several(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     bodies.filter(|_| decoder.position() == bytes.len())
 }
 
-/// A value where it may be absent.
+/// A wrapper around the bytes of a key or value, used in optional fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Value(#[cbor(n(0), with = "raft::codec")] pub Bytes);

@@ -17,15 +17,13 @@ pub struct Transfer {
     pub from: Option<String>,
 }
 
-/// A change of members and settings, all of it or nothing.
-///
-/// Asked for again after it was made, it changes nothing and is answered as done.
+/// An atomic change of members and settings. Repeating a change that was already made succeeds, and does nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Change {
-    /// Which nodes come, go, get or lose a vote.
+    /// The members to add, remove, promote or demote.
     #[n(0)]
     pub members: Vec<MemberOperation>,
-    /// The settings from then on; `None` leaves them. A lease that differs from the one in force is
+    /// The new settings, or `None` to keep them. A lease that differs from the current one is
     /// [fixed](LeaseChoice::Fixed), and an equal one is [kept](LeaseChoice::Keep).
     #[n(1)]
     pub settings: Option<Settings>,
@@ -74,12 +72,13 @@ impl Change {
     }
 }
 
-/// One step of a [`Change`]. A member is meant by its name or, where two share one, by its name, `#`
-/// and the beginning of its key.
+/// One step of a [`Change`].
+///
+/// A member is identified by its name. If two members share a name, append `#` and the beginning of the node id.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum MemberOperation {
-    /// Has a node that runs hold the log, without a vote.
+    /// Adds a running node as a learner, which receives the log but has no vote.
     #[n(0)]
     Add {
         /// The node.
@@ -92,10 +91,10 @@ pub enum MemberOperation {
     /// Gives a learner a vote.
     #[n(1)]
     Promote(#[n(0)] String),
-    /// Takes a voter's vote.
+    /// Makes a voter a learner.
     #[n(2)]
     Demote(#[n(0)] String),
-    /// Lets a member go.
+    /// Removes a member.
     #[n(3)]
     Remove(#[n(0)] String),
 }
@@ -103,45 +102,45 @@ pub enum MemberOperation {
 /// The members of the cluster, as its leader knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Members {
-    /// All of them, in the order of their names.
+    /// The members, sorted by name.
     #[n(0)]
     pub members: Vec<Member>,
-    /// What the cluster has settled.
+    /// The cluster's settings.
     #[n(1)]
     pub settings: Settings,
-    /// The log entry that says so.
+    /// The index of the log entry with this configuration.
     #[n(2)]
     pub index: u64,
-    /// The leader.
+    /// The leader's name.
     #[n(3)]
     pub leader: String,
 }
 
-/// One member.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Member {
-    /// Its name.
+    /// The member's name.
     #[n(0)]
     pub name: String,
-    /// Its key.
+    /// The node id.
     #[n(1)]
     pub key: NodeKey,
-    /// It votes.
+    /// Whether it has a vote.
     #[n(2)]
     pub voter: bool,
-    /// It holds the log for others and applies nothing.
+    /// Whether it is a witness, which stores the log but not the state.
     #[n(3)]
     pub witness: bool,
-    /// It is being let go, or loses its vote: a change is under way.
+    /// Whether a change in progress removes or demotes it.
     #[n(4)]
     pub leaving: bool,
-    /// The leader heard it within the election timeout.
+    /// Whether the leader has heard from it within the election timeout.
     #[n(5)]
     pub heard: bool,
-    /// The leader's broadcast reaches it: it is not being brought up to date.
+    /// Whether it is up to date with the leader's log.
     #[n(6)]
     pub caught_up: bool,
-    /// Its disk holds the log up to here.
+    /// The last log index that it has on disk.
     #[n(7)]
     pub match_index: u64,
 }

@@ -125,31 +125,30 @@ pub enum Write {
         /// The key.
         #[cbor(n(0), with = "raft::codec")]
         key: Bytes,
-        /// The value it must have; `None`: it must be absent.
+        /// The value that the key must have, or `None` if it must be absent.
         #[n(1)]
         expected: Option<Value>,
-        /// The new value; `None`: remove it.
+        /// The new value, or `None` to delete the key.
         #[n(2)]
         value: Option<Value>,
     },
-    /// Does several things at once, if something holds.
+    /// Runs a transaction.
     #[n(3)]
     Transaction(#[n(0)] Transaction),
-    /// Begins a lease.
+    /// Creates a lease.
     #[n(4)]
     Grant {
-        /// How long it lives without being kept alive, in milliseconds; what is beyond
-        /// [`LEASE_TTL_MS`](crate::LEASE_TTL_MS) is taken for its nearer end.
+        /// The TTL in milliseconds, which is clamped to [`LEASE_TTL_MS`](crate::LEASE_TTL_MS).
         #[n(0)]
         ttl_ms: u64,
     },
-    /// Ends a lease and removes what goes with it.
+    /// Ends a lease and deletes its keys.
     #[n(5)]
     Revoke(#[n(0)] LeaseId),
-    /// Ends leases that were not kept alive. The leader's own, never a client's.
+    /// Ends leases that have expired. Only the leader can write this.
     #[n(6)]
     Expire(#[n(0)] Vec<LeaseId>),
-    /// The leader's own records about the cluster. Never a client's.
+    /// Updates the leader's records about the cluster. Only the leader can write this.
     #[n(7)]
     Own(#[n(0)] Vec<Action>),
 }
@@ -170,8 +169,7 @@ impl Write {
         Write::Put { key, value, lease }
     }
 
-    /// Sets a key, or removes it for a `value` of `None`, if it has the expected value, where `None`
-    /// expects it to be absent.
+    /// Sets a key only if its value is `expected`. `None` stands for an absent key.
     pub fn compare_and_swap(
         key: impl Into<Bytes>,
         expected: Option<Bytes>,
@@ -349,14 +347,13 @@ impl Answer {
     }
 }
 
-/// The effect of a write.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Written {
-    /// The store's revision after it.
+    /// The store's revision after the write.
     #[n(0)]
     pub revision: u64,
-    /// Whether it changed anything: false for a delete of an absent key and a compare-and-swap
-    /// that found another value.
+    /// Whether anything changed. It is false after deleting a missing key, and after a failed compare-and-swap.
     #[n(1)]
     pub applied: bool,
 }
@@ -367,10 +364,10 @@ pub struct Reading {
     /// The store's revision at which it was read.
     #[n(0)]
     pub revision: u64,
-    /// The key's value; `None` where it has none.
+    /// The key's value, or `None` if it does not exist.
     #[n(1)]
     pub value: Option<Value>,
-    /// The revision that last changed the key; 0 where it has no value.
+    /// The revision at which the key was last changed, or 0 if it does not exist.
     #[n(2)]
     pub modified: u64,
 }

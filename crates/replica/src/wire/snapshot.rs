@@ -75,10 +75,10 @@ pub(crate) struct Chunk {
     pub(crate) data: Bytes,
 }
 
-/// The cluster and the state that a snapshot holds.
+/// The origin and revision of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedMeta {
-    /// `<prefix>/<cluster>`, as it stands before every topic.
+    /// The cluster's topic root, `<prefix>/<cluster>`.
     #[n(0)]
     pub root: String,
     /// How the cluster was formed.
@@ -90,23 +90,22 @@ pub struct SavedMeta {
     /// The last entry whose effect the state contains.
     #[n(3)]
     pub index: Index,
-    /// The newest term that the node had taken part in.
+    /// That node's latest term.
     #[n(4)]
     pub term: Term,
     /// The store's revision.
     #[n(5)]
     pub revision: u64,
-    /// The members, and what the cluster had settled, as the node knew them.
+    /// The cluster's members and settings, as that node knew them.
     #[n(6)]
     pub configuration: Configuration,
-    /// Whether the state holds every write that had been acknowledged when the saving began; without
-    /// it, it is a node's own copy, perhaps behind.
+    /// Whether the snapshot includes every write that was acknowledged before it was requested.
     #[n(7)]
     pub complete: bool,
 }
 
 impl SavedMeta {
-    /// The cluster as every frame names it.
+    /// Returns the cluster's id.
     pub fn cluster_id(&self) -> ClusterId {
         ClusterId::new(&self.root, Some(&self.formation.digest()))
     }

@@ -7,34 +7,34 @@ use raft::NodeKey;
 use crate::channel::keys::Incarnation;
 use crate::name::Metric;
 
-/// How a node is, as it says itself.
+/// The status that a node reports to a client.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct NodeStatus {
-    /// Its name.
+    /// The node's name.
     #[n(0)]
     pub node: String,
-    /// Its key.
+    /// The node id.
     #[n(1)]
     pub key: NodeKey,
-    /// Its role, as `status` JSON spells it.
+    /// The node's role, as in the JSON output of `mqraft status`.
     #[n(2)]
     pub role: String,
-    /// Its term.
+    /// The node's current term.
     #[n(3)]
     pub term: u64,
     /// The leader that it follows.
     #[n(4)]
     pub leader: Option<String>,
-    /// Its metric: `0.0` where none was set, `-0.0` where 0 was. See [`NodeStatus::metric_if_set`].
+    /// The node's metric: `0.0` if it is unset, and `-0.0` if it is set to 0. See [`NodeStatus::metric_if_set`].
     #[n(5)]
     pub metric: f64,
-    /// Where its log ends.
+    /// The last index of its log.
     #[n(6)]
     pub last_index: u64,
-    /// How far it knows the log to be committed.
+    /// The last index that it knows to be committed.
     #[n(7)]
     pub commit_index: u64,
-    /// How far its state machine has come.
+    /// The last index that it has applied.
     #[n(8)]
     pub applied_index: u64,
     /// A checksum over everything that it has applied.
@@ -46,31 +46,31 @@ pub struct NodeStatus {
     /// The names of the voters it knows.
     #[n(11)]
     pub voters: Vec<String>,
-    /// Whether it is the only leader for certain, at the moment of answering.
+    /// Whether it was the exclusive leader when it answered.
     #[n(12)]
     pub is_leader: bool,
     /// The version of the program.
     #[n(13)]
     pub version: String,
-    /// Its process.
+    /// The id of its process, which changes at each restart.
     #[cbor(n(14), with = "minicbor::bytes")]
     pub incarnation: [u8; 16],
-    /// What an operator has to look at, in words.
+    /// A description of a problem that needs an operator, if there is one.
     #[n(15)]
     pub trouble: Option<String>,
-    /// The ids of the cluster keys that it accepts; the first is the one that it seals with. None:
-    /// insecure, or of a version that does not say.
+    /// The ids of the cluster keys that it accepts, beginning with the one that it encrypts with. Empty without a key,
+    /// and for older versions.
     #[n(20)]
     pub keys: Option<Vec<u8>>,
 }
 
 impl NodeStatus {
-    /// Its process.
+    /// Returns the id of its process.
     pub fn process(&self) -> Incarnation {
         Incarnation(self.incarnation)
     }
 
-    /// Its metric, if one was set. A node of the first release does not tell 0 from none.
+    /// Returns the metric, if it is set. Nodes of the first release do not distinguish 0 from unset.
     pub fn metric_if_set(&self) -> Option<f64> {
         let metric = Metric::received(self.metric).ok()?;
         metric.is_set().then(|| metric.value())

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::record::FilesRecord;
 use crate::view::ServiceView;
 
-/// The stored copy of a service's files is missing, or older than it may be.
+/// A report that the stored copy of a service's files is missing or outdated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct FilesBehind {
@@ -15,7 +15,7 @@ pub struct FilesBehind {
     pub why: String,
     /// When the copy was last current, in milliseconds since 1970; `None` if there is none.
     pub copied_ms: Option<u64>,
-    /// An operator lets other machines start on the copy all the same.
+    /// Whether an operator has allowed other machines to start from the copy anyway.
     pub accepted: bool,
 }
 

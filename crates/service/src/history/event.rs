@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::MoveReason;
 
-/// Something that has happened to a service.
+/// An event in a service's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -16,25 +16,25 @@ pub struct ServiceEvent {
     pub kind: EventKind,
     /// The holder; for an event of a standby, the standby.
     pub machine: String,
-    /// Of a start or a move: the holder before.
+    /// The previous holder, for a start or a move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Of a start, a move or a stop: why a claim has ended, if that is known.
+    /// The reason why the claim ended, if known, for a start, a move or a stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<MoveReason>,
-    /// The cause as a clause for people. It may hold the output of a check.
+    /// A description of the cause, which may include the output of a check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// When, in milliseconds since 1970 by the holder's clock.
     pub at_ms: u64,
-    /// How often it has happened. Only failures and changes of a standby are counted so.
+    /// How often the event has repeated. Only failures and changes of a standby are counted.
     pub count: u32,
     /// When it happened last.
     pub last_ms: u64,
-    /// For how long the service did no work, in all. `None` until it works again, and where no machine has seen it stop.
+    /// The total downtime. `None` until the service works again, or if no machine saw it stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down_ms: Option<u64>,
-    /// `down_ms` is an upper bound: nobody knows when a machine that vanished stopped working.
+    /// Whether `down_ms` is only an upper bound, because the machine vanished at an unknown time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub down_is_bound: bool,
     /// The fencing token of the claim under which it happened first.
@@ -49,15 +49,15 @@ pub struct ServiceEvent {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum EventKind {
-    /// A machine has got the service, and no other had it before.
+    /// The service started, with no previous holder.
     Started,
-    /// A machine has got the service after another.
+    /// The service moved to another machine.
     Moved,
     /// The program has crashed or failed its check.
     Failed,
     /// The program was started again under the same claim, without a failure.
     Restarted,
-    /// The program works again. A history has no such event: the one before gets the time without work.
+    /// The program works again. This is not stored in the history, where the previous event gets the downtime instead.
     Recovered,
     /// The program has ended, and no successor was known.
     Stopped,
@@ -73,7 +73,7 @@ pub enum EventKind {
     DrillPassed,
     /// A drill has failed.
     DrillFailed,
-    /// A kind of a later version.
+    /// An event from a newer version.
     #[default]
     #[serde(other)]
     Other,
@@ -96,7 +96,7 @@ impl ServiceEvent {
         }
     }
 
-    /// The time without work, such as `0.4s` or `up to 8.1s`.
+    /// Formats the downtime, as in `0.4s` or `up to 8.1s`.
     pub fn down_in_words(&self) -> Option<String> {
         Some(down_in_words(self.down_ms?, self.down_is_bound))
     }

@@ -45,7 +45,7 @@ pub enum Order {
 /// The result of an order for one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The machines are still at work.
+    /// The order is still in progress.
     Pending,
     /// It was carried out. After a drain the service may run nowhere.
     Done,
@@ -53,7 +53,7 @@ pub enum Outcome {
     Failed,
 }
 
-/// What has become of a service after an order.
+/// The state of a service after an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OrderReport {

@@ -55,15 +55,17 @@ pub struct Candidacy {
     pub machine: String,
     /// Among equally fit standbys, the one with the highest priority gets the service.
     pub priority: u32,
-    /// The service moves to a machine of higher priority once that has been fit for so long. `None`: it stays.
+    /// How long a machine of higher priority must be fit before the service moves to it. With `None`, the service
+    /// stays.
     pub failback: Option<Duration>,
-    /// The program has a health check, and counts as starting until it has passed.
+    /// Whether the program has a health check. It then counts as starting until that passes.
     pub has_check: bool,
-    /// The program is left running when its claim ends in an outage.
+    /// Whether the program keeps running when an outage ends its claim.
     pub keeps_running: bool,
-    /// The service stays listed, as down, when its last candidate has gone.
+    /// Whether the service stays listed, as down, after its last candidate has gone.
     pub is_permanent: bool,
-    /// The holder fetches files or the like first, and counts as starting until it says that it is prepared.
+    /// Whether the holder has to prepare, for example by fetching files. It counts as starting until it reports that it
+    /// is done.
     pub prepares: bool,
     /// A start has steps, such as a promotion, and the program counts as starting until they have succeeded.
     #[doc(hidden)]
@@ -86,7 +88,7 @@ pub struct Candidacy {
 }
 
 impl Candidacy {
-    /// The default settings for this machine.
+    /// Returns the default settings for this machine.
     pub fn new(machine: impl Into<String>) -> Candidacy {
         Candidacy {
             machine: machine.into(),

@@ -125,17 +125,18 @@ impl Config {
     }
 }
 
-/// When a leader hands over to a node with a better metric. Where votes follow the nodes, that node gets a vote first.
+/// The conditions under which a leader hands over to a node with a better metric.
+///
+/// If the nodes choose their voters themselves, that node is given a vote first.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HandOver {
-    /// By how much the other's metric must be lower, in the metric's own unit. Default 0: any
-    /// better one will do.
+    /// How much lower the other metric must be. With the default of 0, any lower metric is enough.
     pub hysteresis: f64,
-    /// For how long without a break. A difference that is no larger than its own recent jitter needs eight times as
-    /// long. Default 5 s.
+    /// How long the other metric must stay lower. The default is 5 s. A difference within its own recent jitter needs
+    /// eight times as long.
     pub hold: Duration,
-    /// How long a leader leads at least. Doubled with each change of the leader in the last
-    /// hour, up to 64 times. With zero, every lasting change is followed after `hold`. Default 10 s.
+    /// The minimum time for which a leader stays. The default is 10 s. It doubles with each leader change in the last
+    /// hour, up to 64 times. With zero, only `hold` applies.
     pub tenure: Duration,
 }
 
@@ -159,17 +160,17 @@ impl Default for HandOver {
     }
 }
 
-/// How the number of voters is kept.
+/// Settings for replacing failed voters automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Autopilot {
-    /// How many voters there are to be: 3, 5 or 7.
+    /// The desired number of voters: 3, 5 or 7.
     pub target: usize,
-    /// For how long a voter must have been silent, and its successor there. Default 5 min.
+    /// How long a voter must have been silent, and its replacement online. The default is 5 min.
     pub dwell: Duration,
 }
 
 impl Autopilot {
-    /// Keeps `target` voters, after five minutes' silence.
+    /// Keeps `target` voters, with the default `dwell`.
     pub fn of(target: usize) -> Autopilot {
         let dwell = Duration::from_secs(300);
         Autopilot { target, dwell }

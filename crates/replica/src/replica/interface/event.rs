@@ -128,22 +128,22 @@ pub enum StopReason {
         "this node is no longer a member of the cluster: it was removed. Started again, it follows without a vote; with --auto it joins anew"
     )]
     Removed,
-    /// Another process has its node id, and this one cannot go on.
+    /// Another process has the same node id.
     #[error(
         "{0} has the same node id as this node: one data directory is a copy of the other. Empty the copy before you start it again, and start only the original"
     )]
     Twin(Name),
-    /// The node was started as a witness, and the cluster counts on its state.
+    /// The node was started as a witness, but the cluster knows it as a full node.
     #[error(
         "this node was started as a witness, but the cluster lists it as a data node: start it with `mqraft node`"
     )]
     NoWitness,
-    /// The node was started as a data node, and the cluster knows it as a witness.
+    /// The node was started as a full node, but the cluster knows it as a witness.
     #[error(
         "this node was started as a data node, but the cluster lists it as a witness: start it with `mqraft witness`"
     )]
     Witness,
-    /// A snapshot that this build cannot read.
+    /// The node received a snapshot that this version cannot read.
     #[error("the leader's snapshot cannot be read: {0}; is this node older than the leader?")]
     Snapshot(String),
 }

@@ -12,7 +12,7 @@ const QUEUES: [&[u8]; 2] = [
     Queue::Election.root().as_bytes(),
 ];
 
-/// Sizes of a node's copy of the state, and how many watch it here.
+/// The size of a node's copy of the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sizes {
@@ -22,13 +22,13 @@ pub struct Sizes {
     pub max_state_bytes: usize,
     /// The state's revision.
     pub revision: u64,
-    /// Leases that have not ended.
+    /// The number of leases.
     pub leases: usize,
-    /// Locks and elections that have a holder.
+    /// The number of locks and elections that have a holder.
     pub locks: usize,
-    /// Places in their queues, those of the holders included.
+    /// The number of their holders and waiters.
     pub lock_entries: usize,
-    /// Watches that this node answers.
+    /// The number of watches that this node serves.
     pub watches: usize,
 }
 
