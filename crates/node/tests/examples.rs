@@ -75,7 +75,8 @@ fn presence() {
     copies.start(&["gw-1", "north"]);
     copies.start(&["gw-2", "south"]);
     copies.line("gw-2 arrived at site south");
-    copies.line("gw-1 is now Leader");
+    copies.line("gw-1 arrived at site north");
+    copies.line("gw-2 is now Follower");
     copies.kill(1);
     copies.line("gw-2 departed");
 }
@@ -183,7 +184,8 @@ impl Copies {
     #[track_caller]
     fn wait(&self, what: &str, mut holds: impl FnMut(&[String]) -> bool) {
         let came = wait_for(SOON, || holds(&self.lines.lock().expect("no panic")));
-        assert!(came, "waited for {what}: {:#?}", self.lines.lock());
+        let lines = self.lines.lock().expect("no panic").clone();
+        assert!(came, "waited for {what}: {lines:#?}");
     }
 
     /// Waits for a line that begins with `start`, and returns it.

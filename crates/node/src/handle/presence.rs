@@ -1,5 +1,6 @@
 //! The nodes that are there, and changes of them.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt, stream};
-use replica::{ActiveNode, PresenceEvent};
+use replica::{ActiveNode, Name, PresenceEvent};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::handle::shared::Shared;
@@ -24,7 +25,7 @@ pub struct PresenceManager {
 }
 
 impl PresenceManager {
-    /// Returns the nodes that are online, including this one, sorted by name.
+    /// Returns the nodes that are online, sorted by name. This node is among them while it is connected.
     ///
     /// With [`NodeBuilder::legacy`](crate::NodeBuilder::legacy), the list includes nodes of node-raft-over-mqtt 1.2.1.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
@@ -45,7 +46,9 @@ impl PresenceManager {
 
     /// Subscribes to the arrivals, changes and departures of other nodes. Earlier events are not replayed.
     pub fn changes(&self) -> PresenceChanges {
-        PresenceChanges::new(self.shared.presence())
+        let receiver = self.shared.presence();
+        let online = self.active_nodes().into_iter().map(|node| node.name);
+        PresenceChanges::new(receiver, online.collect())
     }
 }
 
@@ -72,18 +75,36 @@ impl PresenceChanges {
         self.changes.0.next().await
     }
 
-    fn new(receiver: broadcast::Receiver<PresenceEvent>) -> PresenceChanges {
-        let changes = stream::unfold(receiver, |mut receiver| async move {
-            let change = match receiver.recv().await {
-                Ok(event) => PresenceChange::Event(event),
-                Err(RecvError::Lagged(missed)) => PresenceChange::Missed(missed),
-                Err(RecvError::Closed) => return None,
-            };
-            Some((change, receiver))
-        });
+    fn new(receiver: broadcast::Receiver<PresenceEvent>, online: HashSet<Name>) -> PresenceChanges {
+        let changes = stream::unfold(
+            (receiver, online),
+            |(mut receiver, mut online)| async move {
+                let change = match receiver.recv().await {
+                    Ok(event) => PresenceChange::Event(track(&mut online, event)),
+                    Err(RecvError::Lagged(missed)) => PresenceChange::Missed(missed),
+                    Err(RecvError::Closed) => return None,
+                };
+                Some((change, (receiver, online)))
+            },
+        );
         PresenceChanges {
             changes: AssertUnwindSafe(Box::pin(changes.fuse())),
         }
+    }
+}
+
+/// Updates the names that a reader knows to be online, and turns the first change of any other node into its arrival.
+///
+/// A node reports nothing about peers that are still starting, so the first event of such a peer is its new role.
+fn track(online: &mut HashSet<Name>, event: PresenceEvent) -> PresenceEvent {
+    let is_new = online.insert(event.node().name.clone());
+    match event {
+        PresenceEvent::Changed(node) if is_new => PresenceEvent::Arrived(node),
+        PresenceEvent::Departed(node) => {
+            online.remove(&node.name);
+            PresenceEvent::Departed(node)
+        }
+        event => event,
     }
 }
 
