@@ -1,11 +1,18 @@
-//! A broker inside this process, for demos and tests: nothing to install, nothing left behind.
+//! An MQTT broker inside this process, for demos and tests.
 //!
-//! It listens on the loopback interface only, admits any client that can reach that, keeps everything in
-//! memory and writes no file. A session ends with its connection, and messages for a client that
-//! does not read are dropped at a limit. It is no broker for production.
+//! It listens only on the loopback interface, accepts any client, and keeps everything in memory. A session ends with its
+//! connection, and messages for a client that does not read are dropped at a limit. Do not use it in production.
 //!
-//! Read on in `hub` (what the clients share), then `connection` (one client), then `packets` (what
-//! clients say and are told, in both versions of MQTT).
+//! ```no_run
+//! # use mqtt::broker::{BrokerError, EmbeddedBroker};
+//! # async fn example() -> Result<(), BrokerError> {
+//! let broker = EmbeddedBroker::start().await?;
+//! println!("listening on {}", broker.url());
+//! # Ok(())
+//! # }
+//! ```
+
+// `hub` has what the clients share, `connection` serves one client, and `packets` encodes both versions of MQTT.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -51,7 +51,7 @@ const SPARE_RANGES: usize = 32;
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use raft_over_mqtt::{Client, Mqtt, Session};
+/// use raft_over_mqtt::{Client, Mqtt, coordination::Session};
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let mqtt = Mqtt::new("mqtt://127.0.0.1:1883")?;

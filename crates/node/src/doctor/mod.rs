@@ -1,21 +1,30 @@
-//! Whether a broker is fit to meet at, asked before a node relies on it.
+//! Test whether a broker is suitable for a cluster, as `mqraft doctor` does.
 //!
-//! [`Doctor`] takes what a node would be given and does on the broker what a node does: it connects,
-//! leaves a will, publishes and subscribes on each topic that a node needs, retains and clears, and
-//! takes the time. It believes nothing that it has not seen come back: brokers drop in silence what
-//! their ACL forbids. What it found is a [`Report`] of typed [`Finding`]s; the words are the caller's.
+//! A [`Doctor`] takes a node's settings and does what that node would do: it connects, leaves a Last Will, publishes and
+//! subscribes on each topic, retains and clears messages, and measures the time. It checks that each message comes back,
+//! because brokers silently drop what their access list forbids. The result is a [`Report`] of [`Finding`]s.
 //!
-//! The doctor may be used beside a running cluster, and beside a running node of the same name: nodes take all that it
-//! says without acting on it (`doctor/test_messages.rs` says what and why), and what it retained is as it was when it
-//! ends. With a name that is in use it does not touch that node's status. Where a broker allows a user one session, it
-//! does not take that of a running node (`doctor/login.rs`).
+//! ```no_run
+//! use raft_over_mqtt::Mqtt;
+//! use raft_over_mqtt::doctor::{Doctor, Severity};
 //!
-//! ```text
-//! in: version, credentials ─► subscriptions ─► is the name taken? ─► each topic, there and back
-//!                                                 ─► retain, will ─► round trips, sizes, bursts
+//! # async fn example() -> raft_over_mqtt::Result<()> {
+//! let mqtt = Mqtt::new("mqtt://127.0.0.1")?;
+//! let report = Doctor::new(mqtt, "raft", "default", "gw-1", None).examine().await?;
+//! for finding in report.findings.iter().filter(|it| it.severity() != Severity::Fine) {
+//!     println!("{finding:?}");
+//! }
+//! # Ok(())
+//! # }
 //! ```
 //!
-//! The doctor does not judge the cluster (`mqraft status` does), and does not exceed its timeout.
+//! It is safe to run beside a live cluster, even under the name of a running node. Nodes ignore its messages, and it
+//! restores any retained message that it changes. It does not check the cluster's health, which `mqraft status` does.
+
+// `test_messages.rs` explains why nodes ignore the messages, and `login.rs` how a running node keeps its session.
+//
+// in: version, credentials ─► subscriptions ─► is the name taken? ─► each topic, there and back
+//                                                 ─► retain, will ─► round trips, sizes, bursts
 
 mod access;
 mod findings;

@@ -27,21 +27,11 @@ use crate::timeout::Timeout;
 /// [`lead`](Self::lead). Clones are handles to the same node, which shuts down when the last of them is dropped.
 ///
 /// ```no_run
-/// use raft_over_mqtt::{Mqtt, RaftNode};
+/// use raft_over_mqtt::RaftNode;
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
-/// let node = RaftNode::initialize(Mqtt::new("mqtt://127.0.0.1:1883")?, "gw-1")
-///     .cluster("plant-a")
-///     .voters(["gw-1", "gw-2", "gw-3"])
-///     .data_dir("/var/lib/mqraft")
-///     .metric(10.0)
-///     .insecure()
-///     .start()
-///     .await?;
-/// node.put("door", "open").await?;
-/// if node.is_leader() {
-///     // Exactly one node gets here at a time.
-/// }
+/// let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.metric(10.0).start().await?;
+/// node.lead(async |_| println!("only one node at a time gets here")).await?;
 /// node.shutdown().await
 /// # }
 /// ```

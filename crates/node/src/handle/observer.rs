@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// uses only the first.
 ///
 /// ```no_run
-/// use raft_over_mqtt::{Mqtt, Observer};
+/// use raft_over_mqtt::{Mqtt, presence::Observer};
 ///
 /// # fn example() -> raft_over_mqtt::Result<()> {
 /// let mqtt = Mqtt::new("mqtt://127.0.0.1:1883")?;

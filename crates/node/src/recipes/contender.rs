@@ -50,7 +50,7 @@ pub enum Claim {
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use raft_over_mqtt::{Claim, Cluster};
+/// use raft_over_mqtt::{Cluster, coordination::Claim};
 ///
 /// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
 /// let claim = Claim::Lock { name: "press-7".into(), permits: 1 };
@@ -293,7 +293,7 @@ impl Kv {
     /// should call [`Candidate::crashed`] before it returns, so that the service does not fail back into a crash loop.
     ///
     /// ```no_run
-    /// use raft_over_mqtt::{Candidacy, Candidate};
+    /// use raft_over_mqtt::service::{Candidacy, Candidate};
     ///
     /// # async fn collect() {}
     /// # async fn example(kv: raft_over_mqtt::Kv) -> raft_over_mqtt::Result<()> {

@@ -46,7 +46,7 @@ const TTL_COMMITS: u32 = 7;
 /// borrowed `&str`, use [`get_str`](Self::get_str) and [`put_str`](Self::put_str), or pass `key.to_owned()`.
 ///
 /// ```no_run
-/// use raft_over_mqtt::{KeyEvent, KeyRange, Kv};
+/// use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
 ///
 /// # async fn example(kv: Kv) -> raft_over_mqtt::Result<()> {
 /// kv.put("door/1", "open").await?;
