@@ -10,7 +10,15 @@ use testkit::{Mosquitto, TempDir, require_mosquitto, wait_for};
 use crate::common::SOON;
 
 /// The examples that are programs. `failover_test` is a test, which Cargo runs itself.
-const NAMES: &[&str] = &["blocking", "election", "lock", "presence", "watch", "work"];
+const NAMES: &[&str] = &[
+    "blocking",
+    "election",
+    "lock",
+    "presence",
+    "state_machine",
+    "watch",
+    "work",
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -207,6 +215,23 @@ impl Drop for Copies {
             let _ = child.wait();
         }
     }
+}
+
+/// This one brings its own broker and nodes.
+#[test]
+fn state_machine() {
+    let output = Command::new(built().join("state_machine")).output();
+    let output = output.expect("the example starts");
+    assert!(output.status.success(), "{output:?}");
+    let expected = [
+        "gw-1 takes backup, and crashes",
+        "gw-2 does backup",
+        "gw-2 does report",
+        "gw-2 does cleanup",
+        "gw-1 is back, and sees 3 jobs done",
+    ];
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.lines().eq(expected), "{printed}");
 }
 
 fn last_number(line: &str) -> u64 {
