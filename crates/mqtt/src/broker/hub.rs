@@ -8,7 +8,7 @@ use rumqttc_v5::mqttbytes::{QoS, matches, valid_filter};
 use tokio::sync::Notify;
 
 use super::outbox::Outbox;
-use super::packets::{Connect, Control, Message, Retained, Wish};
+use super::packets::{Connect, Control, Message, Retained, Stored, Wish};
 use super::subscribers::{ClientNumber, Subscribers};
 use crate::codec::Protocol;
 
@@ -23,7 +23,7 @@ struct State {
     clients: HashMap<ClientNumber, Client>,
     names: HashMap<String, ClientNumber>,
     subscribers: Subscribers,
-    retained: BTreeMap<String, Message>,
+    retained: BTreeMap<String, Stored>,
 }
 
 struct Client {
@@ -119,8 +119,16 @@ impl Hub {
         self.state().with(number, Outbox::acknowledged);
     }
 
+    /// Ignores a session that was taken over: nothing may follow its will.
     pub(super) fn publish(&self, from: ClientNumber, message: Message) {
-        self.state().publish(from, message);
+        let mut state = self.state();
+        if state
+            .clients
+            .get(&from)
+            .is_some_and(|client| !client.leaves)
+        {
+            state.publish(from, message);
+        }
     }
 
     pub(super) fn subscribe(
@@ -189,19 +197,22 @@ impl State {
         if message.retain {
             match message.payload.is_empty() {
                 true => drop(self.retained.remove(&message.topic)),
-                false => drop(self.retained.insert(message.topic.clone(), message)),
+                false => drop(
+                    self.retained
+                        .insert(message.topic.clone(), Stored::new(message)),
+                ),
             }
         }
     }
 
     fn retained_for(&self, filter: &str, qos: QoS) -> Vec<Message> {
         let matching = self.retained.values();
-        let matching = matching.filter(|message| matches(&message.topic, filter));
-        let at = |message: &Message| Message {
+        let matching = matching.filter(|stored| matches(&stored.message.topic, filter));
+        let at = |message: Message| Message {
             qos: lower(message.qos, qos),
-            ..message.clone()
+            ..message
         };
-        matching.map(at).collect()
+        matching.filter_map(Stored::unexpired).map(at).collect()
     }
 
     /// Ends a session whose name another connection has now.

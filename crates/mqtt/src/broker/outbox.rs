@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use rumqttc_v5::mqttbytes::QoS;
 
-use super::packets::{self, Control, Message};
+use super::packets::{self, Control, Message, Stored};
 use crate::codec::Protocol;
 
 /// How much may wait for a client that does not read. What comes on top is dropped.
@@ -17,7 +17,7 @@ pub(super) struct Outbox {
     /// Packets, ready to be written.
     bytes: BytesMut,
     /// Messages at QoS 1 that wait for acknowledgements of earlier ones, and their payloads' size.
-    waiting: VecDeque<Message>,
+    waiting: VecDeque<Stored>,
     waiting_bytes: usize,
     unacknowledged: u16,
     receive_maximum: u16,
@@ -57,7 +57,7 @@ impl Outbox {
             self.write(&message);
         } else {
             self.waiting_bytes += message.payload.len();
-            self.waiting.push_back(message);
+            self.waiting.push_back(Stored::new(message));
         }
     }
 
@@ -65,10 +65,12 @@ impl Outbox {
     pub(super) fn acknowledged(&mut self) {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
         while self.unacknowledged < self.receive_maximum
-            && let Some(message) = self.waiting.pop_front()
+            && let Some(stored) = self.waiting.pop_front()
         {
-            self.waiting_bytes -= message.payload.len();
-            self.write(&message);
+            self.waiting_bytes -= stored.message.payload.len();
+            if let Some(message) = stored.unexpired() {
+                self.write(&message);
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! What a client says to a broker, and is told by it, in both versions of MQTT.
 
+use std::time::Instant;
+
 use bytes::{Bytes, BytesMut};
 use rumqttc_v4::mqttbytes::{Error as Error311, v4 as v311};
 use rumqttc_v5::mqttbytes::{Error as Error5, QoS, v5};
@@ -18,6 +20,32 @@ pub(super) struct Message {
     pub(super) retain: bool,
     /// MQTT 5 only.
     pub(super) properties: Option<v5::PublishProperties>,
+}
+
+/// A message that the broker holds back: retained, or queued for a slow client.
+pub(super) struct Stored {
+    pub(super) message: Message,
+    since: Instant,
+}
+
+impl Stored {
+    pub(super) fn new(message: Message) -> Self {
+        Self {
+            message,
+            since: Instant::now(),
+        }
+    }
+
+    /// The message with the rest of its expiry interval, or `None` if that has passed [MQTT 5, 3.3.2.3.3].
+    pub(super) fn unexpired(&self) -> Option<Message> {
+        let mut message = self.message.clone();
+        let properties = message.properties.as_mut();
+        if let Some(secs) = properties.and_then(|said| said.message_expiry_interval.as_mut()) {
+            let waited = u32::try_from(self.since.elapsed().as_secs()).ok()?;
+            *secs = secs.checked_sub(waited).filter(|left| *left > 0)?;
+        }
+        Some(message)
+    }
 }
 
 /// How a client wants to be told of a topic.
