@@ -17,7 +17,7 @@
 use std::time::{Duration, Instant};
 
 use mqtt::{Bytes, Event, Events, Options, PublishError, Publisher, Qos, SessionSetup};
-use testkit::{Certificates, Mosquitto, temp_dir};
+use testkit::{Broker, Certificates, temp_dir};
 
 const ROUNDS: usize = 2_000;
 
@@ -29,7 +29,7 @@ async fn main() {
     let dir = temp_dir();
     let certificates = Certificates::generate(dir.path());
     for nodelay in [false, true] {
-        let broker = Mosquitto::builder()
+        let broker = Broker::builder()
             .nodelay(nodelay)
             .tls(&certificates)
             .websockets()

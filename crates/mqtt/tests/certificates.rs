@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Client, options, start};
 use mqtt::{DisconnectReason, Event, TlsFault};
-use testkit::{Mosquitto, free_port, require_mosquitto};
+use testkit::{Broker, free_port, require_mosquitto};
 
 fn file(name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificates");
@@ -15,7 +15,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 /// A broker with this certificate; with `asks` it wants one of the site's authority, too.
-fn broker(certificate: &str, asks: bool) -> (Mosquitto, String) {
+fn broker(certificate: &str, asks: bool) -> (Broker, String) {
     let port = free_port();
     let shown = |name: String| file(&name).display().to_string();
     let configuration = format!(
@@ -25,7 +25,7 @@ fn broker(certificate: &str, asks: bool) -> (Mosquitto, String) {
         shown(format!("{certificate}.key")),
         shown("ca.crt".to_owned()),
     );
-    let broker = Mosquitto::with_configuration(port, &configuration);
+    let broker = Broker::mosquitto(port, &configuration);
     (broker, format!("mqtts://localhost:{port}"))
 }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::common::{options, start, start_with, will};
 use mqtt::broker::EmbeddedBroker;
-use mqtt::{Bytes, DisconnectReason, Qos, Version};
-use testkit::{mosquitto_clients_or_skip, require, require_mosquitto};
+use mqtt::{Bytes, DisconnectReason, Properties, Qos, Version};
+use testkit::{PlainClient, eventually, mosquitto_clients_or_skip, require};
 
 #[tokio::test]
 async fn messages_and_wills_pass_and_a_new_broker_on_the_port_is_found() {
@@ -98,6 +98,31 @@ async fn retained_messages_wait_for_who_subscribes_and_an_empty_one_clears_them(
     assert_eq!(late.message().await.payload, "first");
 }
 
+#[test]
+fn a_retained_message_counts_down_and_expires() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let broker = runtime.block_on(EmbeddedBroker::start()).unwrap();
+    let _speaker = runtime.block_on(async {
+        let mut speaker = start(options(&broker.url()), "speaker", &["#"]);
+        speaker.connected().await;
+        for (topic, secs) in [("brief", 1), ("lasting", 3_600)] {
+            let properties = Properties {
+                expiry_seconds: Some(secs),
+                ..Properties::default()
+            };
+            let publisher = &speaker.publisher;
+            publisher
+                .publish_with(topic, "open".into(), Qos::AtLeastOnce, true, properties)
+                .unwrap();
+            speaker.message().await;
+        }
+        speaker
+    });
+    let retained = |topic| PlainClient::connect(&broker.url()).retained(topic).pop();
+    eventually!(|| retained("brief").is_none());
+    eventually!(|| retained("lasting").unwrap().expiry_secs.unwrap() < 3_600);
+}
+
 /// The second connection of a name ends the first, whose will is published.
 #[tokio::test]
 async fn a_name_has_one_connection() {
@@ -138,7 +163,6 @@ async fn a_burst_arrives_whole_and_in_order() {
 /// Programs of others, which may ask for QoS 2: messages come at QoS 1 then.
 #[test]
 fn the_clients_of_mosquitto_are_served() {
-    require_mosquitto!();
     require!(mosquitto_clients_or_skip());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let broker = runtime.block_on(EmbeddedBroker::start()).unwrap();

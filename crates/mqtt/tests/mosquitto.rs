@@ -8,9 +8,7 @@ use mqtt::{
     Bytes, Credentials, DisconnectReason, Event, Options, Properties, PublishError, Qos,
     SessionEpoch, TlsFault, TlsFiles, Version, Will,
 };
-use testkit::{
-    Certificates, KeyPair, Mosquitto, Text, broker_or_skip, require_mosquitto, temp_dir,
-};
+use testkit::{Broker, Certificates, KeyPair, Text, require_mosquitto, temp_dir};
 
 /// Sends a small and a large message of each QoS to itself and reads them back.
 ///
@@ -34,7 +32,7 @@ async fn echo(mut client: Client, large: usize) {
 /// A request says where its answer goes and to what it is one; MQTT 3.1.1 cannot.
 #[tokio::test]
 async fn a_request_carries_where_its_answer_goes() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let asked = Properties {
         response_topic: Some("panel/answers".to_owned()),
         correlation_data: Some(Bytes::from_static(&[0, 1, 0xFF])),
@@ -72,7 +70,7 @@ async fn a_request_carries_where_its_answer_goes() {
 /// others say does. MQTT 3.1.1 does not have the option: there all comes.
 #[tokio::test]
 async fn own_messages_stay_away_where_they_are_not_wanted() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     for (version, expected) in [(Version::V5, "back"), (Version::V311, "all/client")] {
         let mut options = options(&broker.url());
         options.version = version;
@@ -111,7 +109,7 @@ async fn every_transport_carries_both_versions() {
     let dir = temp_dir();
     let certificates = Certificates::generate(dir.path());
     let client = certificates.client("node-1");
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .mutual_tls(&certificates)
         .websockets()
         .websockets_tls()
@@ -137,7 +135,7 @@ async fn every_transport_carries_both_versions() {
 
 #[tokio::test]
 async fn a_dropped_session_leaves_its_will_and_a_disconnected_one_does_not() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     for version in [Version::V5, Version::V311] {
         let mut watcher = start(options(&broker.url()), "watcher", &["wills/#"]);
         watcher.connected().await;
@@ -159,7 +157,7 @@ async fn a_dropped_session_leaves_its_will_and_a_disconnected_one_does_not() {
 
 #[tokio::test]
 async fn disconnect_first_sends_what_is_queued() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let mut watcher = start(options(&broker.url()), "watcher", &["last/#"]);
     watcher.connected().await;
     let mut client = start(options(&broker.url()), "client", &[]);
@@ -182,7 +180,7 @@ async fn disconnect_first_sends_what_is_queued() {
 
 #[tokio::test]
 async fn a_restarted_broker_is_found_again_in_a_new_session_with_its_subscriptions() {
-    let mut broker = broker_or_skip!();
+    let mut broker = Broker::start();
     let mut client = start(options(&broker.url()), "client", &["echo/#"]);
     let first = client.connected().await;
     assert_eq!(first, SessionEpoch(1));
@@ -209,9 +207,8 @@ async fn a_restarted_broker_is_found_again_in_a_new_session_with_its_subscriptio
 #[tokio::test]
 async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
     for publishing in [false, true] {
-        let broker = Mosquitto::start();
+        let broker = Broker::start();
         let mut quick = options(&broker.url());
         quick.progress_timeout = Some(Duration::from_millis(400));
         let mut client = start(quick, "client", &["echo/#"]);
@@ -246,7 +243,7 @@ async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
 
 #[tokio::test]
 async fn an_idle_session_outlives_its_timeouts() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let mut idle = options(&broker.url());
     idle.keep_alive = Duration::from_secs(1);
     idle.progress_timeout = Some(Duration::from_millis(200));
@@ -259,8 +256,9 @@ async fn an_idle_session_outlives_its_timeouts() {
 
 #[tokio::test]
 async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order() {
+    require_mosquitto!();
     let _turn = testkit::Turn::heavy();
-    let broker = broker_or_skip!(Mosquitto::builder().line("max_queued_messages 0"));
+    let broker = Broker::builder().line("max_queued_messages 0").start();
     let mut narrow = options(&broker.url());
     narrow.inbound_queue = 4;
     narrow.progress_timeout = Some(Duration::from_millis(200));
@@ -283,7 +281,7 @@ async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order()
 
 #[tokio::test]
 async fn the_outbound_queue_is_bounded_by_items_bytes_and_packet_size() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let mut narrow = options(&broker.url());
     narrow.outbound_queue = 10;
     narrow.outbound_bytes = 50_000;
@@ -318,7 +316,7 @@ async fn the_outbound_queue_is_bounded_by_items_bytes_and_packet_size() {
 
 #[tokio::test]
 async fn wrong_credentials_are_named_and_right_ones_admitted() {
-    let broker = broker_or_skip!(Mosquitto::builder().user("ann", "secret"));
+    let broker = Broker::builder().user("ann", "secret").start();
     for version in [Version::V5, Version::V311] {
         for credentials in [None, Some(Credentials::new("ann", "hunter2"))] {
             let mut options = options(&broker.url());
@@ -342,7 +340,8 @@ async fn wrong_credentials_are_named_and_right_ones_admitted() {
 /// Such a broker refuses a retained will, and hangs up on a retained publish.
 #[tokio::test]
 async fn a_broker_that_retains_nothing_is_asked_to_retain_nothing() {
-    let broker = broker_or_skip!(Mosquitto::builder().line("retain_available false"));
+    require_mosquitto!();
+    let broker = Broker::builder().line("retain_available false").start();
     for version in [Version::Auto, Version::V5, Version::V311] {
         let mut witness = start(options(&broker.url()), "witness", &["#"]);
         witness.connected().await;
@@ -371,7 +370,8 @@ async fn a_broker_that_retains_nothing_is_asked_to_retain_nothing() {
 /// Such a broker refuses a will of QoS 1.
 #[tokio::test]
 async fn a_broker_without_qos_1_takes_a_will_without_it() {
-    let broker = broker_or_skip!(Mosquitto::builder().line("max_qos 0"));
+    require_mosquitto!();
+    let broker = Broker::builder().line("max_qos 0").start();
     let mut client = start_with(
         options(&broker.url()),
         "client",
@@ -386,7 +386,7 @@ async fn a_broker_without_qos_1_takes_a_will_without_it() {
 #[tokio::test]
 async fn a_publish_that_the_acl_denies_is_reported() {
     require_mosquitto!();
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .user("ann", "secret")
         .acl("user ann\ntopic readwrite mine/#\n")
         .start();
@@ -405,12 +405,11 @@ async fn a_publish_that_the_acl_denies_is_reported() {
 
 #[tokio::test]
 async fn each_tls_fault_is_told_from_the_others() {
-    require_mosquitto!();
     let dir = temp_dir();
     let certificates = Certificates::generate(dir.path());
     let good = certificates.client("node-1");
-    let broker = Mosquitto::builder().mutual_tls(&certificates).start();
-    let wrong_host = Mosquitto::builder()
+    let broker = Broker::builder().mutual_tls(&certificates).start();
+    let wrong_host = Broker::builder()
         .tls_with(&certificates, certificates.wrong_host.clone(), false)
         .start();
     let (url, ca) = (broker.tls_url(), &certificates.ca);
@@ -457,7 +456,7 @@ async fn each_tls_fault_is_told_from_the_others() {
 
 #[tokio::test]
 async fn a_websocket_url_on_a_plain_port_is_an_error_and_no_hang() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let url = broker.url().replace("mqtt://", "ws://");
     let reason = start(options(&url), "client", &[]).disconnected().await;
     assert!(reason.to_string().contains("websocket port"), "{reason:?}");
@@ -467,8 +466,9 @@ async fn a_websocket_url_on_a_plain_port_is_an_error_and_no_hang() {
 /// and an unprepared client acknowledges after 40 ms. Two publishes in two writes provoke it.
 #[tokio::test]
 async fn a_round_trip_through_a_nagling_broker_takes_no_40_ms() {
+    require_mosquitto!();
     let _turn = testkit::Turn::timed();
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(false));
+    let broker = Broker::builder().nodelay(false).start();
     let mut asker = start(options(&broker.url()), "asker", &["answers"]);
     let mut answerer = start(options(&broker.url()), "answerer", &["questions"]);
     asker.connected().await;

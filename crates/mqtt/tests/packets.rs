@@ -3,7 +3,7 @@
 use crate::common::{Client, options, start};
 use assert_matches::assert_matches;
 use mqtt::{Bytes, DisconnectReason, Event, LimitSource, PublishError, Qos};
-use testkit::{Mosquitto, SlowPath, broker_or_skip};
+use testkit::{Broker, SlowPath, require_mosquitto};
 
 async fn limit(client: &mut Client) -> (usize, LimitSource) {
     loop {
@@ -22,7 +22,8 @@ fn publish(client: &Client, size: usize) -> Result<(), PublishError> {
 
 #[tokio::test]
 async fn an_announced_limit_is_told_and_kept() {
-    let broker = broker_or_skip!(Mosquitto::builder().line("max_packet_size 20480"));
+    require_mosquitto!();
+    let broker = Broker::builder().line("max_packet_size 20480").start();
     let mut client = start(options(&broker.url()), "client", &["echo/#"]);
     assert_eq!(limit(&mut client).await, (20_480, LimitSource::Announced));
     assert_eq!(client.publisher.max_packet(), 20_480);
@@ -35,7 +36,8 @@ async fn an_announced_limit_is_told_and_kept() {
 
 #[tokio::test]
 async fn a_limit_too_small_to_work_with_is_a_reason() {
-    let broker = broker_or_skip!(Mosquitto::builder().line("max_packet_size 2000"));
+    require_mosquitto!();
+    let broker = Broker::builder().line("max_packet_size 2000").start();
     let reason = start(options(&broker.url()), "client", &["echo/#"])
         .disconnected()
         .await;
@@ -47,7 +49,7 @@ async fn a_limit_too_small_to_work_with_is_a_reason() {
 /// It costs one session; from then on what fits goes through.
 #[tokio::test]
 async fn a_limit_is_learned_from_a_broker_that_hangs_up() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let path = SlowPath::hanging_up_above(broker.port(), 20_480);
     let mut client = start(options(&path.url()), "client", &["echo/#"]);
     client.connected().await;

@@ -1,7 +1,7 @@
 //! Sessions through an HTTP proxy.
 
 use mqtt::{DisconnectReason, Options, Qos};
-use testkit::{Certificates, HttpProxy, Mosquitto, require_mosquitto};
+use testkit::{Broker, Certificates, HttpProxy, require_mosquitto};
 
 use crate::common::{options, start};
 
@@ -17,7 +17,7 @@ async fn every_scheme_goes_through_the_tunnel() {
     require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(dir.path());
-    let builder = Mosquitto::builder().tls(&certificates);
+    let builder = Broker::builder().tls(&certificates);
     let broker = builder.websockets().websockets_tls().start();
     for url in [
         broker.url(),
@@ -74,7 +74,7 @@ async fn what_the_proxy_answers_is_named_with_a_remedy_and_without_the_password(
 
 #[tokio::test]
 async fn a_proxy_that_was_asked_for_is_never_left_out() {
-    let broker = testkit::broker_or_skip!(Mosquitto::builder());
+    let broker = Broker::start();
     let closed = format!("127.0.0.1:{}", testkit::free_port());
     let mut client = start(through(&closed, &broker.url()), "client", &[]);
     let mqtt::Event::Disconnected { reason, .. } = client.event().await else {

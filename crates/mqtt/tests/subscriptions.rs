@@ -3,7 +3,7 @@
 use crate::common;
 use crate::common::{Client, options, start};
 use mqtt::{Event, Options, PublishError, Qos, Version};
-use testkit::broker_or_skip;
+use testkit::Broker;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -114,7 +114,7 @@ async fn no_subscribe_has_more_than_eight_filters() {
 
 #[tokio::test]
 async fn a_subscription_of_a_running_session_lasts_until_it_is_ended() {
-    let mut broker = broker_or_skip!();
+    let mut broker = Broker::start();
     for version in [Version::V5, Version::V311] {
         let mut options = options(&broker.url());
         options.version = version;

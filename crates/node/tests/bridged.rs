@@ -2,7 +2,7 @@
 
 use mqtt::{Event, Events, Properties, Publisher, Qos};
 use raft_over_mqtt::{RaftNode, WriteAccess};
-use testkit::{Mosquitto, require_mosquitto, wait_for_async};
+use testkit::{Broker, wait_for_async};
 
 use crate::common::{SOON, mqtt, subscribe, until, within};
 
@@ -16,7 +16,7 @@ struct Panel {
 }
 
 impl Panel {
-    async fn connect(broker: &Mosquitto) -> Panel {
+    async fn connect(broker: &Broker) -> Panel {
         let answers = format!("{REQUESTS}/#");
         let (publisher, events) = subscribe(&broker.url(), "panel", Qos::AtLeastOnce, &[answers]);
         let mut panel = Panel {
@@ -64,9 +64,9 @@ impl Panel {
 /// correlation data of what it carries: a request and its copy differ then.
 #[tokio::test]
 async fn a_request_that_comes_by_two_bridged_brokers_is_done_once() {
-    require_mosquitto!();
-    let (here, there, dir) = (Mosquitto::start(), Mosquitto::start(), testkit::temp_dir());
-    let _bridge = Mosquitto::builder().bridge(&here).bridge(&there).start();
+    testkit::require_mosquitto!();
+    let (here, there, dir) = (Broker::start(), Broker::start(), testkit::temp_dir());
+    let _bridge = Broker::builder().bridge(&here).bridge(&there).start();
     let node = RaftNode::initialize(mqtt(&here.url()).and(mqtt(&there.url())), "gw-1")
         .voters(["gw-1"])
         .data_dir(dir.path())
@@ -75,7 +75,7 @@ async fn a_request_that_comes_by_two_bridged_brokers_is_done_once() {
         .start();
     let node = node.await.expect("the node starts");
     // The bridge carries all topics, and the leader takes requests on both brokers.
-    let is_ready = |broker: &Mosquitto| {
+    let is_ready = |broker: &Broker| {
         let log = broker.log();
         log.contains("\t# (QoS") && log.contains("\traft/default/req/+ (QoS")
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqtt::{Event, Qos};
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::Broker;
 
 use crate::common::{SOON, mqtt, start_all, subscribe, until_status, voter, within};
 
@@ -37,7 +37,6 @@ fn seven_voters() {
 }
 
 fn one_publish_per_append(voters: usize) {
-    require_mosquitto!();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -53,7 +52,7 @@ fn one_publish_per_append(voters: usize) {
 }
 
 async fn count(voters: usize) -> Carried {
-    let mosquitto = Mosquitto::builder().start();
+    let mosquitto = Broker::start();
     let dir = testkit::temp_dir();
     let names: Vec<String> = (1..=voters).map(|number| format!("gw-{number}")).collect();
     let nodes = start_all(names.iter().map(String::as_str), |name| {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Client, KeyRing, Kv, Mqtt, RaftNode, Status};
-use testkit::{Mosquitto, TempDir, require_mosquitto};
+use testkit::{Broker, TempDir};
 use tokio::task::JoinHandle;
 
 use crate::common::{NAMES, mqtt, start_all, until_status, voter};
@@ -23,13 +23,13 @@ fn place(name: &str) -> usize {
 }
 
 struct Plant {
-    brokers: Vec<Mosquitto>,
+    brokers: Vec<Broker>,
     _dir: TempDir,
     nodes: Vec<RaftNode>,
 }
 
 /// All of these, the list beginning at another place for each.
-fn brokers(brokers: &[Mosquitto], from: usize) -> Mqtt {
+fn brokers(brokers: &[Broker], from: usize) -> Mqtt {
     let urls = (0..brokers.len()).map(|n| brokers[(from + n) % brokers.len()].url());
     urls.map(|url| mqtt(&url))
         .reduce(Mqtt::and)
@@ -39,7 +39,7 @@ fn brokers(brokers: &[Mosquitto], from: usize) -> Mqtt {
 
 impl Plant {
     async fn start(count: usize) -> Plant {
-        let brokers: Vec<Mosquitto> = (0..count).map(|_| Mosquitto::start()).collect();
+        let brokers: Vec<Broker> = (0..count).map(|_| Broker::start()).collect();
         let dir = testkit::temp_dir();
         let nodes = start_all(NAMES, |name| {
             let node = voter(self::brokers(&brokers, place(name)), name, &dir);
@@ -117,7 +117,6 @@ impl Writer {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/campaign tests"]
 async fn any_of_three_brokers_may_go() {
-    require_mosquitto!();
     let mut plant = Plant::start(3).await;
     let before = plant.led().await;
     plant.each_reaches(3).await;
@@ -175,8 +174,7 @@ async fn any_of_three_brokers_may_go() {
 /// of its own: no two of them have all brokers in common.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_pair_of_nodes_shares_one_broker() {
-    require_mosquitto!();
-    let brokers: Vec<Mosquitto> = (0..3).map(|_| Mosquitto::start()).collect();
+    let brokers: Vec<Broker> = (0..3).map(|_| Broker::start()).collect();
     let dir = testkit::temp_dir();
     let nodes = start_all(NAMES, |name| {
         let one = mqtt(&brokers[place(name)].url());

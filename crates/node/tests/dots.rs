@@ -3,7 +3,7 @@
 
 use mqtt::{Event, Qos};
 use raft_over_mqtt::Remote;
-use testkit::{Nats, RabbitMq, Text, broker_or_skip, nats_or_skip, rabbitmq_or_skip, require};
+use testkit::{Broker, Nats, RabbitMq, Text, nats_or_skip, rabbitmq_or_skip, require};
 use tokio::time::timeout;
 
 use crate::common::{SOON, mqtt, start_all, subscribe, voter};
@@ -46,7 +46,7 @@ async fn works(url: &str, status: &'static str, key: &'static str) {
 
 #[tokio::test]
 async fn names_stand_in_topics_as_they_are() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let status = "raft/plant.a/nodes/gw-1.plant.example/status";
     works(&broker.url(), status, "raft/plant.a/kv/a.b c").await;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mqtt::{Event, Properties, Qos};
 use raft_over_mqtt::{Probe, RaftNode, WriteAccess};
-use testkit::{Mosquitto, SlowPath, Text, broker_or_skip, require_mosquitto, wait_for_async};
+use testkit::{Broker, SlowPath, Text, require_mosquitto, wait_for_async};
 
 use crate::common::{NAMES, mqtt, start_all, subscribe, until, voter, within};
 
@@ -27,9 +27,8 @@ fn is_publish_of_leader(packet: &[u8]) -> bool {
 /// Each leader would lose its session, and the lead with it, as soon as it says that it leads.
 #[tokio::test]
 async fn a_cluster_keeps_its_leader_where_it_may_not_say_who_that_is() {
-    require_mosquitto!();
     for last_words in [NOT_AUTHORIZED, &[]] {
-        let broker = Mosquitto::builder().nodelay(true).start();
+        let broker = Broker::builder().nodelay(true).start();
         let path = SlowPath::hanging_up_at(broker.port(), is_publish_of_leader, last_words);
         let dir = testkit::temp_dir();
         let nodes = start_all(NAMES, |name| voter(mqtt(&path.url()), name, &dir)).await;
@@ -58,9 +57,8 @@ fn is_publish_of_a_secret(packet: &[u8]) -> bool {
 /// With one session the node would lose the lead again and again.
 #[tokio::test]
 async fn a_key_that_may_not_be_mirrored_ends_few_sessions() {
-    require_mosquitto!();
     for is_only_session in [true, false] {
-        let broker = Mosquitto::builder().nodelay(true).start();
+        let broker = Broker::builder().nodelay(true).start();
         let path = SlowPath::hanging_up_at(broker.port(), is_publish_of_a_secret, &[]);
         let dir = testkit::temp_dir();
         let mut start = voter(mqtt(&path.url()), "gw-1", &dir)
@@ -88,7 +86,7 @@ async fn a_key_that_may_not_be_mirrored_ends_few_sessions() {
     }
 }
 
-async fn await_mirrored(broker: &Mosquitto, key: &str) {
+async fn await_mirrored(broker: &Broker, key: &str) {
     let topics = [format!("raft/default/kv/{key}")];
     let panel = Probe::connect(mqtt(&broker.url()), &topics, SOON).await;
     let mut panel = panel.expect("a session");
@@ -98,7 +96,8 @@ async fn await_mirrored(broker: &Mosquitto, key: &str) {
 /// The broker keeps nothing, so each session begins with all keys: thousands are taken before the forbidden one.
 #[tokio::test]
 async fn a_forbidden_key_is_found_behind_many_others() {
-    let broker = broker_or_skip!(Mosquitto::builder().line("retain_available false"));
+    require_mosquitto!();
+    let broker = Broker::builder().line("retain_available false").start();
     let path = SlowPath::hanging_up_at(broker.port(), is_publish_of_a_secret, &[]);
     let dir = testkit::temp_dir();
     let start = || voter(mqtt(&path.url()), "gw-1", &dir).voters(["gw-1"]);
@@ -126,11 +125,10 @@ const QUOTA_EXCEEDED: &[u8] = &[0x40, 3, 0, 2, 0x97, 0xE0, 2, 0x97, 0];
 
 #[tokio::test]
 async fn a_quota_that_passes_forbids_no_key() {
-    require_mosquitto!();
     static IS_EXCEEDED: AtomicBool = AtomicBool::new(true);
     let once =
         |packet: &[u8]| is_publish_of_a_secret(packet) && IS_EXCEEDED.swap(false, Ordering::SeqCst);
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::hanging_up_at(broker.port(), once, QUOTA_EXCEEDED);
     let dir = testkit::temp_dir();
     let node = voter(mqtt(&path.url()), "gw-1", &dir).voters(["gw-1"]);
@@ -149,7 +147,7 @@ async fn answering(path: &SlowPath, dir: &testkit::TempDir) -> RaftNode {
 }
 
 /// Asks until an answer comes, each time with the response topic that `topic` gives for the attempt.
-async fn ask(broker: &Mosquitto, name: &str, json: &str, topic: fn(usize) -> String) -> String {
+async fn ask(broker: &Broker, name: &str, json: &str, topic: fn(usize) -> String) -> String {
     let requests = format!("raft/default/req/{name}");
     let answers = [format!("{requests}/+")];
     let (publisher, mut events) = subscribe(&broker.url(), "panel", Qos::AtMostOnce, &answers);
@@ -176,7 +174,7 @@ async fn ask(broker: &Mosquitto, name: &str, json: &str, topic: fn(usize) -> Str
 /// The limit is learned from two answers on one topic, at which two sessions end.
 #[tokio::test]
 async fn an_answer_that_is_too_large_forbids_no_topic() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let (path, dir) = (
         SlowPath::hanging_up_above(broker.port(), 10_000),
         testkit::temp_dir(),
@@ -195,7 +193,7 @@ async fn an_answer_that_is_too_large_forbids_no_topic() {
 /// A client that may get no answers has a new response topic for each request.
 #[tokio::test]
 async fn a_forbidden_branch_ends_few_sessions() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let is_forbidden = |packet: &[u8]| is_publish_of(packet, "raft/default/req/stranger/");
     let path = SlowPath::hanging_up_at(broker.port(), is_forbidden, &[]);
     let dir = testkit::temp_dir();
@@ -226,7 +224,7 @@ async fn a_forbidden_branch_ends_few_sessions() {
 async fn a_refused_key_is_not_blamed_for_later_ends() {
     require_mosquitto!();
     let acl = "topic deny raft/default/kv/secret/1\ntopic readwrite #\n";
-    let broker = Mosquitto::builder().acl(acl).start();
+    let broker = Broker::builder().acl(acl).start();
     let (path, dir) = (
         SlowPath::to(broker.port(), Duration::ZERO),
         testkit::temp_dir(),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use mqtt::{Publisher, Qos};
 use raft_over_mqtt::{RaftNode, remove_from_home_assistant};
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::Broker;
 
 use crate::common::{NAMES, SOON, mqtt, start_all, subscribe, until, voter};
 
@@ -53,8 +53,7 @@ impl Watcher {
 /// Assistant starts; removed, it is gone from the broker and does not come back under any leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_one_device() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let url = broker.url();
     let home = Watcher::start(&url, "home");
     let mut nodes = start_all(NAMES, |name| {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use mqtt::Qos;
 use raft_over_mqtt::RaftNode;
-use testkit::{Mosquitto, require_mosquitto, wait_for_async};
+use testkit::{Broker, wait_for_async};
 
 use crate::common::{mqtt, start_all, subscribe, until};
 
@@ -51,7 +51,7 @@ fn take_intervals(
 /// node-raft-over-mqtt 1.2.1 that is not there. Over so many heartbeats they publish at most so many messages a
 /// second.
 async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_most: f64) {
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let names: Vec<String> = (1..=NODES).map(|n| format!("gw-{n}")).collect();
     let nodes = start_all(names.iter().map(String::as_str), |name| {
         RaftNode::initialize(mqtt(&broker.url()), name)
@@ -96,7 +96,6 @@ async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_mos
 
 #[tokio::test(flavor = "multi_thread")]
 async fn thirty_idle_nodes_say_hardly_more_than_five() {
-    require_mosquitto!();
     thirty_idle_nodes(Duration::from_secs(1), 25, f64::INFINITY).await;
 }
 
@@ -104,6 +103,5 @@ async fn thirty_idle_nodes_say_hardly_more_than_five() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/campaign tests"]
 async fn thirty_idle_nodes_publish_a_tenth_of_what_1_2_1_did() {
-    require_mosquitto!();
     thirty_idle_nodes(Duration::from_secs(8), 10, 1.04).await;
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Leadership, LeadershipToken, RaftNode};
 use rustix::time::{ClockId, clock_gettime};
-use testkit::{Mosquitto, TempDir, require_mosquitto};
+use testkit::{Broker, TempDir};
 
 use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
 
@@ -14,7 +14,7 @@ use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
 const LEASE: Duration = Duration::from_millis(600);
 
 struct Plant {
-    _broker: Mosquitto,
+    _broker: Broker,
     _dir: TempDir,
     nodes: Vec<RaftNode>,
 }
@@ -25,7 +25,7 @@ impl Plant {
     }
 
     async fn with_lease(lease: Duration) -> Plant {
-        let broker = Mosquitto::builder().start();
+        let broker = Broker::start();
         let dir = testkit::temp_dir();
         let nodes = start_all(NAMES, |name| {
             let node = voter(mqtt(&broker.url()), name, &dir);
@@ -66,7 +66,6 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 fn run_in(mut runtime: tokio::runtime::Builder, test: impl Future<Output = ()>) {
-    require_mosquitto!();
     let runtime = runtime.worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(test);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use mqtt::Qos;
 use raft_over_mqtt::{LEGACY_ROLE, LegacyStatus, PresenceChange, PresenceEvent, RaftNode};
-use testkit::{LegacyProcess, Mosquitto, require_mosquitto};
+use testkit::{Broker, LegacyProcess};
 
 use crate::common::{self, NAMES, mqtt, start_all, subscribe, voter};
 
@@ -65,8 +65,7 @@ fn legacy(node: &RaftNode) -> LegacyStatus {
 /// dies is gone 9 s later.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_legacy_fleet_follows_a_cluster() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let url = broker.url();
     let metrics = [("node-1", 10.0), ("node-2", 20.0), ("gw-1", -5.0)];
     let process = |(id, metric): &(&str, f64)| LegacyProcess::start(&url, FLEET, id, *metric);

@@ -1,13 +1,13 @@
 //! Names that are too long together for the topics of some brokers.
 
 use raft_over_mqtt::{Error, Mqtt, RaftNode};
-use testkit::{Text, broker_or_skip};
+use testkit::{Broker, Text};
 
 /// AWS IoT Core ends the session of a client that publishes under a topic of more than 256 bytes. A new
 /// cluster is refused before it has stored or sent anything; a node that joins one takes it as it is.
 #[tokio::test]
 async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let dir = testkit::temp_dir();
     let (prefix, name) = ("p".repeat(60) + "/" + &"q".repeat(60), "n".repeat(64));
     let start = |id: &str, voters: Vec<String>| {
@@ -34,7 +34,7 @@ async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
 
 #[tokio::test]
 async fn a_node_joins_whatever_the_names_are() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let dir = testkit::temp_dir();
     let mqtt = Mqtt::new(&broker.url()).expect("a URL");
     let node = RaftNode::initialize(mqtt, "n".repeat(64))

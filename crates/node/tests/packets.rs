@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_over_mqtt::{Client, KeyEvent, KeyRange, Kv, NodeBuilder, RaftNode, Remote};
-use testkit::{Mosquitto, SlowPath, TempDir, broker_or_skip, require_mosquitto, wait_for_answer};
+use testkit::{Broker, SlowPath, TempDir, require_mosquitto, wait_for_answer};
 use tokio::task::JoinSet;
 
 use crate::common::{NAMES, mqtt, start_all, voter, within};
@@ -100,7 +100,7 @@ async fn a_cluster_fits_what_its_broker_announces() {
     require_mosquitto!();
     for limit in [20_480, 65_536] {
         let line = format!("max_packet_size {limit}");
-        let broker = Mosquitto::builder().line(&line).start();
+        let broker = Broker::builder().line(&line).start();
         works(&broker.url()).await;
     }
 }
@@ -108,7 +108,7 @@ async fn a_cluster_fits_what_its_broker_announces() {
 /// At most one session ends for it at each node, and the cluster goes on.
 #[tokio::test]
 async fn a_cluster_learns_what_its_broker_takes() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let path = SlowPath::hanging_up_above(broker.port(), 20_480);
     works(&path.url()).await;
     assert!(path.hang_ups() > 0, "nothing was too large");

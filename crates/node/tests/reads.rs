@@ -2,7 +2,7 @@
 
 use mqtt::{Event, Qos};
 use raft_over_mqtt::{Client, Kv};
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::Broker;
 use tokio::task::JoinSet;
 
 use crate::common::{SOON, mqtt, subscribe, voter, within};
@@ -10,11 +10,10 @@ use crate::common::{SOON, mqtt, subscribe, voter, within};
 /// Sixty megabytes of answers, where the queue to the broker holds eight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_answer_is_lost_where_many_read_much() {
-    require_mosquitto!();
     const CLIENTS: usize = 50;
     const READS: usize = 20;
     const VALUE: usize = 60_000;
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
     let node = node.cluster("plant-a").start().await;
     let node = node.expect("the node starts");
@@ -46,9 +45,8 @@ async fn no_answer_is_lost_where_many_read_much() {
 /// Each caller is a task of its own, and a runtime with several threads runs the client right after the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn callers_that_ask_together_share_messages() {
-    require_mosquitto!();
     const READS: usize = 200;
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
     let node = node.cluster("plant-a").start().await;
     let _node = node.expect("the node starts");

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use raft_over_mqtt::{Candidacy, Candidate, Client, Failover, Order, Outcome};
-use testkit::{Mosquitto, require_mosquitto};
+use testkit::Broker;
 
 use crate::common::{SOON, mqtt, until, voter, within};
 
@@ -19,8 +19,7 @@ impl Drop for Work<'_> {
 
 #[tokio::test]
 async fn the_work_ends_before_it_begins_on_the_next_candidate() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
     let node = node.start().await.expect("the node starts");
     let (kv, log) = (node.kv(), &Mutex::new(String::new()));
@@ -62,8 +61,7 @@ async fn the_work_ends_before_it_begins_on_the_next_candidate() {
 
 #[tokio::test]
 async fn the_ttl_of_elections_follows_the_failover_time_of_a_node_or_client() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let (mqtt, secs) = (mqtt(&broker.url()), Duration::from_secs);
     let node = voter(mqtt.clone(), "gw-1", &dir).failover(secs(20));
     let node = node.start().await.expect("the node starts");
@@ -77,8 +75,7 @@ async fn the_ttl_of_elections_follows_the_failover_time_of_a_node_or_client() {
 
 #[tokio::test]
 async fn work_that_keeps_panicking_lets_others_come_first() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
     let kv = node.start().await.expect("the node starts").kv();
     let candidate = Candidate::new(Candidacy::new("a"));

@@ -3,26 +3,26 @@
 use std::time::Duration;
 
 use raft_over_mqtt::{Client, Error, KeyRange, MAX_VALUE, RaftNode, Session};
-use testkit::{Mosquitto, TempDir, require_mosquitto, temp_dir};
+use testkit::{Broker, TempDir, temp_dir};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 
 use crate::common::{SOON, mqtt, until, voter, within};
 
 /// A node of the cluster whose only voter is `founder`.
-async fn node(broker: &Mosquitto, name: &str, founder: &str, dir: &TempDir) -> RaftNode {
+async fn node(broker: &Broker, name: &str, founder: &str, dir: &TempDir) -> RaftNode {
     let builder = voter(mqtt(&broker.url()), name, dir).voters([founder]);
     let node = builder.start().await.expect("a node");
     node.wait_for_leader(SOON).await.expect("a leader");
     node
 }
 
-async fn client_at(socket: UnixStream, broker: &Mosquitto) -> Client {
+async fn client_at(socket: UnixStream, broker: &Broker) -> Client {
     let client = Client::through_node(socket, mqtt(&broker.url()), "raft", "default", None, SOON);
     client.await.expect("a client")
 }
 
-async fn client_of(node: &RaftNode, broker: &Mosquitto) -> Client {
+async fn client_of(node: &RaftNode, broker: &Broker) -> Client {
     let ((ours, theirs), node) = (UnixStream::pair().unwrap(), node.clone());
     tokio::spawn(async move { node.serve_client(theirs).await });
     client_at(ours, broker).await
@@ -30,8 +30,7 @@ async fn client_of(node: &RaftNode, broker: &Mosquitto) -> Client {
 
 #[tokio::test]
 async fn a_client_needs_no_session_until_its_node_ends_and_then_keeps_lock_and_watch() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), temp_dir());
+    let (broker, dir) = (Broker::start(), temp_dir());
     let leader = node(&broker, "gw-1", "gw-1", &dir).await;
     let own = node(&broker, "gw-2", "gw-1", &dir).await;
     let kv = client_of(&own, &broker).await.kv();
@@ -65,8 +64,7 @@ async fn a_client_needs_no_session_until_its_node_ends_and_then_keeps_lock_and_w
 /// There, the number of its lease would mean another client's.
 #[tokio::test]
 async fn a_client_whose_node_has_ended_joins_no_other_cluster_of_the_same_name() {
-    require_mosquitto!();
-    let (here, there, dir) = (Mosquitto::start(), Mosquitto::start(), temp_dir());
+    let (here, there, dir) = (Broker::start(), Broker::start(), temp_dir());
     let own = node(&here, "gw-1", "gw-1", &dir).await;
     let _other = node(&there, "gw-2", "gw-2", &dir).await;
     let client = client_of(&own, &there).await;
@@ -82,8 +80,7 @@ async fn a_client_whose_node_has_ended_joins_no_other_cluster_of_the_same_name()
 
 #[tokio::test]
 async fn a_write_to_a_paused_node_ends_in_time_and_is_not_done_later() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), temp_dir());
+    let (broker, dir) = (Broker::start(), temp_dir());
     let node = node(&broker, "gw-1", "gw-1", &dir).await;
     let (ours, theirs) = UnixStream::pair().unwrap();
     // The socket is served only while this is polled.
@@ -103,8 +100,7 @@ async fn a_write_to_a_paused_node_ends_in_time_and_is_not_done_later() {
 
 #[tokio::test]
 async fn a_faulty_client_harms_only_itself() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), temp_dir());
+    let (broker, dir) = (Broker::start(), temp_dir());
     let node = node(&broker, "gw-1", "gw-1", &dir).await;
     for garbage in [&b"\xff\xff\xff\xff"[..], b"\0\0\0\x02no"] {
         let (mut ours, theirs) = UnixStream::pair().unwrap();

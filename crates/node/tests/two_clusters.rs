@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_over_mqtt::{RaftNode, Status};
-use testkit::{Mosquitto, TempDir, require_mosquitto, wait_for_async};
+use testkit::{Broker, TempDir, wait_for_async};
 
 use crate::common::{NAMES, SOON, mqtt, start_all, voter, within};
 
@@ -44,14 +44,13 @@ fn all_are_in_trouble(nodes: &[RaftNode]) -> bool {
 /// of the two has been shut down, the other has its leader again.
 #[tokio::test]
 async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
-    require_mosquitto!();
-    let (here, there, dir) = (Mosquitto::start(), Mosquitto::start(), testkit::temp_dir());
+    let (here, there, dir) = (Broker::start(), Broker::start(), testkit::temp_dir());
     let ours = cluster(&here.url(), NAMES, &dir).await;
     let theirs = cluster(&there.url(), ["gw-4", "gw-5", "gw-6"], &dir).await;
     until("our leader", &ours, one_is_leader).await;
     until("their leader", &theirs, one_is_leader).await;
 
-    let _bridge = Mosquitto::builder().bridge(&here).bridge(&there).start();
+    let _bridge = Broker::builder().bridge(&here).bridge(&there).start();
     until("the end of our claims", &ours, none_is_leader).await;
     until("the end of their claims", &theirs, none_is_leader).await;
     until("our report", &ours, all_are_in_trouble).await;
@@ -74,8 +73,7 @@ async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
 /// When the brokers are bridged the copy stops and says why; the original goes on.
 #[tokio::test]
 async fn a_copied_voter_stops_when_it_meets_its_original() {
-    require_mosquitto!();
-    let (here, there, dir) = (Mosquitto::start(), Mosquitto::start(), testkit::temp_dir());
+    let (here, there, dir) = (Broker::start(), Broker::start(), testkit::temp_dir());
     let ours = cluster(&here.url(), NAMES, &dir).await;
     until("our leader", &ours, one_is_leader).await;
     ours[0].put("door", "open").await.expect("a write");
@@ -93,7 +91,7 @@ async fn a_copied_voter_stops_when_it_meets_its_original() {
     let reached = wait_for_async(Duration::from_secs(11), has_leader).await;
     assert!(!reached, "the copy reaches no node");
 
-    let _bridge = Mosquitto::builder().bridge(&here).bridge(&there).start();
+    let _bridge = Broker::builder().bridge(&here).bridge(&there).start();
     let stopped = within(SOON, copied.stopped()).await;
     let error = stopped.expect_err("with a reason");
     assert!(

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mqtt::{Event, Qos};
 use raft_over_mqtt::{Action, Client, Error, KeyEvent, KeyRange, Kv, RaftNode, Session, Watch};
-use testkit::{Mosquitto, TempDir, require_mosquitto};
+use testkit::{Broker, TempDir};
 use tokio::sync::mpsc;
 
 use crate::common::{SOON, mqtt, subscribe, voter, within};
@@ -14,13 +14,13 @@ const TOLD: Duration = Duration::from_secs(10);
 
 struct Cluster {
     node: RaftNode,
-    broker: Mosquitto,
+    broker: Broker,
     _dir: TempDir,
 }
 
 impl Cluster {
     async fn start() -> Cluster {
-        let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+        let (broker, dir) = (Broker::start(), testkit::temp_dir());
         let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
         let node = node.cluster("plant-a").start().await;
         let node = node.expect("the node starts");
@@ -59,7 +59,6 @@ fn follow(mut watch: Watch, told: &mpsc::UnboundedSender<Result<u64, Error>>) {
 /// One change of one key that thousands watch, at the node itself and from a hundred clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_that_watch_one_key_are_told_soon() {
-    require_mosquitto!();
     const WATCHES: usize = 5_000;
     let _turn = testkit::Turn::timed_and_heavy();
     let cluster = Cluster::start().await;
@@ -95,7 +94,6 @@ async fn next(hears: &mut mpsc::UnboundedReceiver<Result<u64, Error>>) -> Result
 /// What a client watches comes to it once, however many of its watches hear it.
 #[tokio::test]
 async fn a_change_is_sent_once_to_each_client() {
-    require_mosquitto!();
     const CHANGES: usize = 10;
     const VALUE: usize = 20_000;
     let cluster = Cluster::start().await;
@@ -132,7 +130,6 @@ async fn a_change_is_sent_once_to_each_client() {
 /// The watch that is one too many is told so, with the limit; the others hear what they watch.
 #[tokio::test]
 async fn one_watch_too_many_is_refused() {
-    require_mosquitto!();
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let (told, mut hears) = mpsc::unbounded_channel();
@@ -156,7 +153,6 @@ async fn one_watch_too_many_is_refused() {
 /// A lock beyond the limit of watches is read instead, ever more rarely, but once in its TTL.
 #[tokio::test]
 async fn a_lock_that_cannot_be_watched_is_lost_within_its_ttl() {
-    require_mosquitto!();
     const TTL: Duration = Duration::from_secs(3);
     let cluster = Cluster::start().await;
     let client = cluster.client().await;

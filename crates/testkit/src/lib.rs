@@ -2,27 +2,29 @@
 //!
 //! Our claims about MQTT are about brokers that we did not write, so tests start a real
 //! Mosquitto, RabbitMQ or NATS on loopback ports of its own, in a directory of its own, and kill and
-//! restart it. Nothing here sleeps blindly: [`Mosquitto::start`] returns when every listener accepts, and
-//! [`wait_for`] polls a condition up to a deadline.
+//! restart it. Without Mosquitto, the embedded broker takes its place. Nothing here sleeps blindly: [`Broker::start`]
+//! returns when every listener accepts, and [`wait_for`] polls a condition up to a deadline.
 //!
 //! This crate is a dev-dependency only. It panics freely: a broken test bench is a failed test.
 //!
 //! ```no_run
-//! let broker = testkit::Mosquitto::builder().nodelay(true).start();
+//! let broker = testkit::Broker::builder().nodelay(true).start();
 //! println!("{}", broker.url());
 //! ```
 
 #![forbid(unsafe_code)]
 
+mod broker;
 mod certificates;
 mod executable;
 mod hosts;
 mod http_proxy;
 mod lan;
 mod legacy;
-mod mosquitto;
 mod namespace;
 mod nats;
+pub mod packet;
+mod plain_client;
 mod port;
 #[cfg(feature = "program")]
 mod program;
@@ -35,6 +37,7 @@ mod text;
 mod turn;
 mod wait;
 
+pub use broker::{Broker, Builder, mosquitto_or_skip};
 pub use certificates::{Certificates, KeyPair};
 pub use executable::{copy_program, write_script};
 pub use fastrand::Rng;
@@ -42,9 +45,9 @@ pub use hosts::rerun_with_hosts;
 pub use http_proxy::HttpProxy;
 pub use lan::Lan;
 pub use legacy::{DEFAULT_METRIC, LegacyNode, LegacyProcess, LegacyState};
-pub use mosquitto::{Builder, Mosquitto, mosquitto_available, mosquitto_or_skip};
 pub use namespace::Namespace;
 pub use nats::{Nats, nats_or_skip};
+pub use plain_client::{Message, PlainClient};
 pub use port::free_port;
 #[cfg(feature = "program")]
 pub use program::*;
@@ -56,6 +59,9 @@ pub use tempfile::TempDir;
 pub use text::Text;
 pub use turn::Turn;
 pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};
+
+/// Another name for [`Broker`].
+pub type Mosquitto = Broker;
 
 /// A fresh directory, removed on drop.
 ///

@@ -1,12 +1,14 @@
 //! A path to a broker that takes its time, loses what comes in a burst, changes the order, or hangs up.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use crate::packet::{read_head, read_packet};
 
 /// A port on loopback from which everything reaches another port as over a slow network: a broker far
 /// away. The order is as without it.
@@ -339,32 +341,6 @@ fn carry_up_to(from: &TcpStream, to: &TcpStream, limit: usize, hang_ups: Arc<Ato
         let _ = from.shutdown(Shutdown::Both);
         let _ = to.shutdown(Shutdown::Both);
     });
-}
-
-/// One MQTT packet.
-fn read_packet(from: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let (mut packet, length) = read_head(from)?;
-    let head = packet.len();
-    packet.resize(head + length, 0);
-    from.read_exact(&mut packet[head..])?;
-    Ok(packet)
-}
-
-/// The head of an MQTT packet, which is its kind and its length in up to four bytes of seven bits, and
-/// how many bytes follow.
-fn read_head(from: &mut TcpStream) -> io::Result<(Vec<u8>, usize)> {
-    let mut packet = vec![0; 2];
-    from.read_exact(&mut packet)?;
-    let mut length = usize::from(packet[1] & 0x7F);
-    let mut shift = 7;
-    while packet.last().is_some_and(|byte| byte & 0x80 != 0) {
-        let mut more = [0];
-        from.read_exact(&mut more)?;
-        length |= usize::from(more[0] & 0x7F) << shift;
-        shift += 7;
-        packet.push(more[0]);
-    }
-    Ok((packet, length))
 }
 
 fn carry(from: &TcpStream, to: &TcpStream, delay: Duration) {

@@ -6,7 +6,11 @@ use std::process::Command;
 /// With this variable set to 1, no test may skip.
 const REQUIRE_ALL: &str = "MQRAFT_REQUIRE_ALL";
 
-/// Adds the running test to the file that `MQRAFT_SKIPPED` names, which `scripts/test.sh` lists at its end. Without the
+pub(crate) fn is_forbidden() -> bool {
+    std::env::var_os(REQUIRE_ALL).is_some_and(|value| value == "1")
+}
+
+/// Adds the running test to the file that `MQRAFT_SKIPPED` names, from which `scripts/test.sh` counts. Without the
 /// variable, prints `NAME skipped: why`.
 ///
 /// # Panics
@@ -14,8 +18,7 @@ const REQUIRE_ALL: &str = "MQRAFT_REQUIRE_ALL";
 /// Instead of skipping, if `MQRAFT_REQUIRE_ALL=1`, so that no run in CI passes by testing nothing. Also if the file
 /// cannot be written.
 pub fn skip(why: &str) {
-    let is_required = std::env::var_os(REQUIRE_ALL).is_some_and(|value| value == "1");
-    assert!(!is_required, "{REQUIRE_ALL}=1 but {why}");
+    assert!(!is_forbidden(), "{REQUIRE_ALL}=1 but {why}");
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("a test");
     let Some(list) = std::env::var_os("MQRAFT_SKIPPED") else {
@@ -23,7 +26,9 @@ pub fn skip(why: &str) {
         let _ = writeln!(std::io::stderr(), "{name} skipped: {why}");
         return;
     };
-    let line = format!("{name}\t{}\n", why.replace('\n', " "));
+    let program = std::env::current_exe().expect("the test program");
+    let program = program.file_name().expect("a file name").display();
+    let line = format!("{program}\t{name}\t{}\n", why.replace('\n', " "));
     let list = std::fs::OpenOptions::new().append(true).open(list);
     // One write, which other tests cannot split.
     let written = list.and_then(|mut list| list.write_all(line.as_bytes()));
@@ -76,7 +81,8 @@ macro_rules! require {
     };
 }
 
-/// Returns from the test, printing `skipped: why`, when there is no Mosquitto on this machine.
+/// Skips the test if Mosquitto is not installed. For tests of its configuration or behaviour: others use
+/// [`Broker::start`](crate::Broker::start), which needs no check.
 ///
 /// With `MQRAFT_REQUIRE_ALL=1` (set in CI) it panics instead, so that no run passes by testing
 /// nothing.
@@ -91,7 +97,7 @@ macro_rules! require_mosquitto {
 #[macro_export]
 macro_rules! broker_or_skip {
     () => {
-        $crate::broker_or_skip!($crate::Mosquitto::builder())
+        $crate::broker_or_skip!($crate::Broker::builder())
     };
     ($builder:expr) => {{
         $crate::require_mosquitto!();

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use testkit::Mosquitto;
+use testkit::Broker;
 
 use crate::product::{Cluster, Frames};
 use crate::setup::quiet_broker;
@@ -25,7 +25,7 @@ const BACK: Duration = Duration::from_secs(6);
 pub(crate) fn print(dir: &Path, kills: usize) {
     let broker = || quiet_broker().start();
     let mut brokers = [broker(), broker()];
-    let urls = brokers.each_ref().map(Mosquitto::url);
+    let urls = brokers.each_ref().map(Broker::url);
     let cluster = Cluster::start_on(&urls, dir, 3, Frames::Sealed);
     cluster.gaps(BEFORE);
     let (mut ordinary, mut ordinary_longest, mut longest) = (Vec::new(), Vec::new(), Vec::new());

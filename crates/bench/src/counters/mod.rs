@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Instant;
 
-use testkit::Mosquitto;
+use testkit::Broker;
 
 use crate::floor::wire::Link;
 
@@ -19,7 +19,7 @@ pub(crate) struct Counters {
 
 impl Counters {
     /// Waits for the broker's next update, so that the time of the counts is known.
-    pub(crate) fn read(broker: &Mosquitto, kind: &str) -> Counters {
+    pub(crate) fn read(broker: &Broker, kind: &str) -> Counters {
         let topics = ["received", "sent"].map(|direction| format!("{kind}/{direction}"));
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, broker.port()));
         let mut link = Link::connect(address, "counter").expect("the broker answers");

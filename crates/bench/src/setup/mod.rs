@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raft_over_mqtt::{Client, Kv, NodeStatus, Probe};
-use testkit::{Builder, Mosquitto, Nodes};
+use testkit::{Broker, Builder, Nodes};
 use tokio::runtime::Runtime;
 
 use crate::command::program;
@@ -22,11 +22,11 @@ pub(crate) const VOTERS: usize = 3;
 
 /// A Mosquitto without a log: a line for each packet costs a fast stream a tenth of its rate.
 pub(crate) fn quiet_broker() -> Builder {
-    Mosquitto::builder().line("log_type none")
+    Broker::builder().line("log_type none")
 }
 
 /// Voters of the program that is measured; none is started yet.
-pub(crate) fn voters(dir: &Path, broker: &Mosquitto) -> Nodes {
+pub(crate) fn voters(dir: &Path, broker: &Broker) -> Nodes {
     let mut nodes = Nodes::new(dir, VOTERS, &[broker.url()]);
     nodes.program = program();
     nodes
@@ -45,12 +45,12 @@ pub(crate) fn background_runtime() -> Runtime {
 pub(crate) struct Setup {
     pub(crate) runtime: Runtime,
     pub(crate) nodes: Nodes,
-    pub(crate) mosquitto: Mosquitto,
+    pub(crate) mosquitto: Broker,
 }
 
 impl Setup {
     /// Starts the nodes, and returns when they take a write. See [`Nodes::reports`].
-    pub(crate) fn on(mosquitto: Mosquitto, dir: &Path, reports: bool) -> Setup {
+    pub(crate) fn on(mosquitto: Broker, dir: &Path, reports: bool) -> Setup {
         let mut nodes = voters(dir, &mosquitto);
         nodes.reports = reports;
         nodes.start_all();

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Client, Error, KeyRing, Kv, Mqtt, Session};
-use testkit::{PATIENCE, Process, bench_or_skip};
+use testkit::{Bench, PATIENCE, Process};
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 50;
@@ -83,7 +83,7 @@ async fn ask(kv: Kv, key: String, writes: bool, until: Instant) -> Ends {
 
 #[test]
 fn a_flood_of_requests_costs_no_leader_its_lead() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let nodes = bench.cluster_with_leader();
     let mqtt = Mqtt::new(&bench.url()).expect("a URL");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

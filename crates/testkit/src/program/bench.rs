@@ -8,7 +8,7 @@ use raft_over_mqtt::{Client, Mqtt, Remote};
 use serde_json::Value;
 
 use super::process::{Process, clean_command, todays_program};
-use crate::{Mosquitto, PATIENCE, TempDir, eventually, temp_dir};
+use crate::{Broker, PATIENCE, TempDir, eventually, temp_dir};
 
 /// The voters of [`Bench::cluster`].
 pub const VOTERS: &str = "gw-1,gw-2,gw-3";
@@ -16,7 +16,7 @@ pub const VOTERS: &str = "gw-1,gw-2,gw-3";
 /// A directory, most often a broker, and ways to run the program against them.
 pub struct Bench {
     /// The broker that the bench owns.
-    pub broker: Option<Mosquitto>,
+    pub broker: Option<Broker>,
     /// Where clients connect instead: a broker of another kind, or a path to one.
     pub address: Option<String>,
     /// The working directory of all processes.
@@ -24,13 +24,13 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// A bench with a Mosquitto of default settings.
+    /// A bench with a broker of default settings.
     pub fn start() -> Bench {
-        Bench::of(Mosquitto::start())
+        Bench::of(Broker::start())
     }
 
     /// A bench with this broker.
-    pub fn of(broker: Mosquitto) -> Bench {
+    pub fn of(broker: Broker) -> Bench {
         Bench {
             broker: Some(broker),
             ..Bench::without_broker()
@@ -55,12 +55,12 @@ impl Bench {
     }
 
     /// The broker, to kill or restart it.
-    pub fn broker(&mut self) -> &mut Mosquitto {
+    pub fn broker(&mut self) -> &mut Broker {
         self.broker.as_mut().expect("a broker")
     }
 
     /// The broker, to read its port or its log.
-    pub fn mosquitto(&self) -> &Mosquitto {
+    pub fn mosquitto(&self) -> &Broker {
         self.broker.as_ref().expect("a broker")
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use testkit::{Certificates, Mosquitto, Text, require_mosquitto, temp_dir};
+use testkit::{Broker, Certificates, Text, require_mosquitto, temp_dir};
 
 #[test]
 fn every_listener_accepts_and_a_restart_keeps_the_ports() {
@@ -10,7 +10,7 @@ fn every_listener_accepts_and_a_restart_keeps_the_ports() {
     let dir = temp_dir();
     let certificates = Certificates::generate(dir.path());
     assert!(certificates.client("node-1").key.exists());
-    let mut broker = Mosquitto::builder()
+    let mut broker = Broker::builder()
         .mutual_tls(&certificates)
         .websockets()
         .websockets_tls()

@@ -6,12 +6,11 @@ mod services;
 mod ui;
 
 use testkit::http::{ask, port_of};
-use testkit::{Bench, Browser, PATIENCE, Process, eventually, require_mosquitto};
+use testkit::{Bench, Browser, PATIENCE, Process, eventually};
 
 /// Whatever users call their things, it is text.
 #[test]
 fn what_users_write_stays_text() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -58,7 +57,6 @@ fn what_users_write_stays_text() {
 /// Over a slow link the keys take several answers, and others write meanwhile.
 #[test]
 fn keys_are_shown_while_others_write() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -103,7 +101,6 @@ fn keys_are_shown_while_others_write() {
 /// A witness has no copy of the state: its page shows what the others have.
 #[test]
 fn the_page_of_a_witness_shows_the_keys() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -154,7 +151,6 @@ fn lone_page(bench: &Bench, browser: &Browser) -> Process {
 
 #[test]
 fn keys_that_could_not_be_read_are_read_again() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -179,7 +175,6 @@ fn keys_that_could_not_be_read_are_read_again() {
 /// The browser has six connections for all tabs together.
 #[test]
 fn a_tab_in_the_background_gives_its_connection_back() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };

@@ -1,7 +1,7 @@
 //! Services on the dashboard.
 
 use testkit::http::port_of;
-use testkit::{Bench, Browser, PATIENCE, Process, require_mosquitto};
+use testkit::{Bench, Browser, PATIENCE, Process};
 
 const TOKEN: &str = "a-token-for-the-tests";
 
@@ -23,7 +23,6 @@ fn operators_page(bench: &Bench, browser: &Browser) -> Process {
 
 #[test]
 fn an_operator_moves_a_service_on_a_phone() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -55,7 +54,6 @@ fn an_operator_moves_a_service_on_a_phone() {
 
 #[test]
 fn a_fault_comes_first_and_a_lost_server_makes_all_unknown() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -87,7 +85,6 @@ fn a_fault_comes_first_and_a_lost_server_makes_all_unknown() {
 
 #[test]
 fn a_page_that_is_opened_without_a_majority_names_the_services_as_unknown() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -126,7 +123,6 @@ fn order(browser: &Browser, op: &str) {
 
 #[test]
 fn an_operator_pauses_restarts_and_resumes_a_service() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -144,7 +140,6 @@ fn an_operator_pauses_restarts_and_resumes_a_service() {
 
 #[test]
 fn the_history_has_a_strip_and_keeps_a_checks_output_as_text() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -183,7 +178,6 @@ fn the_history_has_a_strip_and_keeps_a_checks_output_as_text() {
 
 #[test]
 fn an_operator_drills_a_service() {
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };

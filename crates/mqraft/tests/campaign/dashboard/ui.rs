@@ -2,11 +2,11 @@
 
 use rustix::process::Signal;
 use testkit::http::ui_address;
-use testkit::{Browser, PATIENCE, Text, bench_or_skip, take_node};
+use testkit::{Bench, Browser, PATIENCE, Text, take_node};
 
 #[test]
 fn a_stop_is_no_failure_and_nothing_stale_is_shown_as_current() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let Some(browser) = Browser::start() else {
         return;
     };

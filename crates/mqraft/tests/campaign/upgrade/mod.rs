@@ -28,10 +28,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, released_program};
 use testkit::writer::{Writer, key, value};
-use testkit::{
-    Answer, Bench, PATIENCE, Process, eventually, require_mosquitto, runtime, todays_program,
-    wait_for,
-};
+use testkit::{Answer, Bench, PATIENCE, Process, eventually, runtime, todays_program, wait_for};
 
 use panel::Panel;
 
@@ -272,7 +269,6 @@ impl Site {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn released_nodes_are_replaced_under_load_and_come_back() {
-    require_mosquitto!();
     for release in RELEASES {
         println!("release {release}");
         replace_under_load(released_program(release));
@@ -300,7 +296,6 @@ fn replace_under_load(released: PathBuf) {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_program_moves_between_released_gateways_and_todays() {
-    require_mosquitto!();
     for release in RELEASES_WITH_INIT {
         let (gateways, released) = (Gateways::restore(release), released_program(release));
         let mut machines = Gateways::MACHINES.map(|machine| gateways.start(&released, machine));
@@ -329,7 +324,6 @@ fn a_program_moves_between_released_gateways_and_todays() {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_lead_does_not_go_to_and_fro_between_builds() {
-    require_mosquitto!();
     let site = Site {
         bench: Bench::start(),
         released: released_program(RELEASES[0]),

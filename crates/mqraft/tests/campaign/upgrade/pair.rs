@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use testkit::machines::now;
 use testkit::recorded::released_program;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, Process, bench_or_skip, eventually, logs_of, todays_program};
+use testkit::{Bench, Process, eventually, logs_of, todays_program};
 
 const MACHINES: [&str; 2] = ["gw-1", "gw-2"];
 
@@ -69,7 +69,7 @@ fn restart_each(bench: &Bench, writer: &Writer, machines: &mut [Process; 2], fla
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
     for founding in ["--auto", "--voters gw-1,gw-2"] {
-        let (bench, founding) = (bench_or_skip!(), &format!("{founding} --ttl 5s"));
+        let (bench, founding) = (Bench::start(), &format!("{founding} --ttl 5s"));
         let released = released_program("4ff7981");
         let mut machines = MACHINES.map(|id| start(&bench, &released, id, founding));
         bench.await_leader();
@@ -96,7 +96,7 @@ fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_pair_is_given_a_direct_path_and_a_take_over_time_under_load() {
     for founding in ["--auto", "--voters gw-1,gw-2"] {
-        let mut bench = bench_or_skip!();
+        let mut bench = Bench::start();
         let before = format!("{founding} --tiebreaker broker --failover 5s");
         let after = format!("{before} --direct 127.0.0.1:0 --take-over-after 10s");
         let released = released_program("9a4e16d");

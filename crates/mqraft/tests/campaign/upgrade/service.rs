@@ -4,13 +4,12 @@ use std::path::Path;
 
 use rustix::process::Signal;
 use testkit::recorded::{RELEASES_WITH_SERVICES, RecordedPair, released_program};
-use testkit::{Process, require_mosquitto, todays_program};
+use testkit::{Process, todays_program};
 
 /// Each build is once the survivor beside the other, and reads the orders and the files that the other wrote.
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_service_and_its_files_move_between_a_release_and_todays_build() {
-    require_mosquitto!();
     for release in RELEASES_WITH_SERVICES {
         let (pair, released) = (RecordedPair::restore(release), released_program(release));
         let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(&released, machine));

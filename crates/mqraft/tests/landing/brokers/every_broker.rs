@@ -1,15 +1,13 @@
 //! The same day of a cluster on each kind of broker that people have: writes large and small, a
 //! follower that was away, a leader that dies, clients that know nothing but MQTT, and the doctor.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::Remote;
 use serde_json::Value;
 use testkit::{
-    Bench, Mosquitto, Nats, Process, RabbitMq, SlowPath, Text, VOTERS, broker_or_skip, eventually,
-    mosquitto_clients_or_skip, nats_or_skip, rabbitmq_or_skip, require, require_mosquitto, runtime,
-    wait_for,
+    Bench, Broker, Nats, PATIENCE, PlainClient, Process, RabbitMq, SlowPath, Text, VOTERS,
+    eventually, nats_or_skip, rabbitmq_or_skip, require_mosquitto, runtime,
 };
 
 const CLIENTS: usize = 4;
@@ -19,25 +17,22 @@ const WRITES_OF_EACH: usize = 50;
 const SMALL_PACKETS: usize = 20_480;
 
 #[test]
-fn on_mosquitto() {
-    require!(mosquitto_clients_or_skip());
-    let broker = broker_or_skip!();
-    a_day_of_a_cluster("Mosquitto", broker.url());
+fn on_the_default_broker() {
+    let broker = Broker::start();
+    a_day_of_a_cluster("default", broker.url());
 }
 
 #[test]
 fn on_mosquitto_with_small_packets() {
     require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
     let limit = format!("max_packet_size {SMALL_PACKETS}");
-    let broker = Mosquitto::builder().line(&limit).start();
+    let broker = Broker::builder().line(&limit).start();
     a_day_of_a_cluster("Mosquitto, small packets", broker.url());
 }
 
 #[test]
 fn on_a_broker_that_hangs_up_at_large_packets() {
-    require!(mosquitto_clients_or_skip());
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let path = SlowPath::hanging_up_above(broker.port(), SMALL_PACKETS);
     a_day_of_a_cluster("hangs up", path.url());
 }
@@ -45,7 +40,6 @@ fn on_a_broker_that_hangs_up_at_large_packets() {
 #[test]
 fn on_rabbitmq() {
     let _turn = testkit::Turn::heavy();
-    require!(mosquitto_clients_or_skip());
     if rabbitmq_or_skip() {
         let broker = RabbitMq::start();
         a_day_of_a_cluster("RabbitMQ", broker.url());
@@ -54,7 +48,6 @@ fn on_rabbitmq() {
 
 #[test]
 fn on_nats() {
-    require!(mosquitto_clients_or_skip());
     if nats_or_skip() {
         let broker = Nats::start();
         a_day_of_a_cluster("NATS", broker.url());
@@ -93,8 +86,8 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
     let get = ask(&bench, r#"{"op":"get","key":"door/1"}"#);
     assert_eq!(get["value"], "open", "{get}");
     clock.lap("requests");
-    let mirrored = first_message(listen(&bench, "kv/door/1"));
-    assert_eq!(mirrored, "open");
+    let mirrored = listen(&bench, "kv/door/1").receive(PATIENCE);
+    assert_eq!(mirrored.expect("a message").payload, "open");
     clock.lap("the mirror");
 
     bench.ask_ok(&format!("doctor --id gw-4 --voters {VOTERS}"));
@@ -198,42 +191,23 @@ fn read(bench: &Bench) {
     });
 }
 
-/// A request by a client of MQTT 3.1.1, and the answer. Asked until it comes, as the page for such clients
-/// says: the subscription may be later than the request.
+/// A request by a client of MQTT 3.1.1, and the answer. Repeated until the answer comes, as the page for such
+/// clients says.
 fn ask(bench: &Bench, request: &str) -> Value {
-    let mut answers = listen(bench, "req/panel/answer");
-    let (host, port) = address(bench);
+    let mut panel = listen(bench, "req/panel/answer");
+    let mut answer = None;
     let answered = || {
-        let published = Command::new("mosquitto_pub")
-            .args(["-h", host, "-p", port, "-t", "raft/default/req/panel"])
-            .args(["-m", request])
-            .status();
-        assert!(published.expect("mosquitto_pub starts").success());
-        wait_for(Duration::from_secs(1), || answers.has_ended())
+        panel.publish("raft/default/req/panel", request);
+        answer = panel.receive(Duration::from_secs(1));
+        answer.is_some()
     };
     eventually!(answered, "no answer to {request}");
-    let answer = first_message(answers);
+    let answer = answer.expect("an answer").payload;
     serde_json::from_str(&answer).unwrap_or_else(|error| panic!("{error}: {answer}"))
 }
 
-fn address(bench: &Bench) -> (&str, &str) {
-    let address = bench
-        .address
-        .as_deref()
-        .and_then(|url| url.strip_prefix("mqtt://"));
-    address
-        .and_then(|address| address.split_once(':'))
-        .expect("mqtt://host:port")
-}
-
-/// Starts a mosquitto_sub that waits for one message.
-fn listen(bench: &Bench, topic: &str) -> Process {
-    let (host, port) = address(bench);
-    let words = format!("-C 1 -h {host} -p {port} -t raft/default/{topic}");
-    Process::start(bench.command_of("mosquitto_sub".as_ref(), &words), bench)
-}
-
-fn first_message(mut listener: Process) -> String {
-    listener.exit_code();
-    listener.stdout().trim_end().to_owned()
+fn listen(bench: &Bench, topic: &str) -> PlainClient {
+    let mut client = PlainClient::connect_v311(&bench.url());
+    client.subscribe(&format!("raft/default/{topic}"));
+    client
 }

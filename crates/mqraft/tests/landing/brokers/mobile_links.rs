@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use testkit::machines::now;
-use testkit::{Bench, SlowPath, logs_of, require_mosquitto, wait_for};
+use testkit::{Bench, SlowPath, logs_of, wait_for};
 
 /// How long a first start may take, until three have a vote.
 const FIRST_START: Duration = Duration::from_secs(180);
@@ -75,7 +75,6 @@ fn run_plant(round_trip: Duration, has_witness: bool, time: Duration) -> (String
 
 #[test]
 fn the_program_keeps_running_on_slow_links() {
-    require_mosquitto!();
     let (seconds, round_trips): (u64, &[u64]) = match std::env::var("MQRAFT_MOBILE_SECONDS") {
         Ok(seconds) => (seconds.parse().unwrap(), &[100, 300, 600, 1_500]),
         Err(_) => (30, &[600]),

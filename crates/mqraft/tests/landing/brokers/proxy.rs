@@ -1,6 +1,6 @@
 //! `--proxy`, `HTTPS_PROXY` and `NO_PROXY`.
 
-use testkit::{Answer, Bench, HttpProxy, Mosquitto, broker_or_skip, free_port};
+use testkit::{Answer, Bench, Broker, HttpProxy, free_port};
 
 /// A name that is not loopback by its looks.
 const HOST: &str = "broker.plant.example";
@@ -10,7 +10,7 @@ fn the_proxy_of_the_flag_or_the_environment_is_used_where_it_applies() {
     if testkit::rerun_with_hosts(&format!("127.0.0.1 localhost {HOST}\n")) {
         return;
     }
-    let bench = Bench::of(broker_or_skip!(Mosquitto::builder().nodelay(true)));
+    let bench = Bench::of(Broker::builder().nodelay(true).start());
     let (port, closed) = (bench.mosquitto().port(), free_port());
     let key = format!("--cluster-key-file {}", bench.keygen("key"));
     let dir = bench.path("a");

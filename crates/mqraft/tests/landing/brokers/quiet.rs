@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{PATIENCE, bench_or_skip, wait_for};
+use testkit::{Bench, PATIENCE, wait_for};
 
 /// Two heartbeats, with their answers.
 const COUNTED: Duration = Duration::from_secs(33);
@@ -12,7 +12,7 @@ const REPLACED: Duration = Duration::from_secs(4);
 
 #[test]
 fn three_quiet_nodes_publish_once_a_second_at_most_and_fail_over_at_once() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let mut nodes = bench.cluster(&format!("--election-timeout 40s {}", bench.insecure()));
     let leader = bench.await_leader();
     let put = format!("put door open {}", bench.insecure());

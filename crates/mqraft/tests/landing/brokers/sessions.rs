@@ -1,12 +1,13 @@
 //! Brokers that know their clients by user or client id, and allow one session for each.
 
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 #[cfg(feature = "http")]
 use testkit::http::port_of;
 use testkit::{
-    Answer, Bench, Builder, Mosquitto, Process, SlowPath, Text, VOTERS, broker_or_skip, eventually,
-    mosquitto_clients_or_skip, program_or_skip, require, require_mosquitto,
+    Answer, Bench, Broker, Builder, PATIENCE, PlainClient, Process, SlowPath, Text, VOTERS,
+    eventually, program_or_skip, require, require_mosquitto,
 };
 
 const PASSWORD: &str = "secret";
@@ -17,7 +18,7 @@ const FOUND_OUT: &str = "the broker allows one session for each user or client i
 /// A user for each node, and one for an operator.
 fn users() -> Builder {
     let users = ["gw-1", "gw-2", "gw-3", "ops"];
-    let broker = Mosquitto::builder();
+    let broker = Broker::builder();
     users
         .iter()
         .fold(broker, |broker, name| broker.user(name, PASSWORD))
@@ -48,17 +49,11 @@ fn put(bench: &Bench, key: &str) -> Answer {
 }
 
 /// Asks as any MQTT client would, until there is an answer.
-fn ask(bench: &mut Bench, question: &str) -> String {
-    let port = bench.broker().port();
+fn ask(bench: &Bench, question: &str) -> String {
     let mut said = String::new();
     let answered = || {
-        let output = Command::new("mosquitto_rr")
-            .args(["-p", &port.to_string(), "-u", "ops", "-P", PASSWORD])
-            .args(["-t", "raft/default/req/ops", "-e", "raft/default/req/ops/1"])
-            .args(["-W", "2", "-m", question])
-            .output()
-            .expect("mosquitto_rr starts");
-        said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let client = PlainClient::log_in(&bench.url(), "ops", PASSWORD);
+        said = client.request("raft/default/req/ops", question, Duration::from_secs(2));
         !said.is_empty()
     };
     eventually!(answered, "no answer to {question}");
@@ -66,23 +61,16 @@ fn ask(bench: &mut Bench, question: &str) -> String {
 }
 
 /// What the broker retains below a key's topic.
-fn mirrored(bench: &mut Bench, key: &str) -> String {
-    let port = bench.broker().port();
-    let topic = format!("raft/default/kv/{key}");
-    let output = Command::new("mosquitto_sub")
-        .args(["-p", &port.to_string(), "-u", "ops", "-P", PASSWORD])
-        .args(["-t", &topic, "-C", "1", "-W", "20"])
-        .output()
-        .expect("mosquitto_sub starts");
-    String::from_utf8_lossy(&output.stdout).into_owned()
+fn mirrored(bench: &Bench, key: &str) -> String {
+    let mut client = PlainClient::log_in(&bench.url(), "ops", PASSWORD);
+    client.subscribe(&format!("raft/default/kv/{key}"));
+    client.receive(PATIENCE).expect("a message").payload
 }
 
 /// A leader that answered requests in a second session lost its first, and the lead with it, for ever:
 /// 80 terms in 20 s, and no log said why.
 #[test]
 fn a_broker_that_allows_one_session_for_each_user_loses_no_leader() {
-    require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
     // Its own, the second that ended it, and its own again. A node tells that by when they end: if it is kept from
     // running for some milliseconds just then, it takes another round.
     let mut seen = Vec::new();
@@ -101,21 +89,21 @@ fn sessions_of_nodes_that_keep_their_leader() -> Vec<usize> {
     for node in &nodes {
         node.expect_log(FOUND_OUT);
     }
-    let answer = ask(&mut bench, r#"{"op":"get","key":"door"}"#);
+    let answer = ask(&bench, r#"{"op":"get","key":"door"}"#);
     answer.assert_contains(r#""value":"open""#);
-    assert_eq!(mirrored(&mut bench, "door"), "open\n");
+    assert_eq!(mirrored(&bench, "door"), "open");
 
     let leads = |node: &Process| node.log().contains("became leader");
     eventually!(|| nodes.iter().any(leads));
     let leader = nodes.iter_mut().find(|node| leads(node)).expect("a leader");
     leader.kill();
     put(&bench, "door/2");
-    let answer = ask(&mut bench, r#"{"op":"get","key":"door/2"}"#);
+    let answer = ask(&bench, r#"{"op":"get","key":"door/2"}"#);
     assert!(
         answer.contains(r#""value":"open""#),
         "by the next leader: {answer}"
     );
-    assert_eq!(mirrored(&mut bench, "door/2"), "open\n");
+    assert_eq!(mirrored(&bench, "door/2"), "open");
     for node in &nodes {
         let log = node.log();
         assert_eq!(log.matches(FOUND_OUT).count(), 1, "{log}");
@@ -131,7 +119,7 @@ const TOO_OFTEN: &[u8] = &[0xE0, 2, 0x96, 0];
 /// A service accepts each session and ends it as soon as the node speaks, because of a quota.
 #[test]
 fn sessions_that_the_broker_ends_at_once_fill_no_log() {
-    let broker = broker_or_skip!();
+    let broker = Broker::start();
     let is_publish = |packet: &[u8]| packet[0] >> 4 == 3;
     let path = SlowPath::hanging_up_at(broker.port(), is_publish, TOO_OFTEN);
     let bench = Bench::at(path.url());
@@ -176,12 +164,11 @@ fn a_dashboard_ends_no_session_of_its_node() {
 #[test]
 fn with_one_session_from_the_start_nothing_is_interrupted() {
     require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
     let mut bench = users_as_client_ids();
     let nodes = cluster(&bench, "--requests --mirror door --one-session");
     put(&bench, "door");
-    ask(&mut bench, r#"{"op":"get","key":"door"}"#);
-    assert_eq!(mirrored(&mut bench, "door"), "open\n");
+    ask(&bench, r#"{"op":"get","key":"door"}"#);
+    assert_eq!(mirrored(&bench, "door"), "open");
     let evicted = bench.broker().log().matches("already connected").count();
     assert_eq!(evicted, 0, "{}", bench.broker().log());
     for node in &nodes {
@@ -192,16 +179,14 @@ fn with_one_session_from_the_start_nothing_is_interrupted() {
 /// Where each session may have its own id, as usual, a leader keeps its second session.
 #[test]
 fn a_broker_that_allows_several_sessions_is_not_taken_for_one_that_does_not() {
-    require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
     let mut bench = Bench::of(users().start());
     let nodes = cluster(&bench, "--requests");
     put(&bench, "door");
-    ask(&mut bench, r#"{"op":"get","key":"door"}"#);
+    ask(&bench, r#"{"op":"get","key":"door"}"#);
     // The broker's end and return are no takeover either.
     bench.broker().restart();
     put(&bench, "door");
-    ask(&mut bench, r#"{"op":"get","key":"door"}"#);
+    ask(&bench, r#"{"op":"get","key":"door"}"#);
     assert!(bench.broker().log().contains("-out-"), "a second session");
     for node in &nodes {
         node.assert_not_logged(FOUND_OUT);

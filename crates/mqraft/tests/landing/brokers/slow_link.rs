@@ -4,9 +4,7 @@
 
 use std::time::Duration;
 
-use testkit::{
-    Bench, PATIENCE, Process, SlowPath, Text, bench_or_skip, require_mosquitto, wait_for,
-};
+use testkit::{Bench, PATIENCE, Process, SlowPath, Text, wait_for};
 
 /// A node beside the broker, and a slow path to that broker.
 struct Far {
@@ -34,7 +32,6 @@ impl Far {
 
 #[test]
 fn run_starts_its_program_and_names_a_ttl_that_is_too_short() {
-    require_mosquitto!();
     let far = Far::with_round_trip(1_200);
     let flags = far.flags();
     let words = format!("run {flags} --id far --grace 1s --ttl 8s -- touch started");
@@ -46,7 +43,6 @@ fn run_starts_its_program_and_names_a_ttl_that_is_too_short() {
 
 #[test]
 fn status_waits_for_a_handshake_that_takes_more_than_three_seconds() {
-    require_mosquitto!();
     let far = Far::with_round_trip(1_600);
     let answer = far.bench.run(&format!("status {}", far.flags()));
     assert!(answer.expect_exit(0).stdout.contains("gw-1"));
@@ -54,7 +50,7 @@ fn status_waits_for_a_handshake_that_takes_more_than_three_seconds() {
 
 #[test]
 fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let path = SlowPath::to(bench.broker().port(), Duration::from_millis(300));
     let near = bench.insecure();
     let far = format!("--insecure --broker {}", path.url());
@@ -70,7 +66,6 @@ fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
 
 #[test]
 fn a_timeout_that_is_set_too_short_is_named_with_one_that_would_do() {
-    require_mosquitto!();
     let far = Far::with_round_trip(1_000);
     let words = format!("put door open --timeout 4s {}", far.flags());
     let said = far.bench.run(&words).stderr;

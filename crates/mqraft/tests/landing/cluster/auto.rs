@@ -4,10 +4,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::recorded::{RELEASES, released_program};
 use testkit::writer::{Writer, assert_holds};
-use testkit::{
-    Bench, Mosquitto, PATIENCE, Process, bench_or_skip, eventually, logs_of, require_mosquitto,
-    wait_for,
-};
+use testkit::{Bench, Broker, PATIENCE, Process, eventually, logs_of, wait_for};
 
 fn start(bench: &Bench, id: &str) -> Process {
     bench.launch_node(id, "--auto")
@@ -37,7 +34,6 @@ fn await_members(bench: &Bench, expected: (usize, usize), nodes: &[Process]) {
 /// Whatever the order of the names, they are one cluster, and it survives the loss of a minority.
 #[test]
 fn nodes_become_one_cluster_that_survives_a_minority() {
-    require_mosquitto!();
     for (names, voters) in [
         (&["a"][..], 1),
         (&["b", "a"], 1),
@@ -65,7 +61,7 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
 /// One after the other, the smallest name last. One is killed; later either of the two that are left can be stopped.
 #[test]
 fn nodes_come_and_go_one_by_one() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = Vec::new();
     for (id, expected) in [("c", (1, 1)), ("b", (2, 1)), ("a", (3, 3))] {
         nodes.push(start(&bench, id));
@@ -94,7 +90,6 @@ fn nodes_come_and_go_one_by_one() {
 /// process joins the one that holds a key. A file of someone else in the directory does not matter.
 #[test]
 fn an_empty_cluster_ends_where_it_meets_another() {
-    require_mosquitto!();
     let (bench, elsewhere) = (Bench::start(), Bench::start());
     let mut moving = start(&elsewhere, "x");
     elsewhere.await_leader();
@@ -114,7 +109,7 @@ fn an_empty_cluster_ends_where_it_meets_another() {
 /// no cluster is founded beside it.
 #[test]
 fn a_voter_without_its_disk_founds_nothing_beside_the_keys() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = vec![start(&bench, "a")];
     await_members(&bench, (1, 1), &nodes);
     nodes.push(start(&bench, "b"));
@@ -135,7 +130,6 @@ fn a_voter_without_its_disk_founds_nothing_beside_the_keys() {
 #[test]
 #[cfg(target_os = "linux")]
 fn of_two_sites_that_meet_one_runs_its_program() {
-    require_mosquitto!();
     let benches = [Bench::start(), Bench::start()];
     let site = |n: usize, id: &str| {
         let dir = benches[n].path(id).display().to_string();
@@ -148,7 +142,7 @@ fn of_two_sites_that_meet_one_runs_its_program() {
     for site in [&a, &x] {
         site.expect_log("program started");
     }
-    let bridge = benches.iter().fold(Mosquitto::builder(), |bridge, bench| {
+    let bridge = benches.iter().fold(Broker::builder(), |bridge, bench| {
         bridge.bridge(bench.mosquitto())
     });
     let _bridge = bridge.start();
@@ -192,7 +186,6 @@ fn of_two_sites_that_meet_one_runs_its_program() {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_node_works_on_beside_them() {
-    require_mosquitto!();
     let cases = |release| [(release, "--voters old", ["old"]), (release, "", ["new"])];
     for (release, flags, expected) in RELEASES.into_iter().flat_map(cases) {
         let released = released_program(release);
@@ -236,7 +229,7 @@ fn a_released_node_works_on_beside_them() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_directory_that_will_vanish_is_named() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let dir = testkit::TempDir::new_in("/dev/shm").expect("a directory in memory");
     let dir = dir.path().display();
     let flags = format!("--id a --data-dir {dir} {}", bench.insecure());
@@ -257,7 +250,7 @@ fn an_overlay_on_memory_is_named() {
 
 #[cfg(target_os = "linux")]
 fn expect_overlay_to_be_named(after_mount: &str) {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mount = &format!("mkdir -p card memory root && mount -t tmpfs tmpfs memory && mkdir memory/upper memory/work &&
         mount -t overlay overlay -o lowerdir=card,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work root &&
         {after_mount} && exec \"$@\"");
@@ -288,10 +281,9 @@ fn expect_overlay_to_be_named(after_mount: &str) {
 /// A broker that knows its clients by certificates stands for the cluster key, but only over TLS.
 #[test]
 fn a_trusted_broker_needs_tls_and_no_key() {
-    require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = testkit::Certificates::generate(dir.path());
-    let mut bench = Bench::of(Mosquitto::builder().mutual_tls(&certificates).start());
+    let mut bench = Bench::of(Broker::builder().mutual_tls(&certificates).start());
     let url = bench.broker().tls_url();
     let trusting = |name: &str| {
         let (ca, own) = (certificates.ca.display(), certificates.client(name));

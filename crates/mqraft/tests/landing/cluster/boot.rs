@@ -7,9 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{
-    Bench, Certificates, KeyPair, Mosquitto, bench_or_skip, free_port, require_mosquitto,
-};
+use testkit::{Bench, Broker, Certificates, KeyPair, free_port, require_mosquitto};
 
 /// Makes this user the only one that a broker with this file knows.
 fn admit_only(users: &Path, name: &str, password: &str) {
@@ -33,7 +31,7 @@ fn a_member_outlives_changed_passwords_and_a_broker_that_does_not_know_it_yet() 
         "user root\nlistener {port} 127.0.0.1\nallow_anonymous false\npassword_file {}\n",
         users.display()
     );
-    let mut broker = Mosquitto::with_configuration(port, &configuration);
+    let mut broker = Broker::mosquitto(port, &configuration);
     let connection = format!(
         "--broker mqtt://127.0.0.1:{port} --insecure --username gw-1 --password-file {}",
         password.display()
@@ -98,7 +96,7 @@ fn three_machines_start_in_any_order() {
         "user root\nlistener {port} 127.0.0.1\nallow_anonymous false\npassword_file {}\n",
         users.display()
     );
-    let mut broker = Mosquitto::with_configuration(port, &configuration);
+    let mut broker = Broker::mosquitto(port, &configuration);
     let connection = |user: &str| {
         let password = password.display();
         format!(
@@ -163,7 +161,7 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     let (trusted, port) = (bench.path("trusted.pem"), free_port());
     fs::copy(&old.ca, &trusted).unwrap();
     install(&old.client("gw-1"), &own);
-    let mut broker = Mosquitto::with_configuration(
+    let mut broker = Broker::mosquitto(
         port,
         &format!(
             "user root\nlistener {port} 127.0.0.1\nallow_anonymous true\nrequire_certificate true\n\
@@ -207,11 +205,10 @@ fn a_renewed_certificate_is_used_without_a_restart() {
 /// On its first start, too: a Raspberry Pi begins each boot in the past.
 #[test]
 fn a_certificate_that_is_not_yet_valid_is_waited_for() {
-    require_mosquitto!();
     let bench = Bench::without_broker();
     let certificates = Certificates::generate(bench.path(""));
     let server = certificates.server_valid_after(Duration::from_secs(5));
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .tls_with(&certificates, server, false)
         .start();
     let (url, ca) = (broker.tls_url(), certificates.ca.display().to_string());
@@ -228,7 +225,7 @@ fn a_certificate_that_is_not_yet_valid_is_waited_for() {
 /// A program that waits for its claim says that the broker is away, and not that there is no leader.
 #[test]
 fn a_site_says_that_the_broker_is_away() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let _node = bench.lone_leader();
     let run = bench.process(&format!(
         "run {} --id a --ttl 3500ms --grace 200ms -- sleep 99",

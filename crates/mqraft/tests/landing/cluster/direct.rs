@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::recorded::released_program;
-use testkit::{Bench, Lan, Process, bench_or_skip, eventually, todays_program};
+use testkit::{Bench, Lan, Process, eventually, todays_program};
 
 const ANY_PORT: &str = "--direct 127.0.0.1:0";
 
@@ -60,7 +60,7 @@ fn assert_writes(bench: &Bench, connection: &str, value: &str) {
 #[test]
 fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
     let _turn = testkit::Turn::timed();
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let key = bench.keygen("key");
     let connection = format!("--broker {} --cluster-key-file {key}", bench.url());
     let section = format!("[service.work]\ncommand = ['sh', '-c', '{PROGRAM}']\n");
@@ -144,7 +144,7 @@ fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
 
 #[test]
 fn status_tells_a_node_without_its_broker_from_a_cluster_that_is_down() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let key = bench.keygen("key");
     let through = |url: &str| format!("--broker {url} --cluster-key-file {key}");
     let connection = through(&bench.url());
@@ -157,7 +157,7 @@ fn status_tells_a_node_without_its_broker_from_a_cluster_that_is_down() {
     await_page(&bench, &connection, &["direct paths: a to b", "\nok: "]);
 
     b.kill();
-    let other_broker = bench_or_skip!();
+    let other_broker = Bench::start();
     let mut b = start(&bench, "b", &through(&other_broker.url()));
     let degraded = ["degraded: ", "no answer from b", "2 of 2 voters online"];
     await_page(&bench, &connection, &degraded);
@@ -230,7 +230,7 @@ fn a_changed_address_is_learned_and_a_floating_one_never() {
         Ok(lan) => lan,
         Err(why) => return testkit::skip(&why),
     };
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.keygen("key");
     bench.write("broker.conf", "listener 1883\nallow_anonymous true\n");
     let mut command = lan.command(0, "mosquitto");
@@ -304,7 +304,7 @@ fn listeners(node: &Process) -> usize {
 
 #[test]
 fn a_node_without_the_flag_listens_nowhere_and_works_beside_one_with_it() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let a = bench.launch_node("a", &format!("--voters a,b {ANY_PORT}"));
     let b = bench.launch_node("b", "--voters a,b");
     let page = [
@@ -320,7 +320,7 @@ fn a_node_without_the_flag_listens_nowhere_and_works_beside_one_with_it() {
 #[test]
 #[ignore = "needs earlier releases: .ci/campaign upgrades"]
 fn a_released_node_works_beside_nodes_with_direct_paths() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let line = format!(
         "node --id c --data-dir c --voters a,b,c --metric 1 {}",
         bench.insecure()

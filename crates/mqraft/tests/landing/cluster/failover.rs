@@ -1,10 +1,10 @@
 //! `--failover` on nodes. Real processes against a real Mosquitto.
 
-use testkit::{bench_or_skip, eventually, logs_of};
+use testkit::{Bench, eventually, logs_of};
 
 #[test]
 fn voters_with_different_times_form_a_cluster_and_the_shortest_decides() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start =
         |id, flags| bench.process(&bench.node(id, &format!("{flags} {}", bench.insecure())));
     let mut nodes = vec![
@@ -28,7 +28,7 @@ fn voters_with_different_times_form_a_cluster_and_the_shortest_decides() {
 
 #[test]
 fn a_time_that_cannot_work_is_refused_with_the_bound() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let node = bench.lone_node("gw-1");
     let refused = |time| bench.run(&format!("{node} --failover {time}"));
     refused("200ms").expect_failure(2, "the least is 1s");

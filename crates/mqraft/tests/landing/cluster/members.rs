@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Answer, Bench, Process, Text, bench_or_skip, eventually, take_node};
+use testkit::{Answer, Bench, Process, Text, eventually, take_node};
 
 /// No single write may take longer while members change: two elections' worth, on a busy machine.
 const PAUSE: Duration = Duration::from_secs(4);
@@ -35,7 +35,7 @@ fn change(bench: &Bench, words: &str) -> Answer {
 #[test]
 fn all_voters_are_replaced_under_load() {
     let _turn = testkit::Turn::timed_and_heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
     eventually!(|| writer.acknowledged() > 100);
@@ -71,7 +71,7 @@ fn all_voters_are_replaced_under_load() {
 /// former self by one command.
 #[test]
 fn a_wiped_voter_is_replaced_by_its_successor() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
     eventually!(|| writer.acknowledged() > 20);
@@ -96,7 +96,7 @@ fn a_wiped_voter_is_replaced_by_its_successor() {
 /// told to end hands over first.
 #[test]
 fn the_lead_is_handed_over() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
     for to in ["gw-1", "gw-2", "gw-3"] {
@@ -132,7 +132,7 @@ fn the_lead_is_handed_over() {
 /// often than the tenure allows.
 #[test]
 fn the_better_metric_leads_in_the_end() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let quick = "--hand-over-after 200ms --hand-over-tenure 1s";
     let flags = |metric: u32| format!("--metric {metric} {quick} {}", bench.insecure());
     let mut nodes: Vec<Process> = [("gw-1", 10), ("gw-2", 20), ("gw-3", 30)]
@@ -152,7 +152,7 @@ fn the_better_metric_leads_in_the_end() {
 /// that comes back in time.
 #[test]
 fn the_autopilot_keeps_three_voters() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = format!("--autopilot 3 --autopilot-dwell 3s {}", bench.insecure());
     let mut nodes: Vec<Process> = ["gw-1", "gw-2", "gw-3"]
         .map(|id| bench.process(&bench.node(id, &flags)))
@@ -172,7 +172,7 @@ fn the_autopilot_keeps_three_voters() {
 /// Settings are the cluster's: changed once, they hold everywhere, and outlive a restart.
 #[test]
 fn settings_are_replicated() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let changed = bench
         .ask_ok("settings --lease 2s --lease-reads on -o json")
@@ -192,7 +192,7 @@ fn settings_are_replicated() {
 
 #[test]
 fn a_lease_of_one_second_stays_through_restart_restore_and_recovery() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start = |dir: &str, flags: &str| {
         let node = bench.process(&format!(
             "node --id gw-1 --data-dir {dir} {flags} {}",
@@ -227,7 +227,7 @@ fn a_lease_of_one_second_stays_through_restart_restore_and_recovery() {
 
 #[test]
 fn the_election_timeout_of_a_founder_is_an_operators_lease() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.process(&format!(
         "{} --election-timeout 1s",
         bench.lone_node("gw-1")

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::machines::{Life, now};
-use testkit::{Bench, Mosquitto, Process, bench_or_skip, require_mosquitto, wait_for};
+use testkit::{Bench, Broker, Process, wait_for};
 
 /// Two claims have to run out, one after the other.
 const TWO_CLAIMS: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ fn put(bench: &Bench, key: &str) {
 /// The machines die, and the broker forgets what it had retained.
 fn cut_power(bench: &mut Bench, machines: impl IntoIterator<Item = Process>) {
     machines.into_iter().for_each(|mut machine| machine.kill());
-    bench.broker = Some(Mosquitto::start());
+    bench.broker = Some(Broker::start());
 }
 
 /// The program runs again, on one of these machines and with a token above all earlier ones.
@@ -65,7 +65,7 @@ fn assert_highest_token(bench: &Bench) {
 
 #[test]
 fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let machines = ["a", "b", "c"].map(|id| boot(&bench, id));
     await_status(&bench, "3 of 3 voters online");
     put(&bench, "door");
@@ -90,7 +90,7 @@ fn a_new_disk_that_boots_first_gives_way_and_keeps_its_keys() {
 
 #[test]
 fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let a = boot(&bench, "a");
     await_program(&bench, Duration::ZERO, &[&a]);
     take_image(&bench, a, "a");
@@ -116,7 +116,7 @@ fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
 
 #[test]
 fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut a = boot(&bench, "a");
     let b = bench.machine("b", &format!("--join {}", bench.insecure()));
     await_program(&bench, Duration::ZERO, &[&a, &b]);
@@ -158,7 +158,7 @@ fn put_image_back(bench: &Bench, id: &str) {
 
 #[test]
 fn the_intact_machine_of_a_pair_wins_over_an_image_that_boots_first() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let a = boot_in_pair(&bench, "a", "--auto");
     await_program(&bench, Duration::ZERO, &[&a]);
     put(&bench, "old");
@@ -185,7 +185,7 @@ fn the_intact_machine_of_a_pair_wins_over_an_image_that_boots_first() {
 
 #[test]
 fn a_stopped_service_stays_stopped_beside_a_new_disk() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let machines =
         [("a", "--auto"), ("b", "--join")].map(|(id, plan)| boot_in_pair(&bench, id, plan));
     await_status(&bench, "the loss of a or b");
@@ -203,7 +203,7 @@ fn a_stopped_service_stays_stopped_beside_a_new_disk() {
 /// A node with `--voters` reads the broker's record too.
 #[test]
 fn the_broker_tells_a_cluster_on_a_new_disk_of_earlier_terms() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start = || bench.launch("node --id a --data-dir a --voters a");
     let term = || {
         let status: serde_json::Value =
@@ -222,7 +222,6 @@ fn the_broker_tells_a_cluster_on_a_new_disk_of_earlier_terms() {
 /// The second of three machines stops long after the first.
 #[test]
 fn a_system_shutdown_leaves_the_votes_where_a_stop_passes_them_on() {
-    require_mosquitto!();
     for (state, voters) in [("stopping", "1 of 3"), ("running", "1 of 1")] {
         let bench = Bench::start();
         testkit::write_script(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, Process, Text, bench_or_skip, eventually};
+use testkit::{Bench, Process, Text, eventually};
 
 const RAISE: u64 = 1 << 32;
 
@@ -22,7 +22,7 @@ const RAISE: u64 = 1 << 32;
 #[test]
 fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
     let _turn = testkit::Turn::heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
@@ -102,7 +102,7 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
 /// What is no whole snapshot is refused with a reason, and nothing is made of it.
 #[test]
 fn a_damaged_snapshot_is_refused_with_a_reason() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _node = bench.lone_leader();
     bench.ask_ok("put door open");
@@ -147,7 +147,7 @@ fn a_damaged_snapshot_is_refused_with_a_reason() {
 /// and a node of the old cluster that comes back does not mix with the new one.
 #[test]
 fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let mut nodes = bench.cluster_with_leader();
     let mut writer = Writer::start(&bench);
@@ -225,7 +225,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
 /// in it, is refused.
 #[test]
 fn recover_is_refused_unless_it_is_meant() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let node = bench.lone_leader();
     let (from, to) = (bench.path("gw-1"), bench.path("new"));
     let recover = |words: &str| {
@@ -276,7 +276,7 @@ fn recover_is_refused_unless_it_is_meant() {
 #[test]
 fn a_key_is_rotated_under_load_without_an_outage() {
     let _turn = testkit::Turn::timed_and_heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.path("key");
     let shown = key.display();
     bench.run_ok(&format!("keygen {shown}"));
@@ -369,7 +369,7 @@ fn a_key_is_rotated_under_load_without_an_outage() {
 /// A key file that cannot be used leaves the keys as they are, and the node says why.
 #[test]
 fn a_node_keeps_its_keys_when_the_file_is_no_good() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.path("key");
     bench.run_ok(&format!("keygen {}", key.display()));
     let good = fs::read_to_string(&key).unwrap();

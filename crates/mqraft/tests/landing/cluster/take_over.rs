@@ -5,7 +5,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use testkit::{Bench, Process, bench_or_skip, eventually};
+use testkit::{Bench, Process, eventually};
 
 /// A machine whose service appends its name to a file in its directory, and to one that all share.
 fn machine(bench: &Bench, id: &str) -> Process {
@@ -58,7 +58,7 @@ fn settings_that_cannot_work_are_refused() {
 #[test]
 fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut a = machine(&bench, "a");
     await_starts(&bench, "starts", "a\n");
     let mut b = machine(&bench, "b");

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use serde_json::{Value, json};
 use testkit::terminal::in_terminal;
-use testkit::{Bench, Mosquitto, Process, Text, bench_or_skip, eventually};
+use testkit::{Bench, Broker, Process, Text, eventually, require_mosquitto};
 
 fn node(bench: &Bench, id: &str, flags: &str) -> Process {
     bench.launch(&format!(
@@ -47,7 +47,7 @@ fn settings_that_cannot_work_are_refused() {
 
 #[test]
 fn an_operator_is_told_what_to_do_and_asked_before_it_is_done() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start = |id| node(&bench, id, "--tiebreaker broker");
     let (mut a, mut b) = (start("a"), start("b"));
     await_ready(&bench);
@@ -97,7 +97,7 @@ fn an_operator_is_told_what_to_do_and_asked_before_it_is_done() {
 
 #[test]
 fn writes_that_a_take_over_leaves_behind_can_be_saved() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start = |id| node(&bench, id, "--tiebreaker broker");
     let (mut a, mut b) = (start("a"), start("b"));
     await_ready(&bench);
@@ -125,7 +125,7 @@ fn writes_that_a_take_over_leaves_behind_can_be_saved() {
 
 #[test]
 fn the_log_has_the_reason_of_a_fence_command_that_fails() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     bench.write(
         "fence.sh",
         "test -e plug || { echo no plug for $MQRAFT_PEER; exit 7; }",
@@ -151,7 +151,7 @@ fn the_log_has_the_reason_of_a_fence_command_that_fails() {
 
 #[test]
 fn the_doctor_tests_the_flags_and_leaves_those_of_running_nodes() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let doctor = "doctor --id a --tiebreaker broker";
     let report = bench.ask_ok(doctor);
     report.assert_stdout_has("is one process");
@@ -172,8 +172,9 @@ fn the_doctor_tests_the_flags_and_leaves_those_of_running_nodes() {
 
 #[test]
 fn a_broker_that_keeps_no_flags_is_named_by_the_doctor_and_the_nodes() {
+    require_mosquitto!();
     let acl = "topic readwrite #\ntopic deny raft/default/pair/#\n";
-    let bench = bench_or_skip!(Mosquitto::builder().acl(acl));
+    let bench = Bench::of(Broker::builder().acl(acl).start());
     let report = bench
         .ask("doctor --id a --tiebreaker broker")
         .expect_exit(1);

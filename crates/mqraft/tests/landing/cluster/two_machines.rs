@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use rustix::process::Pid;
 use serde_json::Value;
 use testkit::{
-    Answer, Bench, Mosquitto, Namespace, Process, eventually, free_port, is_dead,
-    require_mosquitto, skip, wait_for,
+    Answer, Bench, Broker, Namespace, Process, eventually, free_port, is_dead, require_mosquitto,
+    skip, wait_for,
 };
 
 /// How long others wait at most after a site has vanished: the default of `--ttl`, with what an election and a
@@ -29,7 +29,7 @@ impl Machines {
     fn start() -> Result<Machines, String> {
         let namespaces = vec![Namespace::create()?, Namespace::create()?];
         let port = free_port();
-        let broker = namespaces.iter().fold(Mosquitto::builder(), |broker, to| {
+        let broker = namespaces.iter().fold(Broker::builder(), |broker, to| {
             broker.line(&format!("listener {port} {}", to.outside()))
         });
         let bench = Bench::of(broker.start());

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{
-    Bench, Process, Text, bench_or_skip, eventually, require_mosquitto, runtime, wait_for,
-};
+use testkit::{Bench, Process, Text, eventually, runtime, wait_for};
 
 const SITE: &str = "a,b,w";
 
@@ -48,7 +46,7 @@ fn assert_never_led(witness: &Process) {
 /// nothing that was acknowledged is lost, and b leads.
 #[test]
 fn nothing_acknowledged_is_lost() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = site(&bench);
     let (stays, goes) = match bench.await_leader().as_str() {
         "a" => (1, 0),
@@ -76,7 +74,6 @@ fn nothing_acknowledged_is_lost() {
 /// Any one of the three is killed under load: no write fails, and a data node leads for certain.
 #[test]
 fn any_one_may_go() {
-    require_mosquitto!();
     for gone in 0..3 {
         let bench = Bench::start();
         let mut nodes = site(&bench);
@@ -98,7 +95,7 @@ fn any_one_may_go() {
 /// The witness alone tells nothing of what it holds, neither linearizably nor as it stands there.
 #[test]
 fn the_witness_alone_answers_no_read() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = site(&bench);
     bench.ask_ok("put k v");
     nodes[0].kill();
@@ -117,7 +114,7 @@ fn the_witness_alone_answers_no_read() {
 /// Started as something else than what its cluster knows it as, a node ends and says what to do.
 #[test]
 fn a_witness_stays_a_witness() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = site(&bench);
     nodes[2].kill();
     let dir = bench.path("w").display().to_string();
@@ -161,7 +158,7 @@ fn fill(bench: &Bench, count: usize, keys: usize, bytes: usize) {
 #[test]
 #[ignore = "it measures, and takes a minute"]
 fn memory_of_a_witness() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let nodes = site(&bench);
     let tell = |when: &str| {
         for (node, name) in nodes.iter().zip(["a", "b", "witness"]) {

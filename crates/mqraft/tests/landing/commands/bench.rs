@@ -10,8 +10,7 @@ use raft_over_mqtt::{Mqtt, Probe};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Answer, Bench, Certificates, Mosquitto, PATIENCE, Process, Text, bench_or_skip, eventually,
-    require_mosquitto,
+    Answer, Bench, Broker, Certificates, PATIENCE, Process, Text, eventually, require_mosquitto,
 };
 
 /// Each measure short, with the rows of its floor and its own: those are in docs/bench.md.
@@ -55,7 +54,7 @@ const MEASURES: [(&str, &[&str], &[&str]); 5] = [
 #[test]
 fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
     let _turn = testkit::Turn::timed_and_heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _live = bench.lone_voter();
     bench.ask_ok("put door open");
     let before = retained(&bench.url());
@@ -96,7 +95,7 @@ fn without_a_broker_it_brings_one_along() {
 #[test]
 #[ignore = "long: .ci/campaign tests"]
 fn an_interrupted_bench_leaves_nothing_behind() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     for (measure, step) in [
         ("failover --kills 1000", "kill 2 of"),
         ("latency --puts 1000", "round 6 of"),
@@ -122,8 +121,7 @@ fn an_interrupted_bench_leaves_nothing_behind() {
 #[test]
 fn several_brokers_are_measured_together() {
     let _turn = testkit::Turn::timed_and_heavy();
-    require_mosquitto!();
-    let (bench, other) = (Bench::start(), Mosquitto::start());
+    let (bench, other) = (Bench::start(), Broker::start());
     let urls = [bench.url(), other.url()];
     let flags = urls
         .each_ref()
@@ -143,7 +141,7 @@ fn several_brokers_are_measured_together() {
 fn a_broker_with_passwords_and_an_acl_will_do() {
     let _turn = testkit::Turn::timed_and_heavy();
     require_mosquitto!();
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .user("ann", "a secret")
         .acl("user ann\ntopic readwrite plant/bench/#\n")
         .start();
@@ -163,10 +161,9 @@ fn a_broker_with_passwords_and_an_acl_will_do() {
 #[test]
 fn a_broker_that_asks_for_certificates_will_do() {
     let _turn = testkit::Turn::timed_and_heavy();
-    require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(dir.path());
-    let bench = Bench::of(Mosquitto::builder().mutual_tls(&certificates).start());
+    let bench = Bench::of(Broker::builder().mutual_tls(&certificates).start());
     let url = bench.mosquitto().tls_url();
     let client = certificates.client("bench");
     for at in [0, 4] {

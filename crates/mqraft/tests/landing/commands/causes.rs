@@ -1,10 +1,10 @@
 //! A command that fails names the cause.
 
-use testkit::{Answer, Bench, Mosquitto, Text, bench_or_skip, require_mosquitto};
+use testkit::{Answer, Bench, Broker, Text};
 
 #[test]
 fn a_voter_that_has_got_a_wrong_key_file_is_not_just_called_offline() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (right, wrong) = (bench.keygen("right"), bench.keygen("wrong"));
     let flags = |key: &str| format!("--broker {} --cluster-key-file {key}", bench.url());
     let own = bench.path("own").display().to_string();
@@ -20,7 +20,7 @@ fn a_voter_that_has_got_a_wrong_key_file_is_not_just_called_offline() {
 
 #[test]
 fn a_wrong_cluster_prefix_or_key_is_named() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     bench.keygen("right");
     bench.keygen("wrong");
     let broker = format!("--broker {}", bench.url());
@@ -112,8 +112,7 @@ fn habits_of_other_programs_and_pasted_text_get_a_tip() {
 
 #[test]
 fn user_and_password_may_come_from_different_places() {
-    require_mosquitto!();
-    let bench = Bench::of(Mosquitto::builder().user("ann", "50%25").start());
+    let bench = Bench::of(Broker::builder().user("ann", "50%25").start());
     let url = |login: &str| bench.url().replace("://", &format!("://{login}@"));
     bench.write("password", "50%25\n");
     let lone = bench.lone_node_without_flags("gw-1");

@@ -7,10 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{
-    Answer, Bench, Certificates, Mosquitto, Process, Text, VOTERS, bench_or_skip, eventually,
-    require_mosquitto,
-};
+use testkit::{Answer, Bench, Broker, Certificates, Process, Text, VOTERS, eventually};
 
 // The quick start.
 
@@ -18,7 +15,7 @@ use testkit::{
 /// and a put from the same machine is answered by their leader.
 #[test]
 fn the_quick_start_works_as_written() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let url = bench.url();
     let _nodes: Vec<Process> = ["gw-1", "gw-2", "gw-3"]
         .into_iter()
@@ -43,7 +40,7 @@ fn the_quick_start_works_as_written() {
 /// With a key file instead of `--insecure` the same works, and without the key nothing does.
 #[test]
 fn a_cluster_key_opens_the_cluster_and_nothing_else_does() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.path("key");
     let written = bench.run_ok(&format!("keygen {}", key.display()));
     written.assert_stdout_has("--cluster-key-file");
@@ -70,7 +67,7 @@ fn a_cluster_key_opens_the_cluster_and_nothing_else_does() {
 /// Every question has a text and a JSON answer, and a negative answer is exit code 1.
 #[test]
 fn every_question_is_answered_as_text_and_as_json() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _nodes = bench.cluster_with_leader();
     let run = |command: &str| bench.ask(command);
     let json = |command: &str| run(&format!("{command} -o json")).json();
@@ -138,7 +135,7 @@ fn every_question_is_answered_as_text_and_as_json() {
 /// `leader --watch` prints a line for the leader, and another one when it changes.
 #[test]
 fn a_watcher_sees_the_leader_change() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster(&bench.insecure());
     let first = bench.await_leader();
     let watch = bench.launch("leader --watch");
@@ -167,7 +164,7 @@ fn a_watcher_sees_the_leader_change() {
 /// and the message names the nodes that it waits for.
 #[test]
 fn a_cluster_that_is_not_formed_says_whom_it_waits_for() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let node = bench.process(&bench.node("gw-1", &bench.insecure()));
     node.expect_log("connected to the broker");
     let put = format!("put door open --timeout 2s {}", bench.insecure());
@@ -185,7 +182,7 @@ fn a_cluster_that_is_not_formed_says_whom_it_waits_for() {
 /// Flag over environment over file over default, seen in what the node says of itself.
 #[test]
 fn a_flag_wins_over_the_environment_and_that_over_the_file() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let text = format!(
         "broker = \"{}\"\ncluster = \"from-file\"\ninsecure = true\nid = \"gw-1\"\n\
          voters = [\"gw-1\"]\ndata-dir = \"data\"\nmetric = 1\nelection-timeout = \"500ms\"\n",
@@ -339,7 +336,7 @@ fn an_unknown_key_in_the_file_is_named_with_its_line() {
 /// What is probably a mistake is told, and the node starts: services have run with such settings.
 #[test]
 fn a_node_starts_with_doubtful_settings_and_names_them() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     bench.write("node.toml", "[tags]\ncluster = \"plant-a\"\n");
     let words = bench.lone_node("gw-1");
     let doubtful = "--voters gw-1,gw-1 --config node.toml --log warm";
@@ -357,7 +354,7 @@ fn a_node_starts_with_doubtful_settings_and_names_them() {
 /// A node that is not in the list of voters may be meant to be an observer, or be misspelt.
 #[test]
 fn a_node_says_that_it_is_not_among_the_voters() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let words = bench.lone_node("gw-2");
     let words = words.replace("--voters gw-2", "--voters gw-1,gw2");
     let node = bench.process(&words);
@@ -455,7 +452,7 @@ fn a_failure_is_json_where_json_was_asked_for() {
 /// A node waits for a broker that is not there, says so once, and joins when it comes.
 #[test]
 fn a_node_waits_for_its_broker() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     bench.broker().kill();
     let node = bench.lone_voter();
     node.expect_log("cannot reach the broker");
@@ -473,7 +470,7 @@ fn a_node_waits_for_its_broker() {
 /// The log of a node begins with how the run before it ended, where that was not a shutdown.
 #[test]
 fn a_run_that_was_killed_is_told_from_one_that_was_stopped() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let warning = "the last run ended without a shutdown";
     for (signal, is_warned) in [
         (Signal::TERM, false),
@@ -511,7 +508,7 @@ fn a_node_without_a_broker_ends_when_told() {
 /// SIGINT is a farewell: the others see the node gone before any timeout.
 #[test]
 fn an_interrupted_node_says_farewell() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster(&bench.insecure());
     let leader = bench.await_leader();
     let leading = nodes
@@ -529,7 +526,7 @@ fn an_interrupted_node_says_farewell() {
 /// A broker that refuses us is no broker to wait for: the reason, and exit code 3.
 #[test]
 fn a_refusal_names_its_reason() {
-    let bench = bench_or_skip!(Mosquitto::builder().user("ann", "right"));
+    let bench = Bench::of(Broker::builder().user("ann", "right").start());
     let good = bench.path("good");
     let bad = bench.path("bad");
     fs::write(&good, "right\n").unwrap();
@@ -561,12 +558,11 @@ fn a_refusal_names_its_reason() {
 /// TLS: the right authority lets us in; a wrong one and a wrong host name are told apart.
 #[test]
 fn tls_faults_name_their_reason() {
-    require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(dir.path());
     let wrong_host = certificates.wrong_host.clone();
-    let good = Bench::of(Mosquitto::builder().mutual_tls(&certificates).start());
-    let other = Mosquitto::builder()
+    let good = Bench::of(Broker::builder().mutual_tls(&certificates).start());
+    let other = Broker::builder()
         .tls_with(&certificates, wrong_host, false)
         .start();
     let tls_url = good.broker.as_ref().expect("a broker").tls_url();
@@ -604,7 +600,7 @@ fn tls_faults_name_their_reason() {
 /// Two processes of one name: the second stops and says why, the first goes on.
 #[test]
 fn a_name_is_for_one_process() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let first = bench.lone_voter();
     first.expect_log("became leader");
     let dir = bench.path("another").display().to_string();
@@ -649,7 +645,7 @@ fn an_unusable_data_directory_is_told_from_a_usable_one() {
 
 #[test]
 fn the_data_directory_of_a_member_is_no_other_nodes() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let command = bench.lone_node("gw-1");
     let mut node = bench.process(&command);
     node.expect_log("is_leader is true");
@@ -662,7 +658,7 @@ fn the_data_directory_of_a_member_is_no_other_nodes() {
 /// completes them, and a fourth follows.
 #[test]
 fn expected_nodes_choose_their_voters() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let insecure = bench.insecure();
     let start = |id: &str| bench.launch_node(id, "--expect 3");
     let mut nodes = vec![start("gw-1"), start("gw-2")];
@@ -687,7 +683,7 @@ fn expected_nodes_choose_their_voters() {
 /// The tags of a node stand in what all have agreed on; a node that goes is told of.
 #[test]
 fn members_shows_tags_and_watches_who_comes_and_goes() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let insecure = bench.insecure();
     let _nodes = bench.cluster_with_leader();
     let watch = bench.launch("members --watch");
@@ -713,7 +709,7 @@ fn members_shows_tags_and_watches_who_comes_and_goes() {
 /// What an operator has to look at stands below the table, and in the document.
 #[test]
 fn a_trouble_is_shown_with_the_status() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start = |id: &str, choice: &str| bench.launch_node(id, choice);
     let _nodes = [
         start("gw-1", "--voters gw-1,gw-2"),
@@ -730,7 +726,7 @@ fn a_trouble_is_shown_with_the_status() {
 /// One of two brokers is down: the other is cleared all the same, and the first is named.
 #[test]
 fn the_home_assistant_device_is_removed_where_a_broker_answers() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let (url, port) = (bench.url(), testkit::free_port());
     let remove = format!(
         "homeassistant remove --timeout 4s --insecure --broker mqtt://127.0.0.1:{port} --broker {url}"
@@ -745,7 +741,7 @@ fn the_home_assistant_device_is_removed_where_a_broker_answers() {
 /// A voter that lost its disk is a new node under the old name: there, but not as the voter.
 #[test]
 fn a_wiped_voter_is_not_shown_as_a_voter() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     nodes[2].kill();
     fs::remove_dir_all(bench.path("gw-3")).unwrap();

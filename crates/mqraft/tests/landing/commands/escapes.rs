@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read;
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-use testkit::{Answer, Bench, Process, Text, bench_or_skip, eventually};
+use testkit::{Answer, Bench, Process, Text, eventually};
 
 const NASTY: &str = "open\n9\tdelete\tdoor/2\x1b[2J\u{9b}";
 const SHOWN: &str = r"open\n9\tdelete\tdoor/2\u{1b}[2J\u{9b}";
@@ -33,7 +33,7 @@ fn on_terminal(bench: &Bench, words: &str) -> String {
 
 #[test]
 fn no_command_lets_a_value_steer_the_terminal() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let with = |words: &str, more: &[&str]| {
         let mut command = bench.command(&format!("{words} {}", bench.insecure()));

@@ -1,11 +1,11 @@
 //! `mqraft export`, `import` and `put --ttl`.
 
 use serde_json::json;
-use testkit::{Text, bench_or_skip, eventually};
+use testkit::{Bench, Text, eventually};
 
 #[test]
 fn keys_move_to_another_cluster() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _from = bench.lone_leader();
     let to = bench.launch_node("b", "--cluster b --voters b");
     // More than one transaction holds, by number and by size.
@@ -41,7 +41,7 @@ fn keys_move_to_another_cluster() {
 
 #[test]
 fn an_import_that_is_refused_writes_nothing() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     bench.ask_ok("put door open");
     let first = r#"{"key":"a","value":"1"}"#;
@@ -69,7 +69,7 @@ fn an_import_that_is_refused_writes_nothing() {
 
 #[test]
 fn a_key_expires_and_leaves_no_leases_behind() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let own = bench.ask_ok("lease grant 1h").stdout;
     bench.ask_ok(&format!("put alive 0 --lease {own}"));

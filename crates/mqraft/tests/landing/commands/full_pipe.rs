@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
-use testkit::{Bench, PATIENCE, Process, bench_or_skip, eventually, wait_for};
+use testkit::{Bench, PATIENCE, Process, eventually, wait_for};
 
 /// Starts mqraft with a pipe for stdout and stderr that is full already. Returns the pipe too.
 fn into_full_pipe(bench: &Bench, words: &str) -> (Process, File) {
@@ -33,7 +33,7 @@ fn into_full_pipe(bench: &Bench, words: &str) -> (Process, File) {
 
 #[test]
 fn a_node_serves_while_its_output_is_not_read_and_the_lines_follow() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, mut pipe) = into_full_pipe(&bench, &format!("{} -o json", bench.lone_node("gw-1")));
     bench.await_leader();
     bench.ask_ok("put door open");
@@ -49,7 +49,7 @@ fn a_node_serves_while_its_output_is_not_read_and_the_lines_follow() {
 
 #[test]
 fn a_program_is_started_and_ended_while_the_log_is_not_read() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     bench.write("program", ": > started; exec sleep 600");
     let words = bench.lone_node("gw-1").replacen("node ", "run ", 1);
     let (mut run, _pipe) = into_full_pipe(&bench, &format!("{words} -- sh program"));

@@ -6,12 +6,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use testkit::terminal::in_terminal;
-use testkit::{Answer, Bench, Process, Text, VOTERS, bench_or_skip, require_mosquitto};
+use testkit::{Answer, Bench, Process, Text, VOTERS};
 
 /// On one machine after the other: each is told by the one before what to type, and the nodes form a cluster.
 #[test]
 fn each_machine_is_told_by_the_one_before() {
-    require_mosquitto!();
     for voters in ["", &format!(" --voters {VOTERS}")] {
         follow_the_lines(voters);
     }
@@ -178,7 +177,7 @@ fn a_person_is_asked_what_must_be_known() {
 /// A node without a data directory takes the usual one and says so; a key that others can read is warned of.
 #[test]
 fn a_node_says_what_it_chose_and_what_is_not_safe() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.keygen("key");
     let flags = format!(
         "--id gw-1 --voters gw-1 --cluster-key-file {key} --broker {}",

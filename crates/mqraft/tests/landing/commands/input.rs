@@ -6,10 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use testkit::{
-    Answer, Bench, Certificates, Mosquitto, Process, Text, bench_or_skip, eventually,
-    require_mosquitto,
-};
+use testkit::{Answer, Bench, Broker, Certificates, Process, Text, eventually};
 
 /// With what people get wrong about passwords: a space at its end, and a quote.
 const PASSWORD: &str = "se\"cret ";
@@ -44,7 +41,7 @@ impl Site {
     fn start() -> Site {
         let dir = testkit::temp_dir();
         let certificates = Certificates::generate(dir.path());
-        let broker = Mosquitto::builder().mutual_tls(&certificates);
+        let broker = Broker::builder().mutual_tls(&certificates);
         let bench = Bench::of(broker.user("ann", PASSWORD).start());
         let client = certificates.client("ann");
         for (name, from) in [
@@ -83,7 +80,6 @@ impl Site {
 
 #[test]
 fn every_file_is_read_however_it_was_saved() {
-    require_mosquitto!();
     let site = Site::start();
     for file in [
         "mqraft.toml",
@@ -135,7 +131,6 @@ fn every_file_is_read_however_it_was_saved() {
 
 #[test]
 fn every_variable_is_read_however_it_was_typed() {
-    require_mosquitto!();
     let site = Site::start();
     let path = |name: &str| site.path(name).display().to_string();
     let key = fs::read_to_string(site.path("cluster.key")).expect("text");
@@ -216,7 +211,6 @@ fn every_variable_is_read_however_it_was_typed() {
 /// It may hold anything, so it is sent as it stands; what may not be meant is said once it is refused.
 #[test]
 fn a_password_is_never_changed() {
-    require_mosquitto!();
     let site = Site::start();
     let ask = |password: &str| {
         let mut command = site.bench.command("get door --config mqraft.toml");
@@ -243,7 +237,7 @@ fn a_password_is_never_changed() {
 /// Both lists and names, of a node: where a quote stayed, the cluster would never be formed.
 #[test]
 fn a_node_reads_its_variables_as_they_were_meant() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut command = bench.command("node");
     for (name, value) in [
         ("MQRAFT_BROKER", format!("\"{}\"", bench.url())),
@@ -310,7 +304,7 @@ fn a_configuration_that_cannot_be_meant_names_the_remedy() {
 /// `mqraft init` writes it.
 #[test]
 fn a_setting_among_the_tags_is_told() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let head = format!(
         "broker = '{}'\ninsecure = true\nid = 'gw-1'\nvoters = 'gw-1'\ndata-dir = 'data'\n",
         bench.url()
@@ -338,7 +332,7 @@ fn a_setting_among_the_tags_is_told() {
 /// Negative numbers are values like others.
 #[test]
 fn a_value_may_be_a_negative_number() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _node = bench.lone_leader();
     bench.ask_ok("put temp -5.5");
@@ -363,7 +357,7 @@ fn printed_to(command: &mut Command, file: &Path) -> (Option<i32>, String) {
 /// An answer that cannot be read is no success, whatever the command.
 #[test]
 fn an_answer_that_cannot_be_written_is_a_failure() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _node = bench.lone_leader();
     bench.write("txn.json", "{}");
@@ -419,7 +413,7 @@ fn an_answer_that_cannot_be_written_is_a_failure() {
 /// As with `| head -1`: the reader closes the pipe, and what would go on ends.
 #[test]
 fn a_reader_that_goes_away_ends_a_command_in_quiet() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _node = bench.lone_leader();
     for key in ["door/1", "door/2"] {

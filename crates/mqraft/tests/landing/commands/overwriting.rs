@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 
 use serde_json::json;
-use testkit::{Bench, Process, bench_or_skip};
+use testkit::{Bench, Process};
 
 #[test]
 fn a_snapshot_replaces_only_a_snapshot() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     bench.keygen("cluster.key");
     std::os::unix::fs::symlink("cluster.key", bench.path("link")).expect("a link");
@@ -27,7 +27,7 @@ fn a_snapshot_replaces_only_a_snapshot() {
 
 #[test]
 fn a_dash_is_no_file() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let mut save = bench.launch("snapshot save -");
     save.expect_exit(0);

@@ -2,7 +2,7 @@
 
 use std::fs::read_to_string;
 
-use testkit::{Answer, Bench, Certificates, Mosquitto, free_port, require_mosquitto};
+use testkit::{Answer, Bench, Broker, Certificates, free_port};
 
 #[test]
 fn no_flag_variable_or_file_has_a_secret_repeated() {
@@ -85,11 +85,10 @@ fn no_flag_variable_or_file_has_a_secret_repeated() {
 /// As a container gets them from a store of secrets.
 #[test]
 fn certificates_and_key_may_be_given_as_pem_text() {
-    require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(&dir);
     let pair = certificates.client("gw-1");
-    let bench = Bench::of(Mosquitto::builder().mutual_tls(&certificates).start());
+    let bench = Bench::of(Broker::builder().mutual_tls(&certificates).start());
     let _node = bench.lone_leader();
     let [ca, cert, key] = [certificates.ca, pair.certificate, pair.key]
         .map(|path| read_to_string(path).expect("PEM"));

@@ -1,7 +1,7 @@
 //! What `mqraft status` says of a cluster, to people and to scripts.
 
 use serde_json::Value;
-use testkit::{Bench, Process, Text, bench_or_skip, eventually};
+use testkit::{Bench, Process, Text, eventually};
 
 fn node(bench: &Bench, id: &str, flags: &str) -> Process {
     let (dir, insecure) = (bench.path(id), bench.insecure());
@@ -20,7 +20,7 @@ fn page(bench: &Bench) -> String {
 /// One voter and two observers: a cluster that is well, and that one failure stops.
 #[test]
 fn the_verdict_is_told_to_people_and_scripts() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let insecure = bench.insecure();
     let mut voter = node(&bench, "a", "--voters a --metric 0");
     bench.await_leader();
@@ -68,7 +68,7 @@ fn the_verdict_is_told_to_people_and_scripts() {
 
 #[test]
 fn a_first_start_names_the_missing_voters() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = node(&bench, "gw-1", "--voters gw-1,gw-2,gw-3");
     let waits = "down: the cluster is not formed yet: gw-1 waits for gw-2, gw-3; its first start";
     let status = || bench.ask("status").stdout;

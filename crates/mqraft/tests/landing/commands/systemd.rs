@@ -12,9 +12,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{
-    Answer, Bench, PATIENCE, Process, Text, bench_or_skip, eventually, free_port, wait_for,
-};
+use testkit::{Answer, Bench, PATIENCE, Process, Text, eventually, free_port, wait_for};
 
 /// Listens as systemd does, and keeps what it was told.
 struct Manager {
@@ -71,7 +69,7 @@ impl Manager {
 
 #[test]
 fn a_socket_in_the_abstract_namespace_is_told_too() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let name = format!("mqraft-test-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).expect("a name");
     let socket = UnixDatagram::bind_addr(&address).expect("a socket");
@@ -87,7 +85,7 @@ fn a_socket_in_the_abstract_namespace_is_told_too() {
 
 #[test]
 fn systemd_sees_a_node_start_lead_live_and_end() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut manager = Manager::start(&bench);
     let words = format!("{} --cluster plant-a", bench.lone_node("gw-1"));
     let mut node = manager.start_service(&bench, &words);
@@ -143,7 +141,7 @@ fn each_kind_of_service_is_up_before_its_broker() {
 /// The program must not answer in the place of `mqraft run`: it has a socket of its own.
 #[test]
 fn systemd_sees_whether_the_program_runs_and_the_program_does_not_see_systemd() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut manager = Manager::start(&bench);
     bench.write(
         "program",

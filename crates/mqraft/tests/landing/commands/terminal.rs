@@ -5,14 +5,14 @@
 use std::fs;
 
 use rustix::process::Signal;
-use testkit::bench_or_skip;
+use testkit::Bench;
 use testkit::terminal::in_terminal;
 
 /// SIGHUP from a user has the key read again. SIGHUP from a terminal that closes ends the node, and the program
 /// of `mqraft run`.
 #[test]
 fn what_runs_in_the_foreground_ends_with_its_terminal() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.path("key");
     bench.run_ok(&format!("keygen {}", key.display()));
     let flags = format!(

@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use testkit::{
-    Answer, Bench, Mosquitto, Process, Text, bench_or_skip, eventually, free_port,
-    require_mosquitto,
-};
+use testkit::{Answer, Bench, Broker, Process, Text, eventually, free_port, require_mosquitto};
 
 /// What a process needs beside on a busy machine.
 const SLACK: Duration = Duration::from_millis(1_500);
@@ -97,7 +94,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
     let late = || begun.elapsed() > Duration::from_millis(3_500);
     eventually!(late);
     let configuration = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");
-    let _broker = Mosquitto::with_configuration(port, &configuration);
+    let _broker = Broker::mosquitto(port, &configuration);
     for command in &mut all {
         let code = command.exit_code();
         let took = begun.elapsed();
@@ -113,7 +110,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
 #[test]
 fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
     let _turn = testkit::Turn::timed();
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let port = bench.broker().port();
     let begun = Instant::now();
     let mut put = bench.process(&to(port, "put door open", "3s"));
@@ -129,7 +126,7 @@ fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
 #[test]
 fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let begun = Instant::now();
     let words = "lock press --no-wait --timeout 2s";
     let answer = bench.ask(&format!("{words} -- true"));
@@ -142,7 +139,7 @@ fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
 #[test]
 fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
     let _turn = testkit::Turn::timed();
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let _node = bench.lone_voter();
     Answer::of(
         bench.command(&format!("put door open {}", bench.insecure())),
@@ -167,7 +164,7 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
 #[test]
 fn a_missing_majority_is_named_within_a_second_more() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster(&bench.insecure());
     let put = format!("put door open {}", bench.insecure());
     bench.run_ok(&format!("{put} --timeout 30s"));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft_over_mqtt::KeyRing;
 use raft_over_mqtt::doctor::{Doctor, Finding, Severity};
 use testkit::{
-    Answer, Bench, Certificates, Mosquitto, Process, Text, eventually, require_mosquitto, take_node,
+    Answer, Bench, Broker, Certificates, Process, Text, eventually, require_mosquitto, take_node,
 };
 
 use super::{at, doctor, examine, login, mqtt_options, password_of};
@@ -54,10 +54,10 @@ fn broker_as_printed(words: &str) -> Bench {
 }
 
 /// Started by root, a broker would become a user that cannot read the test's directory.
-fn start_as_printed(dir: &Path, port: u16) -> Mosquitto {
+fn start_as_printed(dir: &Path, port: u16) -> Broker {
     let configuration = fs::read_to_string(dir.join("mosquitto.conf")).unwrap();
     let with_log = format!("{configuration}user root\nlog_type all\nlog_dest stderr\n");
-    Mosquitto::with_configuration(port, &with_log)
+    Broker::mosquitto(port, &with_log)
 }
 
 /// As `user`: what comes on these filters, and a way to publish.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::DisconnectReason;
 use raft_over_mqtt::doctor::Finding;
 use serde_json::Value;
-use testkit::{Bench, Mosquitto, SlowPath, Text, bench_or_skip, broker_or_skip, eventually};
+use testkit::{Bench, Broker, SlowPath, Text, eventually};
 
 use super::{at, doctor, examine, retained};
 
@@ -14,7 +14,7 @@ use super::{at, doctor, examine, retained};
 #[test]
 fn who_is_not_let_in_is_told_why() {
     let _turn = testkit::Turn::timed();
-    let broker = broker_or_skip!(Mosquitto::builder().user("gw-1", "right"));
+    let broker = Broker::builder().user("gw-1", "right").start();
     let url = broker.url();
     let bench = Bench::of(broker);
     bench.write("password", "wrong");
@@ -56,7 +56,7 @@ fn who_is_not_let_in_is_told_why() {
 /// Each broker is checked for itself; one that is not there makes the whole unfit, and is named.
 #[test]
 fn several_brokers_are_checked_one_after_the_other() {
-    let bench = bench_or_skip!(Mosquitto::builder().nodelay(true));
+    let bench = Bench::of(Broker::builder().nodelay(true).start());
     let port = testkit::free_port();
     let json = bench
         .ask(&format!(
@@ -76,7 +76,7 @@ fn several_brokers_are_checked_one_after_the_other() {
 /// An interrupt leaves no false status on the broker, at whatever moment it comes.
 #[test]
 fn an_interrupted_examination_leaves_nothing_behind() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::to(broker.port(), Duration::from_millis(40));
     let mut bench = Bench::of(broker);
     let status = "raft/default/nodes/gw-1/status";
@@ -100,7 +100,7 @@ fn an_interrupted_examination_leaves_nothing_behind() {
 /// A broker that goes away meanwhile is a finding, not a hang.
 #[test]
 fn a_broker_that_ends_is_a_finding() {
-    let mut broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let mut broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::to(broker.port(), Duration::from_millis(50));
     let url = path.url();
     let examined = std::thread::spawn(move || examine(doctor(at(&url))));

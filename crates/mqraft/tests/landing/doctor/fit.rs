@@ -5,8 +5,7 @@ use std::time::Duration;
 use raft_over_mqtt::Version;
 use raft_over_mqtt::doctor::{Finding, Outcome, Severity};
 use testkit::{
-    Certificates, Mosquitto, Nats, RabbitMq, Text, bench_or_skip, eventually, require,
-    require_mosquitto,
+    Bench, Broker, Certificates, Nats, RabbitMq, Text, eventually, require, require_mosquitto,
 };
 
 use super::{at, doctor, examine, findings, mqtt_options, retained, retained_on, troubles};
@@ -14,7 +13,7 @@ use super::{at, doctor, examine, findings, mqtt_options, retained, retained_on, 
 /// Nothing to find, nothing left behind, and each check was made.
 #[test]
 fn a_good_broker_is_fit() {
-    let bench = bench_or_skip!(Mosquitto::builder().nodelay(true));
+    let bench = Bench::of(Broker::builder().nodelay(true).start());
     let words = format!(
         "doctor --id gw-1 --voters gw-1,gw-2,gw-3 --requests --mirror door/ --election-timeout 60s {}",
         bench.insecure()
@@ -67,7 +66,7 @@ fn a_good_broker_is_fit() {
 /// What stood there before stands there afterwards.
 #[test]
 fn a_status_of_before_is_put_back() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut node = bench.lone_leader();
     node.kill();
     let offline = || {
@@ -156,7 +155,7 @@ fn every_way_to_a_broker_can_be_checked() {
     require_mosquitto!();
     let dir = testkit::temp_dir();
     let certificates = Certificates::generate(dir.path());
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .nodelay(true)
         .mutual_tls(&certificates)
         .websockets()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::{Finding, Severity};
-use testkit::{Mosquitto, SlowPath, broker_or_skip, require_mosquitto};
+use testkit::{Broker, SlowPath, require_mosquitto};
 
 use super::{at, doctor, examine, troubles};
 
@@ -35,7 +35,7 @@ fn each_limit_of_a_broker_is_found() {
         ("set_tcp_nodelay false", &[Finding::is_slowed_by_nagle]),
     ];
     for (line, planted) in table {
-        let broker = Mosquitto::builder().nodelay(true).line(line).start();
+        let broker = Broker::builder().nodelay(true).line(line).start();
         let wait = Duration::from_secs(60);
         let report = examine(doctor(at(&broker.url())).timing(wait, None).timeout(wait));
         for is_it in planted {
@@ -53,7 +53,7 @@ fn each_limit_of_a_broker_is_found() {
 /// Some brokers do not say how much they take, and hang up at more: a cluster finds out and keeps below.
 #[test]
 fn a_limit_that_ends_sessions_is_found() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::hanging_up_above(broker.port(), 20_480);
     let wait = Duration::from_secs(60);
     let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));
@@ -68,7 +68,7 @@ fn a_limit_that_ends_sessions_is_found() {
 /// What is lost of a burst is counted.
 #[test]
 fn a_burst_beyond_a_brokers_queue_is_seen() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::dropping_bursts(broker.port(), 100);
     let wait = Duration::from_secs(60);
     let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));
@@ -80,7 +80,7 @@ fn a_burst_beyond_a_brokers_queue_is_seen() {
 /// Frames go at QoS 0: where such are lost and others are not, that is what is said.
 #[test]
 fn a_broker_without_qos_0_is_found() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::dropping_qos_0(broker.port());
     let report = examine(doctor(at(&path.url())));
     let none = |finding: &Finding| matches!(finding, Finding::RoundTrip(trip) if trip.samples == 0 && trip.lost > 0);

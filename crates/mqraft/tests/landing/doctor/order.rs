@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::{Answer, Bench, Mosquitto, SlowPath, Text, eventually, require_mosquitto};
+use testkit::{Answer, Bench, Broker, SlowPath, Text, eventually};
 
 use super::retained;
 
@@ -21,8 +21,7 @@ fn is_on(packet: &[u8], topic: &str) -> bool {
 #[test]
 fn a_broker_that_stores_late_is_fit() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = Broker::start();
     let path = SlowPath::storing_after(broker.port(), |_| Duration::from_millis(150));
     let report = examine_tiebreaker(&path).expect_exit(0);
     report.assert_stdout_has("each subscription gets the flag");
@@ -33,8 +32,7 @@ fn a_broker_that_stores_late_is_fit() {
 
 #[test]
 fn a_broker_that_stores_out_of_order_is_no_tiebreaker() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = Broker::start();
     // Three is prime to the length of a burst, so the last but one of some burst is held.
     let delay = |number| Duration::from_millis(if number % 3 == 0 { 60 } else { 0 });
     let report = examine_tiebreaker(&SlowPath::storing_after(broker.port(), delay));
@@ -45,8 +43,7 @@ fn a_broker_that_stores_out_of_order_is_no_tiebreaker() {
 
 #[test]
 fn a_broker_that_answers_out_of_order_is_no_tiebreaker() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = Broker::start();
     let is_held = |packet: &[u8]| packet[0] & 1 == 1 && is_on(packet, "/pair/");
     let report = examine_tiebreaker(&SlowPath::holding_back(broker.port(), is_held));
     let report = report.expect_exit(1);
@@ -56,8 +53,7 @@ fn a_broker_that_answers_out_of_order_is_no_tiebreaker() {
 
 #[test]
 fn a_broker_that_delivers_out_of_order_is_no_tiebreaker() {
-    require_mosquitto!();
-    let broker = Mosquitto::start();
+    let broker = Broker::start();
     // The smallest frames end with their number.
     let is_held = |packet: &[u8]| {
         let is_picked = packet.len() < 80 && packet[packet.len() - 1].is_multiple_of(3);

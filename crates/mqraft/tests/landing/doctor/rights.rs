@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::Version;
 use raft_over_mqtt::doctor::{Access, Finding, Outcome, Purpose, Right, Rights, Severity};
-use testkit::{Mosquitto, SlowPath, require_mosquitto};
+use testkit::{Broker, SlowPath, require_mosquitto};
 
 use super::{at, doctor, examine, retained};
 
@@ -50,7 +50,7 @@ fn each_missing_right_is_named() {
     };
     for missing in &rights {
         let others = rights.iter().filter(|right| *right != missing);
-        let broker = Mosquitto::builder()
+        let broker = Broker::builder()
             .nodelay(true)
             .user("gw-1", "p")
             .user("admin", "p")
@@ -104,13 +104,12 @@ fn each_missing_right_is_named() {
 /// AWS IoT Core closes the connection in place of a refusal.
 #[test]
 fn a_subscription_on_which_the_broker_hangs_up_is_named() {
-    require_mosquitto!();
     const FORBIDDEN: &str = "raft/default/roll/all/+";
     let is_forbidden = |packet: &[u8]| {
         let filter = FORBIDDEN.as_bytes();
         packet[0] >> 4 == 8 && packet.windows(filter.len()).any(|bytes| bytes == filter)
     };
-    let broker = Mosquitto::builder().nodelay(true).start();
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::hanging_up_at(broker.port(), is_forbidden, &[]);
     let report = examine(doctor(at(&path.url())));
     let refused = report.findings.iter().filter_map(|finding| match finding {
@@ -143,7 +142,7 @@ fn acl<'a>(user: &str, rights: impl Iterator<Item = &'a Right>) -> String {
 #[test]
 fn without_mqtt_5_a_loss_is_seen_by_what_does_not_come_back() {
     require_mosquitto!();
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .nodelay(true)
         .user("gw-1", "p")
         .acl("user gw-1\ntopic readwrite raft/default/rpc/#\ntopic readwrite raft/default/roll/#\ntopic read raft/default/nodes/+/status\n")
@@ -182,10 +181,7 @@ fn without_its_status_only_a_node_that_names_its_voters_is_fit() {
     require_mosquitto!();
     let allowed = ["rpc/#", "roll/#", "leader", "services/#"];
     let acl = allowed.map(|filter| format!("topic readwrite raft/default/{filter}\n"));
-    let broker = Mosquitto::builder()
-        .nodelay(true)
-        .acl(&acl.concat())
-        .start();
+    let broker = Broker::builder().nodelay(true).acl(&acl.concat()).start();
     for (auto, severity) in [(false, Severity::Warning), (true, Severity::Fault)] {
         let wait = Duration::from_secs(60);
         let report = examine(doctor(at(&broker.url())).auto(auto).timing(wait, None));
@@ -196,7 +192,6 @@ fn without_its_status_only_a_node_that_names_its_voters_is_fit() {
 /// A node stops publishing on `leader`, but not its status.
 #[test]
 fn a_topic_that_ends_sessions_is_a_fault_only_where_a_node_cannot_leave_it_out() {
-    require_mosquitto!();
     fn publishes(packet: &[u8], level: &[u8]) -> bool {
         packet[0] >> 4 == 3 && packet.windows(level.len()).any(|bytes| bytes == level)
     }
@@ -206,7 +201,7 @@ fn a_topic_that_ends_sessions_is_a_fault_only_where_a_node_cannot_leave_it_out()
         (|packet| publishes(packet, b"/status"), Severity::Fault),
     ];
     for (forbids, severity) in table {
-        let broker = Mosquitto::builder().nodelay(true).start();
+        let broker = Broker::builder().nodelay(true).start();
         let path = SlowPath::hanging_up_at(broker.port(), forbids, &[0xE0, 1, 0x87]);
         let wait = Duration::from_secs(60);
         let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));

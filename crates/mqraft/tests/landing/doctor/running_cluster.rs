@@ -1,7 +1,7 @@
 //! The doctor beside a running cluster.
 
 use serde_json::Value;
-use testkit::{Bench, Mosquitto, Process, Text, bench_or_skip, eventually, require_mosquitto};
+use testkit::{Bench, Broker, Process, Text, eventually, require_mosquitto};
 
 use super::{login, password_of, retained};
 
@@ -9,7 +9,7 @@ use super::{login, password_of, retained};
 /// with a cluster key and without.
 #[test]
 fn a_running_cluster_does_not_notice() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     does_not_notice(&bench, &bench.insecure());
     let bench = Bench::start();
     let key = bench.keygen("key");
@@ -72,7 +72,7 @@ fn logs(nodes: &[Process]) -> Vec<String> {
 fn a_leaders_only_session_is_left_alone() {
     require_mosquitto!();
     let users = ["gw-1", "gw-2", "gw-3", "ops", "spare"];
-    let broker = Mosquitto::builder().nodelay(true);
+    let broker = Broker::builder().nodelay(true);
     let broker = users
         .iter()
         .fold(broker, |broker, user| broker.user(user, &password_of(user)));

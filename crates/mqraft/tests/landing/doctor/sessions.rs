@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::{Finding, Severity};
-use testkit::{Mosquitto, broker_or_skip, require_mosquitto};
+use testkit::{Broker, require_mosquitto};
 
 use super::{at, doctor, examine, troubles};
 
@@ -17,7 +17,7 @@ use super::{at, doctor, examine, troubles};
 fn a_broker_that_asks_for_client_ids_is_fit_for_who_has_one() {
     require_mosquitto!();
     let prefixes = "clientid_prefixes plant-";
-    let broker = Mosquitto::builder().nodelay(true).line(prefixes).start();
+    let broker = Broker::builder().nodelay(true).line(prefixes).start();
     let drawn = examine(doctor(at(&broker.url())));
     assert_eq!(drawn.severity(), Severity::Fault, "{drawn:?}");
     let free = testkit::temp_dir();
@@ -98,7 +98,7 @@ fn pass(mut client: TcpStream, broker: u16, gate: fn(u8, usize) -> Gate, inside:
 /// RabbitMQ's `max-connections` refuses the second session of a user, where Mosquitto ends the first.
 #[test]
 fn a_broker_that_refuses_a_second_session_is_fit() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let url = gated(broker.port(), |_, inside| match inside {
         0 => Gate::Open,
         _ => Gate::Refuse(&[0x20, 3, 0, 0x97, 0]),
@@ -111,7 +111,7 @@ fn a_broker_that_refuses_a_second_session_is_fit() {
 
 #[test]
 fn a_broker_that_is_silent_to_mqtt_5_is_told() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let url = gated(broker.port(), |level, _| match level {
         5 => Gate::Silent,
         _ => Gate::Open,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::doctor::Finding;
-use testkit::{Answer, Bench, Mosquitto, SlowPath, broker_or_skip, eventually};
+use testkit::{Answer, Bench, Broker, SlowPath, eventually};
 
 use super::{at, doctor, examine, findings, retained};
 
@@ -11,7 +11,7 @@ use super::{at, doctor, examine, findings, retained};
 /// is fit.
 #[test]
 fn a_slow_broker_asks_for_longer_timeouts() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::to(broker.port(), Duration::from_millis(60));
     let bench = Bench::of(broker);
     let ask = |timeout: &str| {
@@ -46,7 +46,7 @@ fn a_slow_broker_asks_for_longer_timeouts() {
 /// The clock of the keep alive: how late the broker tells of a client that says nothing more.
 #[test]
 fn a_silent_clients_will_is_waited_for_if_asked() {
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let mqtt = at(&broker.url()).keep_alive(Duration::from_secs(1));
     let wait = Duration::from_secs(60);
     let report = examine(doctor(mqtt).thorough(true).timeout(wait));
@@ -65,7 +65,7 @@ fn a_silent_clients_will_is_waited_for_if_asked() {
 #[test]
 fn it_ends_in_time() {
     let _turn = testkit::Turn::timed();
-    let broker = broker_or_skip!(Mosquitto::builder().nodelay(true));
+    let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::to(broker.port(), Duration::from_millis(100));
     let given = Duration::from_millis(2_500);
     let since = Instant::now();

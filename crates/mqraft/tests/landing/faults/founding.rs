@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use testkit::{Bench, Mosquitto, Process, Rng, number_from_env, require_mosquitto, wait_for};
+use testkit::{Bench, Broker, Process, Rng, number_from_env, wait_for};
 
 /// By then all nodes are one cluster, also on a busy machine.
 const FOUNDED: Duration = Duration::from_secs(120);
@@ -124,7 +124,7 @@ fn logged_at(line: &str) -> u64 {
 struct Founding {
     seed: u64,
     bench: Bench,
-    brokers: Vec<Mosquitto>,
+    brokers: Vec<Broker>,
     sites: Vec<Site>,
     began: Instant,
     asked_at: Instant,
@@ -133,7 +133,7 @@ struct Founding {
 impl Founding {
     fn draw(seed: u64, sides: usize) -> Founding {
         let mut rng = Rng::with_seed(seed);
-        let brokers: Vec<Mosquitto> = (0..sides).map(|_| Mosquitto::start()).collect();
+        let brokers: Vec<Broker> = (0..sides).map(|_| Broker::start()).collect();
         let count = sides + rng.usize(..8 - sides);
         let mut names: Vec<char> = "abcdefghijklmnop".chars().collect();
         let mut time = |from: Duration, below: u64| from + Duration::from_millis(rng.u64(..below));
@@ -264,7 +264,6 @@ impl Founding {
 
 #[test]
 fn nodes_of_one_broker_become_one_cluster() {
-    require_mosquitto!();
     campaign(3, |seed| {
         let mut founding = Founding::draw(seed, 1);
         founding.expect("one cluster", Founding::is_one_cluster);
@@ -276,7 +275,6 @@ fn nodes_of_one_broker_become_one_cluster() {
 /// On one side a user has written something in two of three starts: that side stays.
 #[test]
 fn clusters_that_meet_become_one() {
-    require_mosquitto!();
     campaign(3, |seed| {
         let mut founding = Founding::draw(seed, 2);
         for side in 0..2 {
@@ -288,7 +286,7 @@ fn clusters_that_meet_become_one() {
             let put = format!("put {KEY} open --insecure --broker {url}");
             founding.bench.run_ok(&put);
         }
-        let bridge = Mosquitto::builder();
+        let bridge = Broker::builder();
         let bridge = founding
             .brokers
             .iter()

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, PATIENCE, Process, eventually, require_mosquitto, wait_for};
+use testkit::{Bench, PATIENCE, Process, eventually, wait_for};
 
 /// No write may wait longer while a node is restarted: what a cluster waits for a silent leader. A
 /// hand-over takes a small part of it; this is a busy machine's bound.
@@ -198,7 +198,6 @@ impl Drop for Site {
 #[test]
 fn a_rolling_restart_costs_a_hand_over() {
     let _turn = testkit::Turn::timed_and_heavy();
-    require_mosquitto!();
     let mut site = Site::start("");
     let mut hand_overs = 0;
     for _ in 0..rounds() {
@@ -219,7 +218,6 @@ fn a_rolling_restart_costs_a_hand_over() {
 #[test]
 fn a_rolling_upgrade_costs_a_change_of_the_leader() {
     let _turn = testkit::Turn::timed_and_heavy();
-    require_mosquitto!();
     let old = "--frame-version 1";
     for _ in 0..rounds() {
         let mut site = Site::start(old);

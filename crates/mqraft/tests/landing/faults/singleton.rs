@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::time::{ClockId, clock_gettime};
-use testkit::{Bench, Mosquitto, PATIENCE, Process, eventually, require_mosquitto, wait_for};
+use testkit::{Bench, Broker, PATIENCE, Process, eventually, wait_for};
 
 /// Where a writer finds the gate; without it the writer is no test at all.
 const GATE: &str = "SINGLETON_GATE";
@@ -183,7 +183,7 @@ impl Gate {
 
 struct Site {
     name: &'static str,
-    bridge: Mosquitto,
+    bridge: Broker,
     run: Option<Process>,
 }
 
@@ -248,13 +248,13 @@ impl Fault {
 
 impl Stage {
     fn set() -> Stage {
-        let bench = Bench::of(Mosquitto::builder().persistence(true).start());
+        let bench = Bench::of(Broker::builder().persistence(true).start());
         let nodes = bench.cluster_with_leader();
         let gate = Gate::open(bench.dir.path());
         let broker = bench.mosquitto();
         let site = |name| Site {
             name,
-            bridge: bridge(broker, name),
+            bridge: Broker::builder().bridge(broker).start(),
             run: None,
         };
         let mut stage = Stage {
@@ -479,13 +479,6 @@ fn has_clients(port: u16) -> bool {
     })
 }
 
-/// Two bridges that call themselves the same would take each other's session.
-fn bridge(broker: &Mosquitto, name: &str) -> Mosquitto {
-    let own_name = format!("remote_clientid {name}");
-    let bridge = Mosquitto::builder().bridge(broker).line(&own_name);
-    bridge.start()
-}
-
 fn pid(raw: i32) -> Pid {
     Pid::from_raw(raw).expect("a pid")
 }
@@ -494,7 +487,6 @@ fn pid(raw: i32) -> Pid {
 #[test]
 fn one_program_on_two_sites_never_runs_twice() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
     let count = testkit::number_from_env("MQRAFT_SINGLETON_FAULTS", FAULTS.len() as u64) as usize;
     let mut stage = Stage::set();
     let mut gaps: BTreeMap<Fault, Vec<Duration>> = BTreeMap::new();

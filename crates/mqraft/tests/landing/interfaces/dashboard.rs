@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use testkit::http::{ask, get, port_of, ui_address};
-use testkit::{Bench, Browser, PATIENCE, Text, VOTERS, bench_or_skip, require_mosquitto};
+use testkit::{Bench, Browser, PATIENCE, Text, VOTERS};
 
 /// How soon the page shows what has happened.
 const SOON: Duration = Duration::from_secs(1);
@@ -14,7 +14,6 @@ const SOON: Duration = Duration::from_secs(1);
 #[test]
 fn a_takeover_is_seen_within_a_second() {
     let _turn = testkit::Turn::timed_and_heavy();
-    require_mosquitto!();
     let Some(browser) = Browser::start() else {
         return;
     };
@@ -66,7 +65,7 @@ fn see_takeover(browser: &Browser) -> Duration {
 /// Beside a node that has the usual port.
 #[test]
 fn it_starts_where_a_node_has_its_port() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     // If this fails, another process has it.
     let _node = TcpListener::bind("127.0.0.1:7373");
     let ui = bench.launch("ui");
@@ -83,7 +82,7 @@ fn it_starts_where_a_node_has_its_port() {
 
 #[test]
 fn it_is_ready_once_there_is_a_leader() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let ui = bench.launch("ui --http 127.0.0.1:0");
     let (port, _) = ui_address(&ui);
     let missing = get(port, "/readyz");

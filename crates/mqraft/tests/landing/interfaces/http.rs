@@ -9,10 +9,7 @@ use std::time::Instant;
 
 use testkit::http::{ask, get, port_of, send};
 use testkit::page::{blocks, comparable};
-use testkit::{
-    Bench, PATIENCE, Process, bench_or_skip, eventually, program_or_skip, require,
-    require_mosquitto,
-};
+use testkit::{Bench, PATIENCE, Process, eventually, program_or_skip, require};
 
 const DOC: &str = include_str!("../../../../../docs/mqtt-api.md");
 
@@ -34,7 +31,7 @@ fn with_token(bench: &Bench, id: &str) -> (Process, u16) {
 
 #[test]
 fn monitoring_sees_a_node_from_its_start_on() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     // One of three: it waits for the others.
     let flags = format!("{} --http 127.0.0.1:0", bench.insecure());
     let waiting = bench.process(&bench.node("gw-1", &flags));
@@ -123,7 +120,7 @@ pub(crate) fn check_by_promtool(page: &str) {
 
 #[test]
 fn strangers_get_a_short_refusal() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = lone(&bench, "open", "");
     let get_with =
         |headers: &str| send(port, "GET", "/api/get?key=door", headers, "").expect("an answer");
@@ -180,7 +177,6 @@ fn other_machines_need_a_token() {
 /// The `curl` lines of the manual, each with the answer that the page shows.
 #[test]
 fn the_page_is_what_happens() {
-    require_mosquitto!();
     require!(program_or_skip("curl"));
     let bench = Bench::start();
     let (_open, open) = lone(&bench, "open", "--request-write door/");
@@ -210,7 +206,7 @@ fn the_page_is_what_happens() {
 
 #[test]
 fn a_request_that_is_sent_again_is_done_once() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = lone(&bench, "open", "--request-write door/");
     let put = r#"{"op":"put","key":"door/1","value":"open","id":"7"}"#;
     let first = ask(port, "", put).json();
@@ -229,7 +225,7 @@ fn a_request_that_is_sent_again_is_done_once() {
 /// A lock over HTTP and one of `mqraft lock` exclude each other, and the one that waits is next.
 #[test]
 fn a_lock_is_the_same_for_programs() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = with_token(&bench, "closed");
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let lock = r#"{"op":"lock","name":"backup","owner":"nas","seconds":60}"#;
@@ -253,7 +249,7 @@ fn a_lock_is_the_same_for_programs() {
 /// A lock that is asked for again for another time lives for that time, and its owner keeps its place.
 #[test]
 fn a_lock_lives_for_as_long_as_was_asked_last() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = with_token(&bench, "closed");
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let lock = |owner: &str, seconds: u32| {
@@ -281,7 +277,7 @@ fn a_lock_lives_for_as_long_as_was_asked_last() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_scrape_takes_little() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (node, port) = lone(&bench, "open", "");
     // In hundredths of a second, user and system.
     let used = || {
@@ -304,7 +300,7 @@ fn a_scrape_takes_little() {
 /// As many requests as one process can send: most are refused, and the cluster keeps its leader.
 #[test]
 fn a_flood_does_not_reach_the_cluster() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (node, port) = lone(&bench, "open", "");
     let refused = AtomicUsize::new(0);
     let until = Instant::now() + PATIENCE;
@@ -329,7 +325,7 @@ fn a_flood_does_not_reach_the_cluster() {
 /// `mqraft ui` needs no server of any node, and gives its page a token.
 #[test]
 fn the_page_of_a_client_may_do_what_an_operator_may() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let nodes = bench.cluster(&bench.insecure());
     let leader = bench.await_leader();
     let ui = bench.launch("ui --http 127.0.0.1:0");

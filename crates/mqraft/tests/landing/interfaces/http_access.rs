@@ -7,7 +7,7 @@ use std::net::{Shutdown, TcpStream};
 
 use rustix::process::Signal;
 use testkit::http::{ask, get, port_of, send};
-use testkit::{Bench, PATIENCE, Process, Text, bench_or_skip};
+use testkit::{Bench, PATIENCE, Process, Text};
 
 const OPERATOR: &str = "the-token-of-operators";
 const READER: &str = "the-token-of-prometheus";
@@ -50,7 +50,7 @@ fn rest(mut stream: TcpStream) -> String {
 
 #[test]
 fn a_token_is_replaced_on_sighup_and_its_watches_end() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (node, port) = start(&bench, "");
     let mut watch = connect(
         port,
@@ -79,7 +79,7 @@ fn a_token_is_replaced_on_sighup_and_its_watches_end() {
 
 #[test]
 fn the_read_token_only_reads_and_a_stale_one_starves_neither() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = start(&bench, "--request-write door/");
     for write in [
         PUT,
@@ -109,7 +109,7 @@ fn flood(port: u16) {
 
 #[test]
 fn health_is_checked_as_balancers_do_it() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = start(&bench, "");
     for (line, expected) in [
         ("OPTIONS /", 200),
@@ -133,7 +133,7 @@ fn health_is_checked_as_balancers_do_it() {
 
 #[test]
 fn only_a_named_site_may_frame_the_page() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = start(&bench, "--http-allow-frame http://ha.local:8123/");
     let framed =
         "Sec-Fetch-Site: cross-site\r\nSec-Fetch-Mode: navigate\r\nSec-Fetch-Dest: iframe\r\n";

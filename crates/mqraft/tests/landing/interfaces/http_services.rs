@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use testkit::http::{get, port_of, send};
-use testkit::{Process, VOTERS, bench_or_skip, eventually};
+use testkit::{Bench, Process, VOTERS, eventually};
 
 use super::http::check_by_promtool;
 
@@ -32,7 +32,7 @@ fn await_metrics(port: u16, lines: &[&str]) -> String {
 
 #[test]
 fn only_the_machine_on_which_a_service_works_is_active() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     bench.write("http.token", "a-token-for-the-tests");
     let flags = "--http 127.0.0.1:0 --http-token-file http.token";
     let node = bench.process(&format!("{} {flags}", bench.lone_node("gw-1")));
@@ -63,7 +63,7 @@ fn only_the_machine_on_which_a_service_works_is_active() {
 
 #[test]
 fn services_are_reported_only_with_a_majority() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster(&format!("{} --http 127.0.0.1:0", bench.insecure()));
     bench.await_leader();
     let (port, machine) = (port_of(&nodes[0]), VOTERS.split(',').next().expect("one"));

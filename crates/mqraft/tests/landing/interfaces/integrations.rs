@@ -1,11 +1,11 @@
 //! The legacy fleet and Home Assistant, from the command line.
 
-use testkit::{Bench, Text, bench_or_skip};
+use testkit::{Bench, Text};
 
 /// The device of a cluster can be removed when none of its nodes runs any more, and more than once.
 #[test]
 fn a_device_is_removed() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let remove = format!(
         "homeassistant remove --cluster plant-a {}",
         bench.insecure()

@@ -1,17 +1,23 @@
-//! Clients that know nothing of a cluster but MQTT: Mosquitto's own tools, as docs/mqtt-api.md and the
-//! README have them, word for word but for the broker's address.
+//! Clients that know nothing of a cluster but MQTT. Mosquitto's own tools run the commands of docs/mqtt-api.md and the
+//! README, word for word but for the broker's address.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 use testkit::page::{Block, blocks, comparable};
 use testkit::{
-    Bench, Mosquitto, PATIENCE, Process, Text, VOTERS, bench_or_skip, eventually,
+    Bench, Broker, Message, PATIENCE, PlainClient, Process, Text, VOTERS, eventually,
     mosquitto_clients_or_skip, require, require_mosquitto, wait_for,
 };
 
 const DOC: &str = include_str!("../../../../../docs/mqtt-api.md");
 const README: &str = include_str!("../../../../../README.md");
+
+const PANEL: &str = "raft/plant-a/req/panel";
+
+/// How long to wait for an answer to a request that is repeated, or that must get none.
+const BRIEFLY: Duration = Duration::from_secs(1);
 
 const FLAGS: &str = "--requests --request-write door/ --mirror door/";
 
@@ -124,60 +130,57 @@ fn check(page: &str, least: usize, bench: &mut Bench) {
 /// The page's commands in its order, each with the answer that the page shows.
 #[test]
 fn the_page_is_what_happens() {
-    let mut bench = bench_or_skip!();
     require!(mosquitto_clients_or_skip());
+    let mut bench = Bench::start();
     let _nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     check(DOC, 7, &mut bench);
     check(README, 1, &mut bench);
 }
 
+fn client(bench: &Bench) -> PlainClient {
+    PlainClient::connect(&bench.url())
+}
+
 /// The answer to a request that is sent once.
 fn answer_to(bench: &Bench, json: &str) -> String {
-    ask_within(PATIENCE.as_secs(), bench, "", json)
+    client(bench).request(PANEL, json, PATIENCE)
 }
 
-/// The answer, or nothing if there is none in a second: for requests that are repeated, or that must get none.
-fn ask(bench: &Bench, flags: &str, json: &str) -> String {
-    ask_within(1, bench, flags, json)
+/// The answer, or an empty string if there is none within [`BRIEFLY`].
+fn ask(bench: &Bench, json: &str) -> String {
+    client(bench).request(PANEL, json, BRIEFLY)
 }
 
-fn ask_within(seconds: u64, bench: &Bench, flags: &str, json: &str) -> String {
-    let port = bench.mosquitto().port();
-    output(&format!(
-        "mosquitto_rr -h 127.0.0.1 -p {port} -W {seconds} -t raft/plant-a/req/panel \
-         -e raft/plant-a/req/panel/1 {flags} -m '{json}' 2>/dev/null"
-    ))
+/// The retained copies of keys, as `KEY=VALUE`.
+fn mirror(bench: &Bench) -> Vec<String> {
+    let retained = client(bench).retained("raft/plant-a/kv/#");
+    let line =
+        |kept: &Message| format!("{}={}", kept.topic, kept.payload).replace("raft/plant-a/kv/", "");
+    retained.iter().map(line).collect()
 }
 
 /// Until gw-1 answers: any other leader would soon hand over to it.
 fn await_answers(bench: &Bench) {
-    let answered = || ask(bench, "", r#"{"op":"leader"}"#).contains("gw-1");
+    let answered = || ask(bench, r#"{"op":"leader"}"#).contains("gw-1");
     eventually!(answered, "gw-1 does not answer");
 }
 
 /// A file is sent as it is, and Windows saves it in its own ways.
 #[test]
 fn a_request_is_read_however_it_was_saved() {
-    let mut bench = bench_or_skip!();
-    require!(mosquitto_clients_or_skip());
+    let bench = Bench::start();
     let lone = bench.lone_node("gw-1");
     let _node = bench.process(&format!("{lone} --cluster plant-a --requests"));
     await_answers(&bench);
     let request = "{\"op\":\"get\",\r\n\"key\":\"Köln\"}\r\n";
     let marked = format!("\u{feff}{request}");
     let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let (port, file) = (bench.broker().port(), bench.path("request"));
-    let (address, topic) = (format!("-h 127.0.0.1 -p {port}"), "raft/plant-a/req/panel");
+    let mut panel = client(&bench);
+    panel.subscribe(&format!("{PANEL}/answer"));
     let mut send = |bytes: Vec<u8>| {
-        std::fs::write(&file, bytes).expect("a file");
-        let hear = format!("mosquitto_sub {address} -t {topic}/answer -C 1");
-        let listener = Listener::start(&mut bench, &hear);
-        let file = file.display();
-        output(&format!(
-            "mosquitto_pub {address} -q 1 -t {topic} -f {file}"
-        ));
-        listener.finish()
+        panel.publish(PANEL, bytes);
+        panel.receive(PATIENCE).expect("an answer").payload
     };
     let clean = send(request.into());
     clean.assert_contains("Köln");
@@ -193,25 +196,14 @@ fn a_request_is_read_however_it_was_saved() {
 /// deleted, and what another client put there, while there was no leader.
 #[test]
 fn the_next_leader_answers_and_mirrors() {
-    let mut bench = bench_or_skip!();
-    require!(mosquitto_clients_or_skip());
+    let bench = Bench::start();
     let mut nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     for key in ["door/1", "door/2", "door/+"] {
         let put = format!(r#"{{"op":"put","key":"{key}","value":"open"}}"#);
         assert!(answer_to(&bench, &put).contains("true"));
     }
-    let port = bench.broker().port();
-    let kept = || {
-        let words = format!(
-            "mosquitto_sub -h 127.0.0.1 -p {port} -t 'raft/plant-a/kv/#' -F '%t=%p' \
-             --retained-only -W 1 2>/dev/null"
-        );
-        let text = output(&words).replace("raft/plant-a/kv/", "");
-        let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
-        lines.sort();
-        lines
-    };
+    let kept = || mirror(&bench);
     let all = ["door/%2B=open", "door/1=open", "door/2=open"];
     eventually!(|| kept() == all, "{:?}", kept());
     let leader = await_leader(&bench);
@@ -220,13 +212,11 @@ fn the_next_leader_answers_and_mirrors() {
         .position(|node| node.is_called(&leader))
         .expect("one of ours");
     nodes[at].kill();
-    for message in ["door/2 -m forged", "door/3 -m foreign", "door/1 -n"] {
-        output(&format!(
-            "mosquitto_pub -p {port} -r -q 1 -t raft/plant-a/kv/{message}"
-        ));
+    for (key, value) in [("door/2", "forged"), ("door/3", "foreign"), ("door/1", "")] {
+        client(&bench).retain(&format!("raft/plant-a/kv/{key}"), value);
     }
     let delete = r#"{"op":"delete","key":"door/+","id":"once"}"#;
-    eventually!(|| ask(&bench, "", delete).contains("true"));
+    eventually!(|| ask(&bench, delete).contains("true"));
     let rest = ["door/1=open", "door/2=open"];
     eventually!(|| kept() == rest, "{:?}", kept());
 }
@@ -241,12 +231,10 @@ fn await_leader(bench: &Bench) -> String {
 /// have a request done twice by the broker's keeping it.
 #[test]
 fn a_request_cannot_reach_beyond_its_own_topic() {
-    let mut bench = bench_or_skip!();
-    require!(mosquitto_clients_or_skip());
-    let port = bench.broker().port();
-    let everything =
-        format!("mosquitto_sub -p {port} -v -t 'raft/#' -t elsewhere -T 'raft/plant-a/rpc/#'");
-    let listener = Listener::start(&mut bench, &everything);
+    let bench = Bench::start();
+    let mut listener = client(&bench);
+    listener.subscribe("raft/#");
+    listener.subscribe("elsewhere");
     let _nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     let wrong = [
@@ -255,70 +243,64 @@ fn a_request_cannot_reach_beyond_its_own_topic() {
         "raft/plant-a/req/other/1",
         "elsewhere",
     ];
+    let mut panel = client(&bench);
     for topic in wrong {
-        output(&format!(
-            "mosquitto_pub -p {port} -V mqttv5 -q 1 -t raft/plant-a/req/panel \
-             -D publish response-topic {topic} -m '{{\"op\":\"get\",\"key\":\"secret\"}}'"
-        ));
+        panel.publish_request(PANEL, topic, r#"{"op":"get","key":"secret"}"#);
     }
-    output(&format!(
-        "mosquitto_pub -p {port} -r -q 1 -t raft/plant-a/req/other -m '{{\"op\":\"put\",\"key\":\"door/1\",\"value\":\"x\"}}'"
-    ));
-    let refusals = || listener.heard().matches("an answer goes below").count() == wrong.len();
-    eventually!(refusals, "{}", listener.heard());
-    let heard = listener.heard();
-    for line in heard
-        .lines()
-        .filter(|line| line.contains("an answer goes below"))
-    {
+    panel.retain(
+        "raft/plant-a/req/other",
+        r#"{"op":"put","key":"door/1","value":"x"}"#,
+    );
+    let is_refusal = |heard: &&Message| heard.payload.contains("an answer goes below");
+    eventually!(|| listener.messages().iter().filter(is_refusal).count() == wrong.len());
+    let heard = listener.messages();
+    for refusal in heard.iter().filter(is_refusal) {
+        assert_eq!(refusal.topic, "raft/plant-a/req/panel/answer");
         assert!(
-            line.starts_with("raft/plant-a/req/panel/answer {\"error\":\"bad_request\""),
-            "{line}"
+            refusal.payload.starts_with(r#"{"error":"bad_request""#),
+            "{refusal:?}"
         );
     }
-    assert!(
-        !heard.lines().any(|line| line.starts_with("elsewhere")),
-        "{heard}"
-    );
+    assert!(heard.iter().all(|heard| heard.topic != "elsewhere"));
     // What is retained is a request once, while it is new; the copy that the broker keeps is ignored.
-    let done = || ask(&bench, "", r#"{"op":"get","key":"door/1"}"#).contains("\"x\"");
+    let done = || ask(&bench, r#"{"op":"get","key":"door/1"}"#).contains("\"x\"");
     eventually!(done);
     assert!(answer_to(&bench, r#"{"op":"put","key":"door/1","value":"y"}"#).contains("true"));
     let leader = await_leader(&bench);
     let to = if leader == "gw-2" { "gw-3" } else { "gw-2" };
     bench.ask_ok(&format!("transfer {to} --cluster plant-a"));
-    eventually!(|| ask(&bench, "", r#"{"op":"leader"}"#).contains(to));
+    eventually!(|| ask(&bench, r#"{"op":"leader"}"#).contains(to));
     assert!(answer_to(&bench, r#"{"op":"get","key":"door/1"}"#).contains("\"y\""));
 }
 
 /// A flood of one name is refused, costs the others nothing, and the cluster does not lose its leader.
 #[test]
 fn a_flood_is_refused_and_the_cluster_goes_on() {
-    let mut bench = bench_or_skip!();
-    require!(mosquitto_clients_or_skip());
+    let bench = Bench::start();
     let nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     let term = answer_to(&bench, r#"{"op":"leader"}"#);
-    let port = bench.broker().port();
-    let answers = format!("mosquitto_sub -p {port} -t raft/plant-a/req/loud/answer");
-    let listener = Listener::start(&mut bench, &answers);
-    // 20,000 requests by one process, as fast as it can.
-    let flood = format!(
-        "yes '{{\"op\":\"list\",\"prefix\":\"\"}}' | head -n 20000 | mosquitto_pub -p {port} -t raft/plant-a/req/loud -l"
-    );
-    let mut flood = shell(&flood).spawn().expect("sh starts");
-    let busy = || listener.heard().contains("ask again in a second");
-    eventually!(busy, "heard: {}", listener.heard());
-    let is_led = || ask(&bench, "", r#"{"op":"leader"}"#) == term;
+    let (mut listener, mut loud) = (client(&bench), client(&bench));
+    listener.subscribe("raft/plant-a/req/loud/answer");
+    let flood = std::thread::spawn(move || {
+        for _ in 0..20_000 {
+            loud.publish("raft/plant-a/req/loud", r#"{"op":"list","prefix":""}"#);
+        }
+        // Waits until the broker has read them all.
+        loud.messages();
+    });
+    let is_busy = |heard: &Message| heard.payload.contains("ask again in a second");
+    eventually!(|| listener.messages().iter().any(is_busy));
+    let is_led = || ask(&bench, r#"{"op":"leader"}"#) == term;
     nodes[0].expect_soon(is_led);
-    assert!(flood.wait().expect("it ends").success());
+    flood.join().expect("the broker takes the flood");
     assert_eq!(
         answer_to(&bench, r#"{"op":"leader"}"#),
         term,
         "it led all the time"
     );
     // Ten a second of each kind, and what may come at once, for as long as this may take.
-    let heard = listener.heard().lines().count();
+    let heard = listener.messages().len();
     assert!(
         (1..=700).contains(&heard),
         "{heard} answers to 20,000 requests"
@@ -329,44 +311,37 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
 #[test]
 fn the_acl_of_the_page_is_enough_and_binds_the_name() {
     require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
     let acl = DOC
         .split("```acl\n")
         .nth(1)
         .and_then(|rest| rest.split("```").next());
-    let broker = Mosquitto::builder()
+    let broker = Broker::builder()
         .user("node", "n")
         .user("panel", "p")
         .user("screen", "s")
         .acl(acl.expect("the page has an ACL"))
         .start();
-    let mut bench = Bench::of(broker);
+    let bench = Bench::of(broker);
     bench.write("password", "n");
     let password = bench.path("password").display().to_string();
     let login = format!("--username node --password-file {password}");
     let _nodes = cluster(&bench, &format!("{} {login} {FLAGS}", bench.insecure()));
-    let panel = "-u panel -P p";
+    let panel = || PlainClient::log_in(&bench.url(), "panel", "p");
+    let screen = || PlainClient::log_in(&bench.url(), "screen", "s");
     let put = r#"{"op":"put","key":"door/1","value":"open"}"#;
-    eventually!(|| ask(&bench, panel, put).contains("true"));
-    let port = bench.broker().port();
+    eventually!(|| panel().request(PANEL, put, BRIEFLY).contains("true"));
     // Under another name the panel gets no answer.
-    let as_other = format!(
-        "mosquitto_rr -p {port} -u panel -P p -W 1 -t raft/plant-a/req/other \
-         -e raft/plant-a/req/panel/1 -m '{put}' 2>/dev/null"
-    );
-    assert_eq!(output(&as_other), "");
-    let seen = |topic: &str| {
-        let words = "-u screen -P s --retained-only -W 1";
-        output(&format!(
-            "mosquitto_sub -p {port} {words} -t '{topic}' -v 2>/dev/null"
-        ))
-    };
-    let mirrored = || seen("raft/plant-a/#").contains("raft/plant-a/kv/door/1 open\n");
-    eventually!(mirrored);
-    assert!(seen("raft/plant-a/leader").contains("gw-"));
-    assert_eq!(seen("raft/plant-a/nodes/+/status").lines().count(), 3);
+    let (mut as_other, answers) = (panel(), format!("{PANEL}/1"));
+    as_other.subscribe(&answers);
+    as_other.publish_request("raft/plant-a/req/other", &answers, put);
+    assert!(as_other.receive(BRIEFLY).is_none());
+    eventually!(|| screen().retained_payload("raft/plant-a/kv/door/1") == "open");
+    screen()
+        .retained_payload("raft/plant-a/leader")
+        .assert_contains("gw-");
+    assert_eq!(screen().retained("raft/plant-a/nodes/+/status").len(), 3);
     assert_eq!(
-        ask(&bench, "-u screen -P s", put),
+        screen().request(PANEL, put, BRIEFLY),
         "",
         "a screen does not ask"
     );
@@ -375,8 +350,7 @@ fn the_acl_of_the_page_is_enough_and_binds_the_name() {
 /// Off is off: without the flags no node answers and nothing is mirrored.
 #[test]
 fn it_is_off_by_default() {
-    let mut bench = bench_or_skip!();
-    require!(mosquitto_clients_or_skip());
+    let mut bench = Bench::start();
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let node = bench.process(&format!(
         "{} {flags}",
@@ -384,20 +358,16 @@ fn it_is_off_by_default() {
     ));
     node.expect_log("became leader");
     bench.run_ok(&format!("put door/1 open {flags}"));
-    assert_eq!(ask(&bench, "", r#"{"op":"leader"}"#), "");
-    let port = bench.broker().port();
+    assert_eq!(ask(&bench, r#"{"op":"leader"}"#), "");
     let clients = bench.broker().log();
     assert!(!clients.contains("-out-"), "no session of that kind");
-    let kept =
-        format!("mosquitto_sub -p {port} -t 'raft/plant-a/kv/#' --retained-only -W 1 2>/dev/null");
-    assert_eq!(output(&kept), "");
+    assert_eq!(mirror(&bench), [""; 0]);
 }
 
 /// A key that goes with a lease is its holder's: requests read it, and do not change it.
 #[test]
 fn a_key_with_a_lease_is_its_holders() {
-    let bench = bench_or_skip!();
-    require!(mosquitto_clients_or_skip());
+    let bench = Bench::start();
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let lone = bench.lone_node_without_flags("gw-1");
     let _node = bench.process(&format!("{lone} {flags} {FLAGS}"));
@@ -425,13 +395,12 @@ fn a_key_with_a_lease_is_its_holders() {
 #[test]
 fn a_value_too_large_for_the_broker_does_not_hold_up_the_mirror() {
     require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
-    let broker = Mosquitto::builder().line("max_packet_size 20000").start();
-    let mut bench = Bench::of(broker);
+    let broker = Broker::builder().line("max_packet_size 20000").start();
+    let bench = Bench::of(broker);
     let flags = format!("{} --cluster plant-a", bench.insecure());
     let lone = bench.lone_node_without_flags("gw-1");
     // The value never comes in a packet of this broker: the node wrote it with another broker.
-    let port = {
+    {
         let wide = Bench::start();
         let wide_flags = format!("{} --cluster plant-a", wide.insecure());
         let mut node = bench.process(&format!("{lone} {wide_flags}"));
@@ -442,15 +411,8 @@ fn a_value_too_large_for_the_broker_does_not_hold_up_the_mirror() {
         wide.run(&format!("put door/2 open {wide_flags}"))
             .expect_exit(0);
         node.kill();
-        bench.broker().port()
-    };
+    }
     let node = bench.process(&format!("{lone} {flags} {FLAGS}"));
     node.expect_log("door/1 is not mirrored");
-    let mirrored = || {
-        let words = format!(
-            "mosquitto_sub -p {port} -t 'raft/plant-a/kv/#' --retained-only -W 1 -F %t 2>/dev/null"
-        );
-        output(&words) == "raft/plant-a/kv/door/2\n"
-    };
-    eventually!(mirrored);
+    eventually!(|| mirror(&bench) == ["door/2=open"]);
 }

@@ -6,7 +6,7 @@
 use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, Process, eventually, is_dead, require_mosquitto};
+use testkit::{Bench, Process, eventually, is_dead};
 
 use crate::process::watchdog::{election_of, revoke_all, watchdog_of};
 
@@ -80,7 +80,6 @@ impl Plant {
 #[test]
 fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
     let plant = Plant::start();
     let flags = "--grace 1500ms --ttl 11600ms";
     let stubborn = format!("trap '' TERM; {PROGRAM}");
@@ -96,7 +95,6 @@ fn a_site_that_hangs_is_demoted_before_the_next_one_starts() {
 #[test]
 fn a_site_without_its_cluster_is_demoted_at_once_and_starts_again_under_the_same_claim() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
     let plant = Plant::start();
     // SIGTERM is due 9 s after a renewal, and the claim lasts 7 s longer.
     let site = plant.active_site("--grace 3s --ttl 16100ms", PROGRAM, DEMOTION);
@@ -109,7 +107,6 @@ fn a_site_without_its_cluster_is_demoted_at_once_and_starts_again_under_the_same
 
 #[test]
 fn a_site_whose_mqraft_is_killed_is_demoted() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut site = plant.active_site(PATIENT, PROGRAM, DEMOTION);
     let watchdog = watchdog_of(site.child.id());
@@ -120,7 +117,6 @@ fn a_site_whose_mqraft_is_killed_is_demoted() {
 
 #[test]
 fn a_site_that_is_killed_between_two_runs_is_demoted_once() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut site = plant.site(&format!("--id a {PATIENT}"), "exit 1", DEMOTION);
     let has_failed_often = || site.log().matches("ended by itself").count() >= 4;
@@ -135,7 +131,6 @@ fn a_site_that_is_killed_between_two_runs_is_demoted_once() {
 /// What systemd does to a service that hangs.
 #[test]
 fn a_site_is_demoted_after_a_sigabrt_to_its_watchdog() {
-    require_mosquitto!();
     let plant = Plant::start();
     let site = plant.active_site(PATIENT, PROGRAM, DEMOTION);
     // Held up, so that it cannot replace a watchdog that dies.
@@ -149,7 +144,6 @@ fn a_site_is_demoted_after_a_sigabrt_to_its_watchdog() {
 /// What systemd does when the main process of a service has died.
 #[test]
 fn a_demotion_is_repeated_after_a_sigterm_to_all_that_is_left() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut site = plant.active_site(PATIENT, PROGRAM, HELD_DEMOTION);
     let watchdog = watchdog_of(site.child.id());
@@ -167,7 +161,6 @@ fn a_demotion_is_repeated_after_a_sigterm_to_all_that_is_left() {
 
 #[test]
 fn a_demotion_whose_watchdog_is_killed_is_repeated_before_the_release() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut site = plant.active_site(PATIENT, PROGRAM, HELD_DEMOTION);
     site.signal(Signal::TERM);
@@ -183,7 +176,6 @@ fn a_demotion_whose_watchdog_is_killed_is_repeated_before_the_release() {
 /// The first try uses up the grace, because its watchdog is stopped and does not kill it.
 #[test]
 fn a_demotion_gets_no_second_grace_from_a_second_watchdog() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut site = plant.active_site("--grace 3s --ttl 10m", PROGRAM, HELD_DEMOTION);
     let watchdog = watchdog_of(site.child.id());
@@ -197,7 +189,6 @@ fn a_demotion_gets_no_second_grace_from_a_second_watchdog() {
 
 #[test]
 fn a_claim_that_is_taken_away_is_demoted_with_its_own_token() {
-    require_mosquitto!();
     let plant = Plant::start();
     let program = "echo started $MQRAFT_FENCING_TOKEN >> notes; exec sleep 600";
     let site = plant.site(

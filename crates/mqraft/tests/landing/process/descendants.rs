@@ -5,7 +5,7 @@
 use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use testkit::{Bench, Process, bench_or_skip, eventually, is_dead};
+use testkit::{Bench, Process, eventually, is_dead};
 
 /// Waits for line `number`, from 0, of a file of pids.
 #[track_caller]
@@ -29,7 +29,7 @@ fn expect_reaped(pid: Pid) {
 /// it replaces. The long TTL shows that no renewal is needed to reap.
 #[test]
 fn orphans_are_reaped_while_mqraft_waits_and_while_the_program_runs() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let program = "(sleep 600 & echo $! >> orphans); exec sleep 600";
     let script = "for _ in 1 2; do sleep 60 & echo $! >> orphans; done; exec \"$@\"";
     let mut shell = bench.command_of("sh".as_ref(), "-c");
@@ -67,7 +67,7 @@ fn write_daemon(bench: &Bench) {
 #[test]
 fn a_daemon_that_forks_is_the_program() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     write_daemon(&bench);
     let mut run = bench.launch("run --grace 1m -- sh program");
@@ -91,7 +91,7 @@ fn a_daemon_that_forks_is_the_program() {
 
 #[test]
 fn a_helper_that_is_left_behind_is_ended_with_a_warning() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let start = |words: &str, program: &str| {
         let mut command = bench.command(&format!("{words} {} -- sh -c", bench.insecure()));
@@ -112,7 +112,7 @@ fn a_helper_that_is_left_behind_is_ended_with_a_warning() {
 /// Its parent waits for it, so it is no orphan, and it has left the program's group.
 #[test]
 fn a_worker_in_a_session_of_its_own_gets_sigterm_with_the_program() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let worker = "trap 'touch told; exit' TERM; echo $$ > worker; while true; do sleep 0.05; done";
     bench.write("work", worker);

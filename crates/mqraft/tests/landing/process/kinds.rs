@@ -7,7 +7,7 @@ use std::fs;
 use std::process::Command;
 
 use rustix::process::Signal;
-use testkit::{Answer, Bench, Process, bench_or_skip};
+use testkit::{Answer, Bench, Process};
 
 const PROMOTE: &str = "--on-promote=echo up $MQRAFT_NODE >> notes";
 const DEMOTE: &str = "--on-demote=echo down $MQRAFT_NODE >> notes";
@@ -55,7 +55,7 @@ fn expect_notes(bench: &Bench, process: &Process, expected: &[&str]) {
 
 #[test]
 fn a_warm_standby_is_promoted_after_the_other_is_demoted() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let mut first = start(&bench, "one", &[PROMOTE, DEMOTE]);
     expect_notes(&bench, &first, &["up one"]);
@@ -74,7 +74,7 @@ fn a_warm_standby_is_promoted_after_the_other_is_demoted() {
 
 #[test]
 fn each_promotion_has_its_demotion_and_a_failed_one_starts_no_program() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let second_time = "--on-promote=echo up >> notes; [ -e tried ] || { touch tried; exit 4; }";
     let flags = [
@@ -95,7 +95,7 @@ fn each_promotion_has_its_demotion_and_a_failed_one_starts_no_program() {
 
 #[test]
 fn a_promotion_that_fails_or_hangs_gives_way() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let hangs = ["--on-promote=sleep 600", "--promote-timeout=100ms"];
     let first = start(&bench, "one", &hangs);
@@ -106,7 +106,7 @@ fn a_promotion_that_fails_or_hangs_gives_way() {
 
 #[test]
 fn a_container_is_stopped_at_the_start_restarted_and_ended_with_or_without_mqraft() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     install(&bench, "docker", ENGINE);
     bench.write("running", "");
@@ -135,7 +135,7 @@ fn a_container_is_stopped_at_the_start_restarted_and_ended_with_or_without_mqraf
 /// As with Podman, the container is the child of a monitor, and only that records its end.
 #[test]
 fn a_kill_lets_podmans_monitor_record_the_end_of_its_container() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let monitor = "#!/bin/sh\nsleep 600 &\necho start >> notes\nwait\necho recorded >> notes\n";
     install(&bench, "conmon", monitor);
@@ -151,7 +151,7 @@ fn a_kill_lets_podmans_monitor_record_the_end_of_its_container() {
 /// The container may go on, so no other machine may start its own.
 #[test]
 fn an_engine_that_does_not_answer_blocks_the_move() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     install(
         &bench,
@@ -168,7 +168,7 @@ fn an_engine_that_does_not_answer_blocks_the_move() {
 
 #[test]
 fn what_is_missing_is_named_at_the_start_with_its_remedy() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let refused = |flags: &[&str], why| {
         Answer::of(run(&bench, "one", flags), &bench).expect_failure(2, why);
     };

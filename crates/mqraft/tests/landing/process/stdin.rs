@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use testkit::terminal::{command_in_terminal, in_terminal};
-use testkit::{Answer, Bench, PATIENCE, Process, require_mosquitto, wait_for};
+use testkit::{Answer, Bench, PATIENCE, Process, wait_for};
 
 /// A broker, a node, and a shell script in the file `program`.
 fn bench_with(program: &str) -> (Bench, Process) {
@@ -40,7 +40,6 @@ fn expect_log(process: &Process, words: &str) {
 /// More than a pipe holds, up to its end.
 #[test]
 fn a_pipe_reaches_the_program_whole() {
-    require_mosquitto!();
     let (bench, _node) = bench_with("wc -c");
     for words in ["lock backup", "run --once"] {
         let shell = shell_around(&bench, "head -c 1000000 /dev/zero | \"$@\"", words);
@@ -51,7 +50,6 @@ fn a_pipe_reaches_the_program_whole() {
 
 #[test]
 fn a_program_that_is_started_again_reads_on_and_the_demotion_reads_nothing() {
-    require_mosquitto!();
     let (bench, _node) =
         bench_with("read line; echo read $line >&2; [ $line = one ] || exec sleep 600");
     bench.write("lines", "one\ntwo\nthree\n");
@@ -65,7 +63,6 @@ fn a_program_that_is_started_again_reads_on_and_the_demotion_reads_nothing() {
 /// As `dump | mqraft lock backup -- ssh host …`, where ssh asks for a password.
 #[test]
 fn a_program_reads_the_terminal_beside_a_pipe_and_leaves_it_to_the_next_command() {
-    require_mosquitto!();
     let (bench, _node) = bench_with("read password < /dev/tty; echo $password $(cat)");
     let script = "echo data | \"$@\"; read next; echo $next";
     let (mut shell, terminal) =
@@ -78,7 +75,6 @@ fn a_program_reads_the_terminal_beside_a_pipe_and_leaves_it_to_the_next_command(
 /// The second Ctrl-C would kill, so SIGUSR1 shows that the first has been dealt with: it takes the same way.
 #[test]
 fn ctrl_c_reaches_the_program_once_and_ends_mqraft() {
-    require_mosquitto!();
     let program = "trap 'echo interrupted >&2' INT; trap 'exit 7' USR1
                    read line; echo read $line >&2
                    while true; do sleep 0.02; done";
@@ -100,7 +96,6 @@ fn ctrl_c_reaches_the_program_once_and_ends_mqraft() {
 /// The shell around mqraft is in the same process group as the program.
 #[test]
 fn a_signal_to_mqraft_reaches_all_of_the_program_and_no_other_process_of_the_terminal() {
-    require_mosquitto!();
     let program = "trap 'wait; exit 3' TERM
                    sh -c 'trap \"echo child told; exit\" TERM; echo ready >&2
                           while true; do sleep 0.02; done' &
@@ -117,7 +112,6 @@ fn a_signal_to_mqraft_reaches_all_of_the_program_and_no_other_process_of_the_ter
 
 #[test]
 fn ctrl_z_and_fg_stop_and_continue_the_program() {
-    require_mosquitto!();
     let (bench, _node) = bench_with("echo ready >&2; read line; echo read $line");
     let script = "set -m; \"$@\"; echo stopped >&2; fg > /dev/null";
     let (mut shell, terminal) =
@@ -133,7 +127,6 @@ fn ctrl_z_and_fg_stop_and_continue_the_program() {
 /// As under `ssh -t`: mqraft, or a script around it, leads the session.
 #[test]
 fn ctrl_z_leaves_nothing_stopped_where_no_shell_has_job_control() {
-    require_mosquitto!();
     let (bench, _node) = bench_with("echo ready >&2; read line; echo read $line");
     for script in ["exec \"$@\"", "\"$@\"; exit $?"] {
         let shell = shell_around(&bench, script, "lock edit");
@@ -147,7 +140,6 @@ fn ctrl_z_leaves_nothing_stopped_where_no_shell_has_job_control() {
 
 #[test]
 fn a_service_in_the_background_is_not_stopped_by_reading() {
-    require_mosquitto!();
     let (bench, _node) = bench_with("cat; echo input has ended; exec sleep 600");
     let script = "set -m; \"$@\" & read line; kill $!; wait $!";
     let (mut shell, terminal) = command_in_terminal(&bench, &shell_around(&bench, script, "run"));

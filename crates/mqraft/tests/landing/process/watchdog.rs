@@ -14,8 +14,8 @@ use std::time::Duration;
 use raft_over_mqtt::{KeyRange, Kv};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
 use testkit::{
-    Answer, Bench, PATIENCE, Process, TempDir, bench_or_skip, children_of, eventually, is_dead,
-    runtime, temp_dir, wait_for,
+    Answer, Bench, PATIENCE, Process, TempDir, children_of, eventually, is_dead, runtime, temp_dir,
+    wait_for,
 };
 
 /// Longer than any test.
@@ -431,7 +431,7 @@ fn without_a_broker_it_waits() {
 /// start without waiting for the end of the claim.
 #[test]
 fn a_program_runs_once_and_hands_over() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let text = "echo $MQRAFT_NAME $MQRAFT_NODE $MQRAFT_FENCING_TOKEN $MQRAFT_TERM; exit 6";
     let script = bench.write("program", text);
@@ -468,7 +468,7 @@ fn a_program_runs_once_and_hands_over() {
 /// A site that waited and was stopped has left: the next one does not wait for the end of its lease.
 #[test]
 fn who_no_longer_waits_is_not_waited_for() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let site = |id: &str| bench.launch(&format!("run --id {id} --ttl 120s -- sleep 600"));
     let elected = || election_of(&bench.url());
@@ -488,7 +488,7 @@ fn who_no_longer_waits_is_not_waited_for() {
 
 #[test]
 fn a_site_that_waits_names_each_holder() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let site = |id: &str| bench.launch(&format!("run --id {id} -- sleep 600"));
     let first = site("cellar");
@@ -507,7 +507,7 @@ fn a_site_that_waits_names_each_holder() {
 
 #[test]
 fn a_lock_that_is_waited_for_names_the_lease_of_its_holder() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let lock = format!("lock press --log info {} -- sleep 600", bench.insecure());
     let holder = bench.process(&lock);
@@ -523,7 +523,7 @@ fn a_lock_that_is_waited_for_names_the_lease_of_its_holder() {
 /// Two places, and a third that waits or does not; exit codes are the program's, or say that it did not run.
 #[test]
 fn a_lock_runs_as_many_as_it_has_places() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let lock = |flags: &str, program: &str| {
         format!("lock press {flags} {} -- {program}", bench.insecure())
@@ -553,7 +553,7 @@ fn a_lock_runs_as_many_as_it_has_places() {
 /// As during an upgrade. The lock must not stay with a command that can never run.
 #[test]
 fn a_lock_is_released_where_its_program_has_gone_meanwhile() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let lock = |rest: &str| format!("lock press --log info {} {rest}", bench.insecure());
     let first = bench.process(&lock("-- sleep 600"));
@@ -570,7 +570,7 @@ fn a_lock_is_released_where_its_program_has_gone_meanwhile() {
 /// The cluster key is replaced, and the program notices nothing.
 #[test]
 fn a_rotation_of_the_key_loses_no_claim() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.keygen("key");
     let flags = format!("--key-file {key} --broker {}", bench.url());
     let node = bench.process(&format!(
@@ -600,7 +600,7 @@ fn a_rotation_of_the_key_loses_no_claim() {
 /// Replacing the key file is enough: `mqraft run` gets no signal.
 #[test]
 fn a_key_file_is_followed_without_a_signal() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.keygen("key");
     let flags = format!("--cluster-key-file {key} --broker {}", bench.url());
     let _node = bench.process(&format!(
@@ -626,7 +626,7 @@ fn a_key_file_is_followed_without_a_signal() {
 /// As after `mqraft recover`: the site waits for its old cluster no longer than it has to.
 #[test]
 fn a_site_finds_the_cluster_that_took_the_place_of_its_own() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let start = |dir: &str| {
         let dir = bench.path(dir).display().to_string();
         bench.process(&format!(
@@ -647,7 +647,7 @@ fn a_site_finds_the_cluster_that_took_the_place_of_its_own() {
 /// Under `nohup` SIGHUP ends nothing, neither us nor the program; keys are read again all the same.
 #[test]
 fn under_nohup_a_hang_up_only_reads_the_keys_again() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.keygen("key");
     let flags = format!("--key-file {key} --broker {}", bench.url());
     let lone = bench.lone_node_without_flags("gw-1");
@@ -671,7 +671,7 @@ fn under_nohup_a_hang_up_only_reads_the_keys_again() {
 /// watchdog is in another.
 #[test]
 fn an_interrupt_from_the_terminal_is_passed_on_once() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let text = "trap 'echo heard >> heard; sleep 0.3; exit 7' INT
                 echo ready > ready; while true; do sleep 0.05; done";
@@ -691,7 +691,7 @@ fn an_interrupt_from_the_terminal_is_passed_on_once() {
 /// mqraft hears of it, and starts again with the token of its next claim.
 #[test]
 fn a_claim_that_is_taken_away_ends_the_program() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let text = "trap 'echo asked >> starts' TERM
                 echo $$ $MQRAFT_FENCING_TOKEN >> starts
@@ -746,7 +746,7 @@ fn asked<T>(url: &str, ask: impl AsyncFnOnce(Kv) -> T) -> T {
 /// starts the program again.
 #[test]
 fn mqraft_takes_over_from_a_dead_watchdog() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let text = "setsid sh -c 'echo $$ >> strays; exec sleep 600' &
                 while true; do sleep 0.1; done";

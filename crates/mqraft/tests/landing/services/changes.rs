@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use serde_json::Value;
-use testkit::{Bench, Process, Text, bench_or_skip};
+use testkit::{Bench, Process, Text};
 
 use super::node_services::{configure, expect_notes, node, notes, section};
 
@@ -21,7 +21,7 @@ fn expect_status(bench: &Bench, node: &Process, holds: impl Fn(&Value) -> bool) 
 
 #[test]
 fn a_change_leaves_the_service_on_its_machine() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.lone_voter();
     let first = node(&bench, "gw-2", &section("door", "1"));
     expect_notes(&bench, &first, "door", &["start 1 on gw-2"]);
@@ -53,7 +53,7 @@ fn a_change_leaves_the_service_on_its_machine() {
 
 #[test]
 fn a_service_is_not_ok_until_its_changed_check_has_passed() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let checked = |file| section("door", "1") + &format!("check = 'test -e {file}'\n");
     let node = node(&bench, "gw-1", &checked("program"));
     expect_status(&bench, &node, |it| {
@@ -72,7 +72,7 @@ fn a_service_is_not_ok_until_its_changed_check_has_passed() {
 
 #[test]
 fn a_refused_file_is_named_at_the_prompt_and_in_the_status_until_it_is_mended() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let door = section("door", "1");
     reload(&bench, "gw-1", &door).expect_failure(1, "no node runs with");
     let said = bench.run_ok("config check gw-1.toml");
@@ -111,7 +111,7 @@ fn a_refused_file_is_named_at_the_prompt_and_in_the_status_until_it_is_mended() 
 
 #[test]
 fn at_a_start_a_mistake_stops_only_its_own_service() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let faulty = "[service.key]\ncomand = 'true'\n[service.quote]\ncommand = 'true\n";
     let node = node(&bench, "gw-1", &format!("{faulty}{}", section("door", "1")));
     expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);

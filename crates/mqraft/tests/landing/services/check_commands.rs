@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, Process, Text, bench_or_skip, is_dead, program_or_skip, require};
+use testkit::{Bench, Process, Text, is_dead, program_or_skip, require};
 
 const QUICK: &str = "--check-interval 100ms";
 
@@ -41,7 +41,7 @@ fn notices_the_end(bench: &Bench, name: &str, service: &Process) {
 #[test]
 fn pgrep_finds_no_process_of_mqraft_run() {
     require!(program_or_skip("pgrep"));
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let name = format!("by-flags-{}", std::process::id());
     let (hook, requires) = (format!(": {name}"), format!("pgrep -f {name} && true"));
@@ -70,7 +70,7 @@ fn pgrep_finds_no_process_of_mqraft_run() {
 #[test]
 fn pgrep_finds_no_process_of_a_section() {
     require!(program_or_skip("pgrep"));
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let name = format!("in-section-{}", std::process::id());
     let section = format!(
         "[service.{name}]\ncommand = 'env > variables; exec sleep 600 # {name}'\non-demote = ': {name}'\n\
@@ -83,7 +83,7 @@ fn pgrep_finds_no_process_of_a_section() {
 
 #[test]
 fn a_parent_that_pgrep_would_find_is_named() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut command = bench.command_of("timeout".as_ref(), "60");
     command
         .arg(testkit::todays_program())
@@ -98,7 +98,7 @@ fn a_parent_that_pgrep_would_find_is_named() {
 
 #[test]
 fn a_daemon_that_a_requirement_starts_stays_as_long_as_mqraft() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let requires = "echo $$ >> attempts; rm hang && sleep 600
         kill -0 $(tail -n 1 daemons) && exit
@@ -133,7 +133,7 @@ fn a_daemon_that_a_requirement_starts_stays_as_long_as_mqraft() {
 
 #[test]
 fn processes_that_must_not_stay_are_killed_and_named() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let leave = |file: &str| format!("setsid sleep 600 & echo $! >> {file}");
     let many = format!("for _ in $(seq 20); do {}; done", leave("many"));

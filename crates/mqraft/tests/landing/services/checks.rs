@@ -14,8 +14,8 @@ use mqtt::{Options, Qos, SessionSetup};
 use raft_over_mqtt::{ServiceState, ServiceStatus};
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{
-    Bench, PATIENCE, Process, Text, bench_or_skip, children_of, eventually, free_port, is_dead,
-    runtime, wait_for, wait_for_answer,
+    Bench, PATIENCE, Process, Text, children_of, eventually, free_port, is_dead, runtime, wait_for,
+    wait_for_answer,
 };
 
 /// Notes each start, with its variables, and waits.
@@ -68,7 +68,7 @@ fn await_status(bench: &Bench, wanted: impl Fn(&ServiceStatus) -> bool) {
 
 #[test]
 fn a_hung_program_moves_to_the_standby_and_the_record_says_why() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let check = "echo $MQRAFT_NODE $MQRAFT_FENCING_TOKEN >> checked
         if grep -qs \") T\" /proc/$(tail -n 1 starts | cut -d ' ' -f 2)/stat; then
@@ -100,7 +100,7 @@ fn a_hung_program_moves_to_the_standby_and_the_record_says_why() {
 #[test]
 fn without_a_standby_a_hang_is_found_in_the_failover_time_and_no_check_is_left() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.process(&format!("{} --failover 2s", bench.lone_node("gw-1")));
     let check = "echo >> checked; test -e hang || exit 0
         (setsid sleep 600 & echo $! >> left); trap '' TERM; echo $$ >> left; exec sleep 600";
@@ -127,7 +127,7 @@ fn without_a_standby_a_hang_is_found_in_the_failover_time_and_no_check_is_left()
 
 #[test]
 fn failures_count_only_after_the_start_period() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let check = ["--check", "echo >> checked; yes | head -c 1000000; false"];
     let run = machine(&bench, "a", &format!("{QUICK} --check-start 2s"), &check);
@@ -143,7 +143,7 @@ fn failures_count_only_after_the_start_period() {
 #[test]
 fn http_and_tcp_checks_must_all_pass() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
     let http = format!("http://{}/up?key=secret", server.local_addr().unwrap());
@@ -193,7 +193,7 @@ fn http_and_tcp_checks_must_all_pass() {
 
 #[test]
 fn live_messages_must_keep_arriving_while_the_broker_is_there() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let _node = bench.lone_leader();
     let runtime = runtime();
     let options = Options::new(bench.url().parse().expect("a URL"));
@@ -230,7 +230,7 @@ fn live_messages_must_keep_arriving_while_the_broker_is_there() {
 
 #[test]
 fn a_machine_runs_the_program_only_while_it_has_what_is_required() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let requires = ["--requires", "ls adapter-$MQRAFT_NODE"];
     let a = machine(&bench, "a", QUICK, &requires);
@@ -254,7 +254,7 @@ fn a_machine_runs_the_program_only_while_it_has_what_is_required() {
 /// mqraft kills its orphans when it loses the watchdog, and reaps children that it has not asked for.
 #[test]
 fn a_lost_watchdog_or_helper_fails_no_check() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let flags = format!("{QUICK} --check-failures 1 --check-timeout 20s --check-start 0s");
     let checks = ["--check", "true", "--requires", "echo >> checked"];
@@ -290,7 +290,7 @@ fn notify(bench: &Bench, message: &str) {
 
 #[test]
 fn a_program_that_uses_sd_notify_is_held_to_it() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let mut command = bench.command(&format!("run {} -- sh -c", bench.insecure()));
     command.arg(PROGRAM).env("WATCHDOG_USEC", "400000");
@@ -316,7 +316,7 @@ fn a_program_that_uses_sd_notify_is_held_to_it() {
 
 #[test]
 fn check_notify_demands_reports() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let flags = "--check notify --check-interval 500ms --check-failures 2 --check-start 2s";
     let run = machine(&bench, "a", flags, &[]);

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use testkit::{Bench, Process, Text, bench_or_skip, eventually};
+use testkit::{Bench, Process, Text, eventually};
 
 /// Offers the service `pump` on a machine, and waits until the cluster lists that.
 fn site(bench: &Bench, machine: &str, program: &str) -> Process {
@@ -21,7 +21,7 @@ fn await_state(bench: &Bench, state: &str) {
 
 #[test]
 fn an_order_is_answered_once_it_has_been_carried_out() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     bench
         .ask_ok("service list")
@@ -65,7 +65,7 @@ fn an_order_is_answered_once_it_has_been_carried_out() {
 
 #[test]
 fn a_service_that_runs_nowhere_is_named_with_its_remedy() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let mut only = site(&bench, "site-a", "sleep 600");
     let drained = bench.ask_ok("service drain site-a");
@@ -97,7 +97,7 @@ fn a_service_that_runs_nowhere_is_named_with_its_remedy() {
 
 #[test]
 fn a_move_fails_with_the_cause_if_the_program_fails_on_its_target() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let _good = site(&bench, "site-a", "sleep 600");
     await_state(&bench, "running");
@@ -109,7 +109,7 @@ fn a_move_fails_with_the_cause_if_the_program_fails_on_its_target() {
 /// An earlier version takes part as the plain election does: with an entry in the queue, and no record.
 #[test]
 fn a_holder_that_obeys_no_order_is_named() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _held = runtime.block_on(async {

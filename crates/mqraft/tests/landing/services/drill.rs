@@ -7,7 +7,7 @@ use std::io::Write;
 
 use serde_json::Value;
 use testkit::terminal::in_terminal;
-use testkit::{Bench, Text, bench_or_skip, eventually};
+use testkit::{Bench, Text, eventually};
 
 use super::maintenance::{CHECKED, pump, site, starts};
 
@@ -17,7 +17,7 @@ fn route(bench: &Bench) -> String {
 
 #[test]
 fn a_drill_visits_each_standby_and_returns_without_its_command() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let _sites = ["a", "b", "c"].map(|machine| site(&bench, machine, &CHECKED));
     bench
@@ -45,7 +45,7 @@ fn a_drill_visits_each_standby_and_returns_without_its_command() {
 
 #[test]
 fn a_drill_asks_first_and_returns_at_the_first_failure() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     bench.write("broken-b", "");
     let _sites = ["a", "b", "c"].map(|machine| site(&bench, machine, &CHECKED));

@@ -6,7 +6,7 @@ use std::fs;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Bench, Text, bench_or_skip, eventually};
+use testkit::{Bench, Text, eventually};
 
 use super::maintenance::{CHECKED, pump, site};
 
@@ -31,7 +31,7 @@ fn await_event(bench: &Bench, words: &str, is_over: bool) -> Value {
 
 #[test]
 fn each_move_keeps_its_cause_through_restarts_of_all() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut node = bench.lone_leader();
     let events = bench.launch("events");
     events.expect_soon(|| events.stdout().contains("leader"));
@@ -84,7 +84,7 @@ fn each_move_keeps_its_cause_through_restarts_of_all() {
 
 #[test]
 fn a_program_that_flaps_is_one_event() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let a = site(&bench, "a", &CHECKED);
     bench.write("broken-a", "");
@@ -101,7 +101,7 @@ fn a_program_that_flaps_is_one_event() {
 
 #[test]
 fn a_broker_that_was_away_is_named() {
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let _node = bench.lone_leader();
     let a = site(&bench, "a", &["--failover", "3s"]);
     bench.broker().kill();
@@ -117,7 +117,7 @@ fn a_broker_that_was_away_is_named() {
 
 #[test]
 fn a_command_is_told_of_moves_and_standbys_and_may_hang() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let tells =
         r#"printf '%s|%s|%s\n' "$MQRAFT_NODE" "$MQRAFT_EVENT" "$MQRAFT_EVENT_TEXT" >> told; false"#;

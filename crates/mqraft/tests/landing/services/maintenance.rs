@@ -5,7 +5,7 @@
 use std::fs;
 
 use serde_json::Value;
-use testkit::{Bench, Process, Text, bench_or_skip, eventually};
+use testkit::{Bench, Process, Text, eventually};
 
 /// Notes its start, and works until the file `broken-MACHINE` exists.
 const PROGRAM: &str = "echo $MQRAFT_NODE $MQRAFT_FENCING_TOKEN >> starts
@@ -51,7 +51,7 @@ pub(super) fn starts(bench: &Bench) -> Vec<String> {
 
 #[test]
 fn a_restart_keeps_the_machine_and_the_claim() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let _sites = [site(&bench, "a", &CHECKED), site(&bench, "b", &CHECKED)];
     eventually!(|| starts(&bench).len() == 1);
@@ -64,7 +64,7 @@ fn a_restart_keeps_the_machine_and_the_claim() {
 
 #[test]
 fn a_paused_program_is_left_alone_until_its_machine_goes() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_leader();
     let [mut a, _b] = [site(&bench, "a", &CHECKED), site(&bench, "b", &CHECKED)];
     bench

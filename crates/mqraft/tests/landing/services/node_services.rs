@@ -6,7 +6,7 @@ use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use testkit::{Bench, Process, Text, bench_or_skip, children_of, is_dead};
+use testkit::{Bench, Process, Text, children_of, is_dead};
 
 /// Notes its start and its end in a file of its service's name. It ends slowly, so that a kill would show.
 const PROGRAM: &str =
@@ -53,7 +53,7 @@ pub(super) fn only_child(node: &Process) -> Pid {
 
 #[test]
 fn a_reload_touches_only_what_has_changed_and_a_faulty_file_nothing() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let same = section("same", "1");
     let first = [same.clone(), section("changed", "1"), section("gone", "1")];
     let mut node = node(&bench, "gw-1", &first.concat());
@@ -96,7 +96,7 @@ fn a_reload_touches_only_what_has_changed_and_a_faulty_file_nothing() {
 
 #[test]
 fn a_service_moves_at_once_when_its_node_ends_or_is_killed() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.lone_voter();
     let door = section("door", "1");
     let mut first = node(&bench, "gw-2", &door);
@@ -127,7 +127,7 @@ fn a_service_moves_at_once_when_its_node_ends_or_is_killed() {
 
 #[test]
 fn a_child_has_the_nodes_secrets_but_not_as_flags_and_is_started_again() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = fs::read_to_string(bench.keygen("key")).expect("a key");
     bench.write("program", PROGRAM);
     let file = bench.write("services.toml", section("door", "1"));
@@ -163,7 +163,7 @@ fn a_child_has_the_nodes_secrets_but_not_as_flags_and_is_started_again() {
 
 #[test]
 fn a_missing_program_does_not_stop_the_start_of_a_node() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.lone_leader();
     // A program may be on a disk that comes later, and the cluster needs its node.
     let node = node(&bench, "gw-2", "[service.door]\ncommand = ['./late']");
@@ -175,7 +175,7 @@ fn a_missing_program_does_not_stop_the_start_of_a_node() {
 
 #[test]
 fn init_writes_a_service_that_the_node_runs() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let init = format!(
         "init --id gw-1 --voters gw-1 --data-dir data {}",
         bench.insecure()

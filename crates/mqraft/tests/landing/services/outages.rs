@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{Bench, Process, bench_or_skip, eventually, wait_for, written_so_far};
+use testkit::{Bench, Process, eventually, wait_for, written_so_far};
 
 /// Two machines whose program notes each start and each end. The first one runs it.
 fn pair(bench: &Bench, failover: &str) -> [Process; 2] {
@@ -46,7 +46,7 @@ fn await_ready(bench: &Bench) {
 #[test]
 fn a_service_survives_the_outage_that_its_log_names() {
     let _turn = testkit::Turn::timed();
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let [a, _b] = pair(&bench, "10s");
     let log = a.log();
     let (_, rest) = log
@@ -75,7 +75,7 @@ fn a_service_survives_the_outage_that_its_log_names() {
 #[test]
 fn after_a_long_outage_a_service_goes_on_where_it_ran() {
     let _turn = testkit::Turn::timed();
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     let machines = pair(&bench, "4s");
     for _ in 0..testkit::number_from_env("MQRAFT_OUTAGES", 1) {
         let before = runs(&bench);

@@ -5,13 +5,13 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use testkit::{Text, bench_or_skip};
+use testkit::{Bench, Text};
 
 use super::node_services::{configure, expect_notes, node, notes, section};
 
 #[test]
 fn a_program_has_its_directory_and_variables_and_a_reload_takes_a_new_env_file() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     fs::create_dir(bench.path("work")).expect("a directory");
     testkit::write_script(
         bench.path("work/door"),
@@ -40,7 +40,7 @@ fn a_program_has_its_directory_and_variables_and_a_reload_takes_a_new_env_file()
 
 #[test]
 fn one_service_has_another_user_who_cannot_read_the_cluster_key() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     if !rustix::process::geteuid().is_root() {
         return testkit::skip("only root can become another user");
     }
@@ -65,7 +65,7 @@ fn one_service_has_another_user_who_cannot_read_the_cluster_key() {
 
 #[test]
 fn service_add_writes_a_section_that_runs_and_takes_a_refused_one_out() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let config = configure(&bench, "gw-1", &section("first", "1"));
     let add = |words: &str| bench.run(&format!("service add {config} {words}"));
     let file = || fs::read_to_string(bench.path("gw-1.toml")).expect("a file");

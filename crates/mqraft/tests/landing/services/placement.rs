@@ -8,7 +8,7 @@ use std::fs;
 use raft_over_mqtt::{Kv, MoveReason, ServiceState, ServiceStatus, StandbyState};
 use rustix::process::Signal;
 use testkit::recorded::released_program;
-use testkit::{Bench, Process, Text, eventually, require_mosquitto, runtime};
+use testkit::{Bench, Process, Text, eventually, runtime};
 
 const NAME: &str = "collector";
 
@@ -109,7 +109,6 @@ impl Plant {
 
 #[test]
 fn the_standby_with_the_highest_priority_takes_over_and_only_failback_takes_back() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut a = plant.machine("a", PATIENT);
     plant.expect_on(&a, "a");
@@ -127,7 +126,6 @@ fn the_standby_with_the_highest_priority_takes_over_and_only_failback_takes_back
 
 #[test]
 fn a_crash_loop_gives_way_and_stays_where_all_machines_fail() {
-    require_mosquitto!();
     let plant = Plant::start();
     let a = plant.machine("a", PATIENT);
     plant.expect_on(&a, "a");
@@ -153,7 +151,6 @@ fn a_crash_loop_gives_way_and_stays_where_all_machines_fail() {
 
 #[test]
 fn orders_are_carried_out_in_order_and_outlast_restarts() {
-    require_mosquitto!();
     let plant = Plant::start();
     let a = plant.machine("a", "--ttl 10m --priority 150 --failback 0s");
     plant.expect_on(&a, "a");
@@ -185,7 +182,6 @@ fn orders_are_carried_out_in_order_and_outlast_restarts() {
 
 #[test]
 fn a_failed_demotion_blocks_the_service_until_it_is_started() {
-    require_mosquitto!();
     let plant = Plant::start();
     let flags = "--ttl 10m --on-demote-failure block";
     let a = plant.machine("a", flags);
@@ -212,7 +208,6 @@ fn a_failed_demotion_blocks_the_service_until_it_is_started() {
 
 #[test]
 fn the_watchdog_releases_the_claim_of_an_mqraft_that_was_killed() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut a = plant.machine("a", PATIENT);
     plant.expect_on(&a, "a");
@@ -224,7 +219,6 @@ fn the_watchdog_releases_the_claim_of_an_mqraft_that_was_killed() {
 
 #[test]
 fn a_program_that_is_kept_outlasts_an_outage_of_the_cluster() {
-    require_mosquitto!();
     let plant = Plant::start();
     let flags = "--failover 4s --on-outage keep";
     let a = plant.machine("a", flags);
@@ -242,7 +236,6 @@ fn a_program_that_is_kept_outlasts_an_outage_of_the_cluster() {
 
 #[test]
 fn of_two_programs_that_were_kept_the_lower_token_ends_on_contact() {
-    require_mosquitto!();
     let plant = Plant::start();
     let flags = "--failover 4s --on-outage keep";
     let a = plant.machine("a", flags);
@@ -258,7 +251,6 @@ fn of_two_programs_that_were_kept_the_lower_token_ends_on_contact() {
 
 #[test]
 fn a_service_stays_listed_after_a_shutdown_but_not_after_ctrl_c() {
-    require_mosquitto!();
     let plant = Plant::start();
     let mut a = plant.machine("a", PATIENT);
     plant.expect_on(&a, "a");
@@ -274,7 +266,6 @@ fn a_service_stays_listed_after_a_shutdown_but_not_after_ctrl_c() {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_machine_takes_part_in_a_service() {
-    require_mosquitto!();
     let plant = Plant::start();
     let a = plant.machine("a", PATIENT);
     plant.expect_on(&a, "a");

@@ -6,10 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
-use testkit::{
-    Bench, PATIENCE, Process, Text, VOTERS, bench_or_skip, eventually, is_dead, require_mosquitto,
-    wait_for,
-};
+use testkit::{Bench, PATIENCE, Process, Text, VOTERS, eventually, is_dead, wait_for};
 
 use crate::process::watchdog::election_of;
 
@@ -81,7 +78,6 @@ fn await_candidates(bench: &Bench, count: usize) -> bool {
 /// whatever becomes of that one, the program ends in time and another site starts it.
 #[test]
 fn sites_that_are_nodes_need_no_others() {
-    require_mosquitto!();
     // Time for a shell on a busy machine to note that it was told.
     let mut sites = Sites::start("--grace 1s --ttl 5s");
     let (first, program) = sites.note(0);
@@ -109,7 +105,6 @@ fn sites_that_are_nodes_need_no_others() {
 /// After SIGTERM the next site takes over without waiting for a lease or an election, and the exit code is the program's.
 #[test]
 fn a_site_that_is_told_to_end_hands_over_at_once() {
-    require_mosquitto!();
     let mut sites = Sites::start("--ttl 10m");
     let (first, _) = sites.note(0);
     let mut site = sites.take(&first);
@@ -121,7 +116,7 @@ fn a_site_that_is_told_to_end_hands_over_at_once() {
 /// `mqraft node`, a site that is its client and one that is a node share the election.
 #[test]
 fn sites_of_both_kinds_exclude_each_other() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.lone_voter();
     let client = || bench.launch("run --id desk --ttl 10m -- sleep 600");
     let mut first = client();
@@ -148,7 +143,6 @@ fn sites_of_both_kinds_exclude_each_other() {
 /// A node that must stop cannot keep the claim: the program gets its grace, and the reason is the exit code.
 #[test]
 fn a_program_ends_with_its_node() {
-    require_mosquitto!();
     let mut sites = Sites::start("--ttl 10m");
     let (first, _) = sites.note(0);
     let insecure = sites.bench.insecure();
@@ -164,7 +158,7 @@ fn a_program_ends_with_its_node() {
 /// else stands in the file.
 #[test]
 fn a_nodes_configuration_alone_makes_no_node() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let text = format!(
         "broker = {:?}\ninsecure = true\nid = \"gw-1\"\nvoters = [\"gw-1\"]\ndata-dir = \"data\"\n",
         bench.url()
@@ -186,7 +180,7 @@ fn a_nodes_configuration_alone_makes_no_node() {
 /// The first start names the voters that it waits for, and can be stopped meanwhile.
 #[test]
 fn a_site_waits_for_the_other_voters() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let words = bench.node("gw-1", &bench.insecure());
     let words = words.replacen("node ", "run ", 1);
     let mut site = bench.process(&format!("{words} -- true"));
@@ -200,7 +194,7 @@ fn a_site_waits_for_the_other_voters() {
 /// Without a quorum no session lives on. A site that waits says what that means to its program.
 #[test]
 fn a_site_whose_session_expired_says_that_its_program_does_not_run() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut voter = bench.lone_leader();
     let site = |id: &str| bench.launch(&format!("run --id {id} {QUICK} -- sleep 600"));
     let first = site("one");
@@ -217,7 +211,7 @@ fn a_site_whose_session_expired_says_that_its_program_does_not_run() {
 #[cfg(feature = "http")]
 #[test]
 fn node_and_program_do_not_wait_for_the_address_of_the_dashboard() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     bench.write("token", "0123456789abcdef0123");
     let words = bench.lone_node("gw-1").replacen("node ", "run ", 1);
     let http = "--http 203.0.113.77:7373 --http-token-file token";

@@ -7,9 +7,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{
-    Bench, Mosquitto, PATIENCE, Process, Text, bench_or_skip, children_of, require_mosquitto,
-};
+use testkit::{Bench, Broker, PATIENCE, Process, Text, children_of, require_mosquitto};
 
 use super::node_services::{configure, expect_notes, node, notes, only_child, section};
 
@@ -55,7 +53,7 @@ fn the_doctors_access_list_fits_the_sections_and_only_an_own_login_has_a_session
         "{acl}"
     );
 
-    let bench = Bench::of(Mosquitto::builder().acl(acl).line("sys_interval 1").start());
+    let bench = Bench::of(Broker::builder().acl(acl).line("sys_interval 1").start());
     let mut node = node(&bench, "gw-1", &sections);
     for service in ["door", "till", "checked"] {
         expect_notes(&bench, &node, service, &["start 1 on gw-1"]);
@@ -71,7 +69,7 @@ fn the_doctors_access_list_fits_the_sections_and_only_an_own_login_has_a_session
 #[test]
 fn services_with_different_times_share_the_messages_of_their_renewals() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.lone_voter();
     let section = |n| {
         format!(
@@ -100,7 +98,7 @@ fn services_with_different_times_share_the_messages_of_their_renewals() {
 #[test]
 fn a_paused_child_loses_only_its_service_and_a_paused_node_all_and_none_runs_twice() {
     let _turn = testkit::Turn::timed();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.lone_voter();
     let section = |name| {
         format!(
@@ -132,7 +130,7 @@ fn a_paused_child_loses_only_its_service_and_a_paused_node_all_and_none_runs_twi
 
 #[test]
 fn files_follow_a_service_whose_node_is_killed_with_its_last_write() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.lone_voter();
     let start = |id| {
         std::fs::create_dir(bench.path(&format!("{id}-files"))).expect("a directory");
@@ -158,7 +156,7 @@ fn files_follow_a_service_whose_node_is_killed_with_its_last_write() {
 
 #[test]
 fn a_witness_has_no_state_so_its_service_has_a_session() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _voter = bench.launch_node("gw-1", "--voters gw-1,gw-2,w");
     let _other = bench.launch_node("gw-2", "--voters gw-1,gw-2,w");
     let config = configure(&bench, "w", &section("door", "1"));
@@ -170,7 +168,7 @@ fn a_witness_has_no_state_so_its_service_has_a_session() {
 
 #[test]
 fn the_node_answers_only_a_process_that_knows_the_secret() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut node = node(&bench, "gw-1", &section("door", "1"));
     expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);
     let variables =
@@ -192,7 +190,6 @@ fn the_node_answers_only_a_process_that_knows_the_secret() {
 
 #[test]
 fn a_service_follows_its_node_into_another_cluster() {
-    require_mosquitto!();
     let (here, there) = (Bench::start(), Bench::start());
     let site = |bench: &Bench, id| {
         bench.write(
@@ -204,7 +201,7 @@ fn a_service_follows_its_node_into_another_cluster() {
     let (mut a, mut x) = (site(&here, "a"), site(&there, "x"));
     a.expect_log("program started");
     x.expect_log("program started");
-    let bridge = Mosquitto::builder().bridge(here.mosquitto());
+    let bridge = Broker::builder().bridge(here.mosquitto());
     let _bridge = bridge.bridge(there.mosquitto()).start();
     let joining = "joining the cluster of a";
     x.expect_log(joining);
@@ -228,7 +225,7 @@ fn a_service_follows_its_node_into_another_cluster() {
 
 #[test]
 fn a_service_outlasts_a_rotation_and_has_the_new_key_when_its_node_is_killed() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let key = bench.keygen("key");
     let flags = format!("--cluster-key-file {key} --broker {}", bench.url());
     let program = "trap 'echo has SIGHUP' HUP; echo has begun; while true; do sleep 0.05; done";

@@ -1,33 +1,20 @@
 //! The retained topic of each service, and its entities in Home Assistant.
 
-use std::process::Command;
-
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Bench, Mosquitto, SlowPath, bench_or_skip, eventually, mosquitto_clients_or_skip, require,
-    require_mosquitto, take_node,
+    Bench, Broker, Message, PlainClient, SlowPath, eventually, require_mosquitto, take_node,
 };
 
 const PUMP: &str = "raft/default/services/pump";
 
-/// The retained message on a topic, as `mosquitto_sub` prints it in this format.
-fn retained_as(bench: &Bench, topic: &str, format: &str) -> String {
-    let mut sub = Command::new("mosquitto_sub");
-    sub.args([
-        "-V",
-        "5",
-        "-L",
-        &format!("{}/{topic}", bench.mosquitto().url()),
-    ]);
-    let output = sub
-        .args(["-F", format, "--retained-only", "-C", "1", "-W", "1"])
-        .output();
-    String::from_utf8_lossy(&output.expect("mosquitto_sub").stdout).into_owned()
+fn retained_message(bench: &Bench, topic: &str) -> Option<Message> {
+    PlainClient::connect(&bench.url()).retained(topic).pop()
 }
 
 fn retained(bench: &Bench, topic: &str) -> Value {
-    serde_json::from_str(&retained_as(bench, topic, "%p")).unwrap_or_default()
+    let json = retained_message(bench, topic).and_then(|message| message.payload.parse().ok());
+    json.unwrap_or_default()
 }
 
 fn await_state(bench: &Bench, state: &str) {
@@ -40,8 +27,7 @@ fn await_state(bench: &Bench, state: &str) {
 
 #[test]
 fn the_topic_and_the_entities_follow_a_service_until_it_is_removed() {
-    require!(mosquitto_clients_or_skip());
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = bench.process(&format!(
         "{} --homeassistant-prefix ha",
         bench.lone_node("gw-1")
@@ -49,11 +35,8 @@ fn the_topic_and_the_entities_follow_a_service_until_it_is_removed() {
     let mut site = bench.launch("run --name pump --id site-a -- sleep 600");
     await_state(&bench, "running");
     assert_eq!(retained(&bench, PUMP)["machine"], "site-a");
-    let expiry = retained_as(&bench, PUMP, "%E");
-    assert!(
-        expiry.trim().parse::<u32>().is_ok_and(|left| left > 0),
-        "{expiry:?}"
-    );
+    let message = retained_message(&bench, PUMP).expect("a message");
+    assert!(message.expiry_secs > Some(0), "{message:?}");
     let entities = || {
         retained(&bench, "ha/device/+/config")
             .to_string()
@@ -71,13 +54,12 @@ fn the_topic_and_the_entities_follow_a_service_until_it_is_removed() {
     site.exit_code();
     await_state(&bench, "down");
     bench.ask_ok("service remove pump");
-    eventually!(|| retained_as(&bench, PUMP, "%p").is_empty() && !entities());
+    eventually!(|| retained_message(&bench, PUMP).is_none() && !entities());
 }
 
 #[test]
 fn the_topic_says_unknown_without_a_majority() {
-    require!(mosquitto_clients_or_skip());
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let _site = bench.launch("run --name pump --id site-a -- sleep 600");
     await_state(&bench, "running");
@@ -89,8 +71,7 @@ fn the_topic_says_unknown_without_a_majority() {
 
 #[test]
 fn the_last_node_says_unknown_when_it_stops() {
-    require!(mosquitto_clients_or_skip());
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let mut node = bench.lone_leader();
     let _site = bench.launch("run --name pump --id site-a -- sleep 600");
     await_state(&bench, "running");
@@ -104,11 +85,8 @@ fn a_broker_that_forbids_the_topics_does_no_lasting_harm() {
     require_mosquitto!();
     let allowed = ["rpc/#", "roll/#", "nodes/#", "leader"];
     let acl = allowed.map(|filter| format!("topic readwrite raft/default/{filter}\n"));
-    let refusing = Mosquitto::builder()
-        .nodelay(true)
-        .acl(&acl.concat())
-        .start();
-    let open = Mosquitto::builder().nodelay(true).start();
+    let refusing = Broker::builder().nodelay(true).acl(&acl.concat()).start();
+    let open = Broker::builder().nodelay(true).start();
     let is_forbidden = |packet: &[u8]| {
         let branch = b"raft/default/services/";
         packet[0] >> 4 == 3 && packet.windows(branch.len()).any(|bytes| bytes == branch)

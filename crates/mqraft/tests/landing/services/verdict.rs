@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use rustix::process::Signal;
-use testkit::{Bench, Process, bench_or_skip, eventually};
+use testkit::{Bench, Process, eventually};
 
 use super::node_services::{configure, expect_notes, node, notes, section};
 
@@ -26,7 +26,7 @@ fn reload(bench: &Bench, node: &Process, id: &str, sections: &str) {
 
 #[test]
 fn a_standby_that_lacks_the_program_is_listed_with_its_reason_until_it_has_it() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _first = node(
         &bench,
         "gw-1",
@@ -57,7 +57,7 @@ fn a_standby_that_lacks_the_program_is_listed_with_its_reason_until_it_has_it() 
 
 #[test]
 fn a_promotion_is_no_work_yet_and_its_failure_is_named() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = node(
         &bench,
         "gw-1",
@@ -73,7 +73,7 @@ fn a_promotion_is_no_work_yet_and_its_failure_is_named() {
 
 #[test]
 fn a_job_is_ok_for_as_long_as_its_check_passes() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let job = |name| format!("[service.{name}]\ncommand = 'echo ran >> {name}.notes'\n");
     let checked = "check = 'sleep 0.5; test ! -e broken'\ncheck-interval = '200ms'";
     let node = node(&bench, "gw-1", &(job("plain") + &job("checked") + checked));
@@ -89,7 +89,7 @@ fn a_job_is_ok_for_as_long_as_its_check_passes() {
 
 #[test]
 fn a_difference_is_named_without_its_value_and_so_is_a_new_name() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let first = node(&bench, "gw-1", &section("door", "1"));
     expect_notes(&bench, &first, "door", &["start 1 on gw-1"]);
     let second = node(&bench, "gw-2", &section("door", "hunter2"));
@@ -111,7 +111,7 @@ fn a_difference_is_named_without_its_value_and_so_is_a_new_name() {
 
 #[test]
 fn a_directory_stays_with_its_service_and_the_second_waits() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let with_files = |name| section(name, "1") + "sync-dir = 'files'\n";
     let node = node(&bench, "gw-1", &with_files("gate"));
     expect_notes(&bench, &node, "gate", &["start 1 on gw-1"]);
@@ -133,7 +133,7 @@ fn a_directory_stays_with_its_service_and_the_second_waits() {
 #[test]
 fn a_renamed_service_begins_with_the_newest_files_under_each_machines_owner() {
     use std::os::unix::fs::{MetadataExt, chown};
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let section = |name, dir| {
         format!(
             "[service.{name}]\ncommand = 'echo $MQRAFT_NODE >> ./{dir}/log; exec sleep 999'\nsync-dir = '{dir}'"

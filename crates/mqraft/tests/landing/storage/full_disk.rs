@@ -6,14 +6,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use raft_over_mqtt::{Error, Mqtt, Remote};
-use testkit::{Bench, Process, Text, bench_or_skip, remote, runtime, todays_program};
+use testkit::{Bench, Process, Text, remote, runtime, todays_program};
 
 const SOON: Duration = Duration::from_secs(60);
 const VALUE: usize = 32 << 10;
 
 #[test]
 fn a_full_disk_stops_the_node_and_loses_nothing() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     // Room for the log's first two segments and little more.
     let Some(disk) = SmallDisk::mount_or_skip(bench.path("disk"), "size=10m") else {
         return;
@@ -40,7 +40,7 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
 /// Before a write fails, the status says that the next one may, and it says so no longer once there is room.
 #[test]
 fn a_full_disk_is_told_while_the_node_runs() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let Some(disk) = SmallDisk::mount_or_skip(bench.path("disk"), "size=40m") else {
         return;
     };
@@ -71,7 +71,7 @@ fn a_full_disk_is_told_while_the_node_runs() {
 /// A failed restore leaves no cluster: neither a broken one nor, to a node that is started there, an empty one.
 #[test]
 fn a_restore_without_room_can_be_tried_again() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let Some(disk) = SmallDisk::mount_or_skip(bench.path("disk"), "size=6m") else {
         return;
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_over_mqtt::{Action, Client, Error, Kv, Mqtt, Transaction};
-use testkit::bench_or_skip;
+use testkit::Bench;
 
 /// How long a write may take that comes behind a snapshot of everything.
 const SLOW: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ async fn fill(kv: Kv, writer: usize) {
 #[test]
 fn a_full_state_stops_no_coordination() {
     let _turn = testkit::Turn::heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let node = bench.lone_leader();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {

@@ -1,6 +1,6 @@
 //! What clients that are gone cost a node.
 
-use testkit::{Bench, Usage, bench_or_skip, runtime};
+use testkit::{Bench, Usage, runtime};
 
 /// Each client is a process of its own to the node, as a command is.
 fn come_and_go(bench: &Bench, clients: usize) {
@@ -21,7 +21,7 @@ fn come_and_go(bench: &Bench, clients: usize) {
 #[test]
 fn clients_that_are_gone_cost_next_to_nothing() {
     let _turn = testkit::Turn::heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let node = bench.lone_leader();
     come_and_go(&bench, 200);
     let resident_kib = || (Usage::of(node.child.id()).resident_mib * 1024.0) as u64;

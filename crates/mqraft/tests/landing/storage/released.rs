@@ -7,7 +7,7 @@ use testkit::recorded::{
     Gateways, RELEASES, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES, RecordedPair, recording,
     restore,
 };
-use testkit::{Bench, Process, eventually, require_mosquitto, todays_program};
+use testkit::{Bench, Process, eventually, todays_program};
 
 #[test]
 fn every_recording_is_tested() {
@@ -20,7 +20,6 @@ fn every_recording_is_tested() {
 /// Three voters, of which the third was left behind.
 #[test]
 fn a_cluster_goes_on_with_what_a_release_stored() {
-    require_mosquitto!();
     for recorded in RELEASES.map(recording) {
         let expected = |name: &str| fs::read_to_string(recorded.join(name)).expect("an answer");
         let bench = Bench::start();
@@ -54,7 +53,6 @@ fn a_cluster_goes_on_with_what_a_release_stored() {
 
 #[test]
 fn a_snapshot_that_a_release_saved_is_restored() {
-    require_mosquitto!();
     for recorded in RELEASES.map(recording) {
         let bench = Bench::start();
         let snapshot = recorded.join("saved.snapshot");
@@ -79,7 +77,6 @@ fn a_snapshot_that_a_release_saved_is_restored() {
 #[cfg(target_os = "linux")]
 #[test]
 fn gateways_that_a_release_set_up_run_their_program_again() {
-    require_mosquitto!();
     for release in RELEASES_WITH_INIT {
         let gateways = Gateways::restore(release);
         let machines = Gateways::MACHINES.map(|machine| gateways.start(todays_program(), machine));
@@ -94,7 +91,6 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
-    require_mosquitto!();
     for release in RELEASES_WITH_SERVICES {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
@@ -118,7 +114,6 @@ fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_standby_writes_the_files_that_a_release_stored() {
-    require_mosquitto!();
     for release in RELEASES_WITH_SERVICES {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let config = pair.read("gw-1/mqraft.toml");
@@ -134,7 +129,6 @@ fn a_standby_writes_the_files_that_a_release_stored() {
 /// The advice of docs/operations.md, "Upgrade", for keeping the way back open.
 #[test]
 fn the_directories_of_releases_take_frame_version_2_and_refuse_1() {
-    require_mosquitto!();
     for recorded in RELEASES.map(recording) {
         let bench = Bench::start();
         let cluster = fs::read_to_string(recorded.join("cluster.txt")).expect("a name");

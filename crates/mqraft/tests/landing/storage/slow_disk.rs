@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Bench, Process, bench_or_skip, runtime};
+use testkit::{Bench, Process, runtime};
 
 const VALUE: usize = 32 << 10;
 
@@ -14,7 +14,7 @@ const MEGABYTES_A_SECOND: u32 = 5;
 #[test]
 fn no_write_waits_until_a_state_is_saved() {
     let _turn = testkit::Turn::timed_and_heavy();
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let Some(slow) = testkit::slow_disk(bench.dir.path(), MEGABYTES_A_SECOND) else {
         return testkit::skip("a slow disk needs a C compiler");
     };

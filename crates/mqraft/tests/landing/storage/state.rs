@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use testkit::{Answer, bench_or_skip, eventually};
+use testkit::{Answer, Bench, eventually};
 
 /// What one writes, the other reads: ranges, counters, transactions, and their exit codes.
 #[test]
 fn ranges_counters_and_transactions() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
     let run = |line: &str| bench.ask(line);
@@ -54,7 +54,7 @@ fn ranges_counters_and_transactions() {
 /// A key goes with its lease: when no client keeps it alive, or when it is revoked.
 #[test]
 fn leases_from_the_command_line() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
     let run = |line: &str| bench.ask(line);
@@ -85,7 +85,7 @@ fn leases_from_the_command_line() {
 /// for each.
 #[test]
 fn a_watch_tells_each_change_once() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
     let run = |line: &str| bench.ask(line);
@@ -129,7 +129,7 @@ fn a_watch_tells_each_change_once() {
 /// One leads, the others do not, and of a node that is not there nothing can be told.
 #[test]
 fn is_leader_answers_by_exit_code() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
     let ask = |node: &str| {
@@ -149,7 +149,7 @@ fn is_leader_answers_by_exit_code() {
 /// Work is shared among the members that are there, and a barrier opens when all have come.
 #[test]
 fn recipes_from_the_command_line() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let flags = bench.insecure();
     let _nodes = bench.cluster(&flags);
     let mut first = bench.launch("barrier start 2");

@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Bench, Process, eventually, require_mosquitto};
+use testkit::{Bench, Process, eventually};
 
 /// The nodes that were asked are gone, and the same one may lead again: nothing is missed, and nothing waits
 /// for the next question.
 #[test]
 fn a_watch_goes_on_when_its_nodes_have_restarted() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
     for voters in [1, 3] {
         let bench = Bench::start();
         let flags = bench.insecure();

@@ -3,7 +3,7 @@
 use std::fs;
 
 use rustix::process::Signal;
-use testkit::{Bench, Process, require_mosquitto};
+use testkit::{Bench, Process};
 
 use super::moves::{await_standby, cluster, expect_found, machine, service};
 
@@ -30,7 +30,6 @@ fn expect_listed(bench: &Bench, machine: &Process, words: &str) {
 
 #[test]
 fn the_service_waits_for_the_newest_files_until_an_operator_accepts_the_copy() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     grow(&bench, 24);
     let mut a = machine(&bench, "a", QUICK);
@@ -80,7 +79,6 @@ fn the_service_waits_for_the_newest_files_until_an_operator_accepts_the_copy() {
 
 #[test]
 fn a_drain_waits_for_the_first_copy() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     grow(&bench, 33);
     let a = machine(&bench, "a", QUICK);
@@ -97,7 +95,6 @@ fn a_drain_waits_for_the_first_copy() {
 
 #[test]
 fn a_service_that_gets_a_directory_on_its_standby_first_waits_for_the_machine_that_ran_it() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let mut a = without_directory(&bench, "a");
     a.expect_log("program started");
@@ -112,7 +109,6 @@ fn a_service_that_gets_a_directory_on_its_standby_first_waits_for_the_machine_th
 
 #[test]
 fn a_stop_and_a_start_bring_the_copy_back_into_a_directory_that_was_replaced() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let a = machine(&bench, "a", QUICK);
     a.expect_soon(|| {
@@ -130,7 +126,6 @@ fn a_stop_and_a_start_bring_the_copy_back_into_a_directory_that_was_replaced() {
 
 #[test]
 fn machines_with_and_without_a_directory_do_not_take_over_from_each_other() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let mut a = machine(&bench, "a", "");
     expect_found(&a, "first");

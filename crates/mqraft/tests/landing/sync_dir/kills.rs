@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use testkit::machines::now;
-use testkit::{Bench, Process, Rng, number_from_env, python_or_skip, require, require_mosquitto};
+use testkit::{Bench, Process, Rng, number_from_env, python_or_skip, require};
 
 /// The default of `--sync-age`.
 const AGE: Duration = Duration::from_secs(5);
@@ -14,7 +14,6 @@ const AGE: Duration = Duration::from_secs(5);
 #[test]
 fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
     let _turn = testkit::Turn::timed_and_heavy();
-    require_mosquitto!();
     require!(python_or_skip());
     let (lanes, seed) = (
         number_from_env("MQRAFT_FILE_LANES", 1),

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{Bench, Process, SlowPath, python_or_skip, require, require_mosquitto};
+use testkit::{Bench, Process, SlowPath, python_or_skip, require};
 
 /// Prints the notes that it finds, and adds one when it starts and when it is told to end.
 const PROGRAM: &str = r#"cd $MQRAFT_NODE; trap 'echo ended >> notes; exit 0' TERM INT
@@ -55,7 +55,6 @@ pub(super) fn await_standby(bench: &Bench, standby: &Process) {
 
 #[test]
 fn a_move_and_a_shutdown_take_every_last_write_along_also_over_a_slow_link() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let slow = SlowPath::to(bench.mosquitto().port(), Duration::from_millis(150));
     let mut b = machine_at(&bench, &slow.url(), "b", "--sync-age 1h", PROGRAM);
@@ -101,7 +100,6 @@ fn a_move_and_a_shutdown_take_every_last_write_along_also_over_a_slow_link() {
 
 #[test]
 fn above_the_limit_the_service_runs_on_with_its_own_files_and_status_says_so() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let mut a = machine(&bench, "a", "--sync-age 2s");
     expect_found(&a, "first");
@@ -133,7 +131,6 @@ fn above_the_limit_the_service_runs_on_with_its_own_files_and_status_says_so() {
 
 #[test]
 fn a_machine_that_cannot_restore_the_files_starts_nothing_and_is_unfit_until_it_can() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let a = machine(&bench, "a", "");
     expect_found(&a, "first");
@@ -153,7 +150,6 @@ fn a_machine_that_cannot_restore_the_files_starts_nothing_and_is_unfit_until_it_
 
 #[test]
 fn writes_through_a_mapping_are_copied_although_they_change_no_time() {
-    require_mosquitto!();
     require!(python_or_skip());
     let (_node, bench) = cluster();
     let program = r#"exec python3 -c '
@@ -171,7 +167,6 @@ notes[:5] = b"early"; time.sleep(3); notes[:5] = b"later"; print(flush=True); ti
 
 #[test]
 fn a_program_that_outlasts_an_outage_keeps_its_files_and_is_copied_again() {
-    require_mosquitto!();
     let (_node, mut bench) = cluster();
     let a = machine(&bench, "a", "--on-outage keep --failover 4s");
     expect_found(&a, "first");
@@ -186,7 +181,6 @@ fn a_program_that_outlasts_an_outage_keeps_its_files_and_is_copied_again() {
 
 #[test]
 fn mistakes_are_named_at_the_start() {
-    require_mosquitto!();
     let (_node, bench) = cluster();
     let a = machine(&bench, "a", "");
     a.expect_log("waiting for election");
@@ -213,7 +207,6 @@ fn mistakes_are_named_at_the_start() {
 
 #[test]
 fn a_standby_is_unfit_while_a_file_that_it_would_replace_is_a_mount_point() {
-    require_mosquitto!();
     let mut command = std::process::Command::new("unshare");
     if !command
         .args(["--mount", "true"])

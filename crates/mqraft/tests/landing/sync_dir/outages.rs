@@ -1,11 +1,11 @@
 //! A machine that keeps its power through an outage keeps its files.
 
-use testkit::{bench_or_skip, written_so_far};
+use testkit::{Bench, written_so_far};
 
 #[test]
 fn an_outage_loses_no_write_to_a_mapped_file() {
     let _turn = testkit::Turn::timed();
-    let mut bench = bench_or_skip!();
+    let mut bench = Bench::start();
     bench.write("mapped.py", include_str!("mapped.py"));
     bench.write("counted", "");
     let run = bench.process(&format!(

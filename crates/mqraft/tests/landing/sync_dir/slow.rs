@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Bench, Process, SlowPath, number_from_env, require_mosquitto};
+use testkit::{Bench, Process, SlowPath, number_from_env};
 
 /// Adds 1 kB that does not compress, and a line with the time, every second.
 const PROGRAM: &str = "cd $MQRAFT_NODE; echo found $(tail -n 1 times)
@@ -13,7 +13,6 @@ const WATCHED: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "long: .ci/campaign tests"]
 fn the_copy_is_never_behind_and_a_standby_takes_over_within_the_age() {
-    require_mosquitto!();
     let (bench, age) = (Bench::start(), number_from_env("MQRAFT_FILE_AGE", 15));
     let Some(disk) = testkit::late_disk(bench.dir.path(), Duration::from_secs(1)) else {
         return testkit::skip("a slow disk needs a C compiler");

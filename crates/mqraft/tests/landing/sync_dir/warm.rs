@@ -2,13 +2,12 @@
 
 use std::process::Command;
 
-use testkit::{Process, python_or_skip, require, require_mosquitto};
+use testkit::{Process, python_or_skip, require};
 
 use super::moves::{await_standby, cluster};
 
 #[test]
 fn an_open_database_and_a_mapped_file_follow_each_move() {
-    require_mosquitto!();
     require!(python_or_skip());
     let (_node, bench) = cluster();
     bench.write("warm.py", include_str!("warm.py"));

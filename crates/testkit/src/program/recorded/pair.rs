@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{complete_configuration, recording};
-use crate::{Answer, Bench, PATIENCE, Process, logs_of, wait_for};
+use crate::{Answer, Bench, PATIENCE, PlainClient, Process, logs_of, wait_for};
 
 /// Two machines with the broker as tiebreaker, as they were after a power cut. An operator has moved their service
 /// `collector` to `gw-1`, against the priorities. `gw-2` has its files only in the cluster's state.
@@ -39,16 +39,12 @@ exec sleep 600";
             complete_configuration(&pair.bench, machine);
         }
         pair.bench.write("collector", RecordedPair::PROGRAM);
+        let mut client = PlainClient::connect(&pair.bench.url());
         for line in pair.read("retained.txt").lines() {
             let (topic, hex) = line.split_once(' ').expect("a topic and a payload");
             let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("two digits");
             let payload: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
-            pair.bench.write("payload", payload);
-            let url = format!("{}/{topic}", pair.bench.url());
-            pair.run(
-                "mosquitto_pub",
-                &["-L", &url, "-r", "-q", "1", "-f", "payload"],
-            );
+            client.retain(topic, payload);
         }
         pair
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::{NodeStatus, Remote};
 use rustix::process::Signal;
-use testkit::{Certificates, Mosquitto, Nodes, PATIENCE, Rng, TempDir, runtime, wait_for};
+use testkit::{Broker, Certificates, Nodes, PATIENCE, Rng, TempDir, runtime, wait_for};
 
 /// How the nodes reach the broker.
 #[derive(Clone, Copy, Debug)]
@@ -19,14 +19,14 @@ pub(crate) enum Transport {
 /// The fields are dropped in this order.
 pub(crate) struct Cluster {
     pub(crate) nodes: Nodes,
-    brokers: Vec<Mosquitto>,
+    brokers: Vec<Broker>,
     _dir: TempDir,
 }
 
 impl Cluster {
     pub(crate) fn start(count: usize, transport: Transport) -> Cluster {
         let dir = testkit::temp_dir();
-        let builder = || Mosquitto::builder().persistence(true);
+        let builder = || Broker::builder().persistence(true);
         let is_tls = matches!(transport, Transport::MutualTls);
         let certificates = is_tls.then(|| Certificates::generate(dir.path()));
         let brokers = match (transport, &certificates) {
@@ -34,11 +34,7 @@ impl Cluster {
             (Transport::TwoBrokers, _) => vec![builder().start(), builder().start()],
             _ => vec![builder().start()],
         };
-        let url = if is_tls {
-            Mosquitto::tls_url
-        } else {
-            Mosquitto::url
-        };
+        let url = if is_tls { Broker::tls_url } else { Broker::url };
         let urls: Vec<String> = brokers.iter().map(url).collect();
         let mut nodes = Nodes::new(dir.path(), count, &urls);
         nodes.reports = false;

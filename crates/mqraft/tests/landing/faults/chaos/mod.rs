@@ -41,7 +41,6 @@ fn three_nodes_with_client_certificates() {
 }
 
 fn story(nodes: usize, transport: Transport, salt: u64) {
-    testkit::require_mosquitto!();
     let _turn = testkit::Turn::heavy();
     let rounds = number_from_env("MQRAFT_CHAOS_ROUNDS", 6);
     let seed = number_from_env("MQRAFT_CHAOS_SEED", 0x5eed) ^ (salt << 32);

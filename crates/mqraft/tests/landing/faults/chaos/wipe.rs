@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Nodes, require_mosquitto, wait_for};
+use testkit::{Nodes, wait_for};
 
 use super::cluster::{Cluster, Transport};
 
@@ -12,7 +12,6 @@ const LONG: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_voter_wiped_later_never_votes() {
-    require_mosquitto!();
     let mut cluster = Cluster::start(3, Transport::Plain);
     cluster.check(cluster.wait_for_leader(), "no first leader");
     cluster.ask(async |remote| remote.put("door", "open").await.expect("a write"));
@@ -24,7 +23,6 @@ fn a_voter_wiped_later_never_votes() {
 
 #[test]
 fn a_voter_wiped_during_the_first_election_never_votes() {
-    require_mosquitto!();
     let mut cluster = Cluster::start(3, Transport::Plain);
     // The node has formed the cluster with the others, and an election is about to begin.
     let wiped = 2;

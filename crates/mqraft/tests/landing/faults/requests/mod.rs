@@ -21,8 +21,7 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::{KeyEvent, KeyRange};
 use rustix::process::Signal;
 use testkit::{
-    Bench, Mosquitto, Process, Rng, SlowPath, VOTERS, eventually, number_from_env,
-    require_mosquitto, wait_for,
+    Bench, Broker, Process, Rng, SlowPath, VOTERS, eventually, number_from_env, wait_for,
 };
 use tokio::sync::watch;
 
@@ -42,7 +41,7 @@ struct Stage {
 
 impl Stage {
     fn set() -> Stage {
-        let bench = Bench::of(Mosquitto::builder().nodelay(true).start());
+        let bench = Bench::of(Broker::builder().nodelay(true).start());
         let port = bench.mosquitto().port();
         let (mut paths, mut nodes) = (BTreeMap::new(), BTreeMap::new());
         for id in VOTERS.split(',') {
@@ -118,7 +117,6 @@ async fn observe(url: String, begin: Instant, changes: Arc<Mutex<Vec<Change>>>) 
 #[test]
 fn requests_are_done_once_or_not_at_all() {
     let _turn = testkit::Turn::heavy();
-    require_mosquitto!();
     let faults = number_from_env("MQRAFT_REQUEST_FAULTS", 8);
     let mut rng = Rng::with_seed(number_from_env("MQRAFT_REQUEST_SEED", 1));
     let stage = Stage::set();

@@ -18,7 +18,7 @@ mod plant;
 
 use std::time::{Duration, Instant};
 
-use testkit::{number_from_env, require_mosquitto};
+use testkit::number_from_env;
 
 use fault::KINDS;
 use lane::{Lane, Outcome};
@@ -28,7 +28,6 @@ use lane::{Lane, Outcome};
 #[test]
 fn services_never_run_twice_and_work_again() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
     let faults = number_from_env("MQRAFT_SERVICE_FAULTS", 5);
     let lanes = number_from_env("MQRAFT_SERVICE_LANES", 1);
     let seed = number_from_env("MQRAFT_SERVICE_SEED", 1);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::{Error, Kv};
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, Mosquitto, PATIENCE, Process, VOTERS, children_of, free_port};
+use testkit::{Bench, Broker, PATIENCE, Process, VOTERS, children_of, free_port};
 use tokio::runtime::Runtime;
 
 use super::cable::Cable;
@@ -56,7 +56,7 @@ pub(crate) struct Plant {
 
 impl Plant {
     pub(crate) fn start() -> Plant {
-        let bench = Bench::of(Mosquitto::builder().nodelay(true).start());
+        let bench = Bench::of(Broker::builder().nodelay(true).start());
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
         let mut plant = Plant {

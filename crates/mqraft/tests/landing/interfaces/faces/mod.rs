@@ -8,10 +8,10 @@ mod openapi;
 mod packages;
 mod requests;
 
-use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{Bench, Process, bench_or_skip, http, mosquitto_clients_or_skip, require};
+use testkit::{Bench, PlainClient, Process, http};
 
 /// An `error` of JSON, with its HTTP status, its exit code and its code in the packages.
 const ERRORS: [(&str, u16, i32, &str); 3] = [
@@ -96,21 +96,13 @@ fn over_http(port: u16, request: &Value) -> Value {
     answer
 }
 
-/// Asks with Mosquitto's own tool, again while the leader does not listen yet or finds the requests too frequent.
+/// Asks as a plain MQTT client, again while the leader does not listen yet or finds the requests too frequent.
 fn over_mqtt(bench: &Bench, request: &Value) -> Value {
     let mut answer = json!({ "error": "busy" });
     let is_answered = || {
-        let mut ask = Command::new("mosquitto_rr");
-        let topic = "raft/default/req/plc";
-        ask.args([
-            "-L",
-            &format!("{}/{topic}", bench.url()),
-            "-e",
-            &format!("{topic}/1"),
-        ]);
-        let asked = ask.args(["-W", "6", "-m", &request.to_string()]).output();
-        let payload = asked.expect("mosquitto_rr").stdout;
-        serde_json::from_slice(&payload).is_ok_and(|read| {
+        let (client, timeout) = (PlainClient::connect(&bench.url()), Duration::from_secs(6));
+        let payload = client.request("raft/default/req/plc", &request.to_string(), timeout);
+        serde_json::from_str(&payload).is_ok_and(|read| {
             answer = read;
             answer["error"] != "busy"
         })
@@ -124,8 +116,7 @@ fn over_mqtt(bench: &Bench, request: &Value) -> Value {
 
 #[test]
 fn every_face_answers_the_table_alike() {
-    require!(mosquitto_clients_or_skip());
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let Some([node_js, python]) = packages::faces(&bench) else {
         return;
     };

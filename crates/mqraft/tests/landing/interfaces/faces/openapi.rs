@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use testkit::{bench_or_skip, http};
+use testkit::{Bench, http};
 
 use super::{OPERATOR, node, over_http, service, table};
 
@@ -115,7 +115,7 @@ fn is_of_type(value: &Value, name: &Value) -> bool {
 
 #[test]
 fn the_description_fits_the_server() {
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let (_node, port) = node(&bench, OPERATOR);
     let _site = service(&bench);
     let description = Description(http::get(port, "/api/openapi.json").json());

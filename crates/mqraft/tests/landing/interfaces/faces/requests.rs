@@ -1,15 +1,14 @@
 //! Locks and transactions as JSON requests: rights, expiry and copies, alike over MQTT and HTTP.
 
 use serde_json::{Value, json};
-use testkit::{Bench, PATIENCE, bench_or_skip, mosquitto_clients_or_skip, require, wait_for};
+use testkit::{Bench, PATIENCE, wait_for};
 
 use super::{OPERATOR, has, node, over_http, over_mqtt, service};
 
 /// Runs the story over each way, on a cluster of its own.
 fn over_both(rights: &str, story: impl Fn(&Bench, &dyn Fn(Value) -> Value)) {
-    require!(mosquitto_clients_or_skip());
     for is_mqtt in [true, false] {
-        let bench = bench_or_skip!();
+        let bench = Bench::start();
         let (_node, port) = node(&bench, rights);
         story(&bench, &|request| match is_mqtt {
             true => over_mqtt(&bench, &request),
@@ -119,8 +118,7 @@ fn a_copy_of_a_transaction_runs_neither_branch() {
 /// A broker or a bridge may bring a message again, after its sender has taken the lock anew.
 #[test]
 fn a_late_copy_of_an_unlock_releases_nothing() {
-    require!(mosquitto_clients_or_skip());
-    let bench = bench_or_skip!();
+    let bench = Bench::start();
     let _node = node(&bench, "");
     let ask = |request: &Value| over_mqtt(&bench, request);
     let unlock = json!({ "op": "unlock", "name": "pass", "owner": "a", "id": "7" });

@@ -1,18 +1,26 @@
-//! A real Mosquitto process: its configuration, its start and the ways it can fail.
+//! A broker as a process that tests can kill, pause and restart.
+//!
+//! It is Mosquitto where that is installed, and otherwise the embedded broker in the program `test-broker`.
+//! `MQRAFT_TEST_BROKER=embedded` chooses the latter for every test that can run on it.
 
-use std::fmt::Write as _;
+mod embedded;
+mod mosquitto;
+
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::port::free_port;
-use crate::server::{accepts, find_program, present_or_skip};
+use crate::server::accepts;
 use crate::wait::wait_for;
-use crate::{Certificates, KeyPair, temp_dir};
+use crate::{Certificates, KeyPair, skip, temp_dir};
+
+pub use mosquitto::mosquitto_or_skip;
 
 /// How long a broker may take from its start to its first accepted connection.
 const START_DEADLINE: Duration = Duration::from_secs(10);
@@ -20,28 +28,10 @@ const START_DEADLINE: Duration = Duration::from_secs(10);
 /// Free ports are found by binding and closing, so another process may take one in between.
 const START_ATTEMPTS: usize = 5;
 
-/// Whether this machine has a `mosquitto` to run; why not otherwise.
-///
-/// Looks at `MQRAFT_MOSQUITTO`, then in `PATH`, then where Debian puts it.
-///
-/// # Errors
-///
-/// What was looked for, in words for the line `skipped: …`.
-pub fn mosquitto_available() -> Result<(), String> {
-    binary("mosquitto").map(|_| ())
-}
-
-/// True if Mosquitto is there; else prints `skipped: why` and returns false.
-///
-/// # Panics
-///
-/// Instead of skipping, if `MQRAFT_REQUIRE_ALL=1`.
-pub fn mosquitto_or_skip() -> bool {
-    present_or_skip(mosquitto_available())
-}
-
 /// What a broker shall listen on and how it shall behave. The default is a plain listener and
-/// Mosquitto's own defaults, Nagle's algorithm included.
+/// the broker's own defaults.
+///
+/// A test that uses an option which needs Mosquitto begins with [`require_mosquitto!`](crate::require_mosquitto).
 #[derive(Debug, Default)]
 pub struct Builder {
     tls: Option<TlsListener>,
@@ -51,6 +41,8 @@ pub struct Builder {
     acl: Option<String>,
     nodelay: bool,
     persistence: bool,
+    /// The other broker's port, and the bridge's client id there.
+    bridges: Vec<(u16, String)>,
     lines: Vec<String>,
 }
 
@@ -92,7 +84,7 @@ impl Builder {
         self
     }
 
-    /// Adds a WebSocket listener.
+    /// Adds a WebSocket listener. Needs Mosquitto.
     #[must_use]
     pub fn websockets(mut self) -> Self {
         self.websockets = true;
@@ -100,7 +92,7 @@ impl Builder {
     }
 
     /// Adds a WebSocket listener over TLS, with the certificates of the TLS listener, which must
-    /// be configured too.
+    /// be configured too. Needs Mosquitto.
     #[must_use]
     pub fn websockets_tls(mut self) -> Self {
         self.websockets_tls = true;
@@ -114,28 +106,29 @@ impl Builder {
         self
     }
 
-    /// The text of Mosquitto's `acl_file`.
+    /// The text of the `acl_file`. Needs Mosquitto.
     #[must_use]
     pub fn acl(mut self, text: &str) -> Self {
         self.acl = Some(text.to_owned());
         self
     }
 
-    /// Whether the broker turns Nagle's algorithm off. Default: no, as Mosquitto does.
+    /// Whether Mosquitto turns Nagle's algorithm off. Default: no. The embedded broker always does.
     #[must_use]
     pub fn nodelay(mut self, on: bool) -> Self {
         self.nodelay = on;
         self
     }
 
-    /// Whether retained messages survive [`Mosquitto::terminate`] and a restart. Default: no.
+    /// Whether Mosquitto keeps retained messages through [`Broker::terminate`] and a restart. Default: no. The embedded
+    /// broker never does.
     #[must_use]
     pub fn persistence(mut self, on: bool) -> Self {
         self.persistence = on;
         self
     }
 
-    /// Adds a line to `mosquitto.conf` as it stands.
+    /// Adds a line to `mosquitto.conf` as it stands. Needs Mosquitto.
     #[must_use]
     pub fn line(mut self, line: &str) -> Self {
         self.lines.push(line.to_owned());
@@ -145,18 +138,12 @@ impl Builder {
     /// Makes the broker a bridge: whatever `other` and those bridged already publish reaches each of
     /// them, as soon as this one has started and until it ends.
     #[must_use]
-    pub fn bridge(self, other: &Mosquitto) -> Self {
-        let port = other.port();
-        let connection = [
-            format!("connection to-{port}"),
-            format!("address 127.0.0.1:{port}"),
-            "topic # both 1".to_owned(),
-            "restart_timeout 1".to_owned(),
-            "notifications false".to_owned(),
-        ];
-        connection
-            .iter()
-            .fold(self, |broker, line| broker.line(line))
+    pub fn bridge(mut self, other: &Broker) -> Self {
+        // Two bridges with one client id would take each other's session.
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let name = format!("bridge-{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        self.bridges.push((other.port(), name));
+        self
     }
 
     /// Starts the broker and returns when each of its listeners accepts.
@@ -164,7 +151,7 @@ impl Builder {
     /// # Panics
     ///
     /// With the broker's log, if it does not come up.
-    pub fn start(self) -> Mosquitto {
+    pub fn start(self) -> Broker {
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
             let mut broker = self.configure();
@@ -173,10 +160,10 @@ impl Builder {
             }
             last_log = broker.log();
         }
-        panic!("mosquitto did not start; its log:\n{last_log}");
+        panic!("the broker did not start; its log:\n{last_log}");
     }
 
-    fn configure(&self) -> Mosquitto {
+    fn configure(&self) -> Broker {
         let dir = temp_dir();
         let ports = Ports {
             plain: free_port(),
@@ -184,88 +171,32 @@ impl Builder {
             ws: self.websockets.then(free_port),
             wss: self.websockets_tls.then(free_port),
         };
-        let config = self.config(dir.path(), &ports);
-        fs::write(dir.path().join("mosquitto.conf"), config).expect("write mosquitto.conf");
-        Mosquitto {
+        let command = match self.needs_mosquitto() || prefers_mosquitto() {
+            true => mosquitto::command(
+                dir.path(),
+                &self.mosquitto_configuration(dir.path(), &ports),
+            ),
+            false => embedded::command(self, &ports),
+        };
+        Broker {
             dir,
             ports,
+            command,
             child: None,
         }
     }
 
-    fn config(&self, dir: &Path, ports: &Ports) -> String {
-        // `user root`: started as root, Mosquitto would become `mosquitto`, which cannot read the
-        // test's directory.
-        let mut text = format!(
-            "per_listener_settings false\nuser root\nlistener {} 127.0.0.1\n",
-            ports.plain
-        );
-        if let (Some(port), Some(tls)) = (ports.tls, &self.tls) {
-            let _ = writeln!(text, "listener {port} 127.0.0.1\n{}", tls.lines());
-        }
-        if let Some(port) = ports.ws {
-            let _ = writeln!(text, "listener {port} 127.0.0.1\nprotocol websockets");
-        }
-        if let Some(port) = ports.wss {
-            let tls = self.tls.as_ref().expect("websockets_tls needs tls");
-            let _ = writeln!(
-                text,
-                "listener {port} 127.0.0.1\nprotocol websockets\n{}",
-                tls.lines()
-            );
-        }
-        let _ = writeln!(text, "allow_anonymous {}", self.passwords.is_empty());
-        let _ = writeln!(text, "set_tcp_nodelay {}", self.nodelay);
-        let _ = writeln!(text, "log_type all\nlog_dest stderr");
-        if self.persistence {
-            let _ = writeln!(
-                text,
-                "persistence true\npersistence_location {}/",
-                dir.display()
-            );
-        }
-        if !self.passwords.is_empty() {
-            let _ = writeln!(text, "password_file {}", self.password_file(dir).display());
-        }
-        if let Some(acl) = &self.acl {
-            let path = dir.join("acl");
-            fs::write(&path, acl).expect("write the ACL file");
-            let _ = writeln!(text, "acl_file {}", path.display());
-        }
-        for line in &self.lines {
-            let _ = writeln!(text, "{line}");
-        }
-        text
-    }
-
-    fn password_file(&self, dir: &Path) -> PathBuf {
-        let path = dir.join("passwords");
-        File::create(&path).expect("create the password file");
-        let tool = binary("mosquitto_passwd").unwrap_or_else(|why| panic!("{why}"));
-        for (name, password) in &self.passwords {
-            let status = Command::new(&tool)
-                .arg("-b")
-                .arg(&path)
-                .args([name, password])
-                .status();
-            assert!(
-                status.expect("run mosquitto_passwd").success(),
-                "mosquitto_passwd failed"
-            );
-        }
-        path
+    fn needs_mosquitto(&self) -> bool {
+        self.websockets || self.websockets_tls || self.acl.is_some() || !self.lines.is_empty()
     }
 }
 
-impl TlsListener {
-    fn lines(&self) -> String {
-        format!(
-            "cafile {}\ncertfile {}\nkeyfile {}\nrequire_certificate {}",
-            self.ca.display(),
-            self.server.certificate.display(),
-            self.server.key.display(),
-            self.require_certificate,
-        )
+/// Whether tests that can run on either broker use Mosquitto. Where nothing may be skipped, a missing one is an error.
+fn prefers_mosquitto() -> bool {
+    match std::env::var_os("MQRAFT_TEST_BROKER") {
+        None => mosquitto::is_installed() || skip::is_forbidden(),
+        Some(name) if name == "embedded" => false,
+        Some(name) => panic!("MQRAFT_TEST_BROKER={name:?}: set it to `embedded`, or unset it"),
     }
 }
 
@@ -285,33 +216,34 @@ impl Ports {
     }
 }
 
-/// A running Mosquitto, killed on drop.
+/// A running broker, killed on drop.
 #[derive(Debug)]
-pub struct Mosquitto {
+pub struct Broker {
     dir: TempDir,
     ports: Ports,
+    command: Command,
     child: Option<Child>,
 }
 
-impl Mosquitto {
+impl Broker {
     /// Describes a broker to start.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// Starts a plain broker with Mosquitto's defaults.
+    /// Starts a plain broker with its defaults.
     pub fn start() -> Self {
         Self::builder().start()
     }
 
-    /// Starts a broker with a `mosquitto.conf` of its caller's, whose only listener is at `port`.
+    /// Starts Mosquitto with this `mosquitto.conf`, whose only listener is at `port`.
     ///
     /// # Panics
     ///
     /// With the broker's log, if it does not come up.
-    pub fn with_configuration(port: u16, configuration: &str) -> Self {
+    pub fn mosquitto(port: u16, configuration: &str) -> Self {
         let dir = temp_dir();
-        fs::write(dir.path().join("mosquitto.conf"), configuration).expect("write mosquitto.conf");
+        let command = mosquitto::command(dir.path(), configuration);
         let ports = Ports {
             plain: port,
             tls: None,
@@ -321,11 +253,12 @@ impl Mosquitto {
         let mut broker = Self {
             dir,
             ports,
+            command,
             child: None,
         };
         assert!(
             broker.try_start(),
-            "mosquitto did not start; its log:\n{}",
+            "the broker did not start; its log:\n{}",
             broker.log()
         );
         broker
@@ -365,12 +298,13 @@ impl Mosquitto {
         self.ports.plain
     }
 
-    /// The process id; panics after [`Mosquitto::kill`].
+    /// The process id; panics after [`Broker::kill`].
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("a running mosquitto").id()
+        self.child.as_ref().expect("a running broker").id()
     }
 
-    /// What the broker has logged so far, since its last start.
+    /// What the broker has logged so far, since its last start. Both brokers log new clients, subscriptions and
+    /// received messages in the same words.
     pub fn log(&self) -> String {
         fs::read(self.log_path()).map_or_else(
             |error| error.to_string(),
@@ -410,35 +344,29 @@ impl Mosquitto {
                 return;
             }
         }
-        panic!("mosquitto did not restart; its log:\n{}", self.log());
+        panic!("the broker did not restart; its log:\n{}", self.log());
     }
 
     /// SIGSTOP: the sockets stay open and nothing answers.
     pub fn stop_signal(&self) {
-        signal(
-            self.child.as_ref().expect("a running mosquitto"),
-            Signal::STOP,
-        );
+        signal(self.child.as_ref().expect("a running broker"), Signal::STOP);
     }
 
-    /// SIGCONT: undoes [`Mosquitto::stop_signal`].
+    /// SIGCONT: undoes [`Broker::stop_signal`].
     pub fn cont(&self) {
-        signal(
-            self.child.as_ref().expect("a running mosquitto"),
-            Signal::CONT,
-        );
+        signal(self.child.as_ref().expect("a running broker"), Signal::CONT);
     }
 
     fn try_start(&mut self) -> bool {
         let log = File::create(self.log_path()).expect("create the log file");
-        let child = Command::new(binary("mosquitto").unwrap_or_else(|why| panic!("{why}")))
-            .arg("-c")
-            .arg(self.dir.path().join("mosquitto.conf"))
-            .stdin(Stdio::null())
+        // `test-broker` ends with its standard input, and so with the test.
+        let child = self
+            .command
+            .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .expect("start mosquitto");
+            .expect("start the broker");
         let child = self.child.insert(child);
         let mut exited = false;
         let ports = &self.ports;
@@ -454,11 +382,11 @@ impl Mosquitto {
     }
 
     fn log_path(&self) -> PathBuf {
-        self.dir.path().join("mosquitto.log")
+        self.dir.path().join("broker.log")
     }
 }
 
-impl Drop for Mosquitto {
+impl Drop for Broker {
     fn drop(&mut self) {
         self.kill();
     }
@@ -468,14 +396,4 @@ fn signal(child: &Child, signal: Signal) {
     let pid =
         Pid::from_raw(i32::try_from(child.id()).expect("a process id")).expect("a process id");
     let _ = kill_process(pid, signal);
-}
-
-fn binary(name: &str) -> Result<PathBuf, String> {
-    if name == "mosquitto"
-        && let Some(path) = std::env::var_os("MQRAFT_MOSQUITTO")
-    {
-        return Ok(path.into());
-    }
-    find_program(name)
-        .ok_or_else(|| format!("no {name} in PATH; install Mosquitto or set MQRAFT_MOSQUITTO"))
 }
