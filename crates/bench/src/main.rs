@@ -27,6 +27,9 @@
 //! | `size` | memory, restarts, snapshots, watches, leases, observers: at the usual size and at ten times it |
 //! | `soak` | an even load for `--rounds` minutes: exit code 1 if anything grows, comes late or is lost |
 //!
+//! `just profile=dist bench` measures the program as it is shipped. `keepalived` and `everyday` need keepalived, and
+//! `everyday` also curl and Python.
+//!
 //! `--rounds N` sets the number of samples. `size --only watches` takes one line, and
 //! `commits --only sealed,etcd` the rows with either word;
 //! `soak --kill-every 5m` kills a node now and then. `keepalived` and `steady` take `--speed defaults`, `2s` or

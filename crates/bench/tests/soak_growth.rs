@@ -1,4 +1,4 @@
-//! `just soak` tells what grows from what goes up and down.
+//! `just bench soak` tells what grows from what goes up and down.
 
 #[path = "../src/soak/growth.rs"]
 mod growth;

@@ -62,7 +62,7 @@ pub(crate) fn print(dir: &Path, rounds: usize, only: Option<&str>) {
     };
     let rounds: Vec<_> = (0..rounds).map(|_| SIZES.map(&mut measure)).collect();
     let only = only.map(|name| format!(" --only {name}"));
-    println!("$ just bench-size{}\n\n{machine}", only.unwrap_or_default());
+    println!("$ just bench size{}\n\n{machine}", only.unwrap_or_default());
     println!(
         "Usual size: {} keys of {VALUE} bytes, {} watches of one key, {} leases, {} waiters for one lock, {} observers.",
         per_second(KEYS as f64),

@@ -33,7 +33,10 @@ const SETTLE: Duration = Duration::from_secs(1);
 pub(crate) fn run(dir: &Path, minutes: usize, kill_every: Option<Duration>) -> bool {
     let setup = Setup::on(quiet_broker().start(), dir, false);
     let kills = kill_every.map(|every| format!(" --kill-every {}s", every.as_secs()));
-    println!("$ just soak {minutes}{}\n", kills.unwrap_or_default());
+    println!(
+        "$ just bench soak --rounds {minutes}{}\n",
+        kills.unwrap_or_default()
+    );
     println!("{}\n", setup.describe());
     let kv = setup.client().kv();
     setup.fill(&kv, 0..KEYS);

@@ -1,4 +1,4 @@
-//! Real processes under load and random faults. The runs are short here: `.ci/campaign` and `just` lengthen them
+//! Real processes under load and random faults. The runs are short here: `.ci/campaign` lengthens them
 //! through the variables that each module names.
 
 mod chaos;

@@ -1,5 +1,5 @@
 //! Nodes that are restarted, or upgraded, one after the other, under a client that writes all the
-//! time: what it notices of it. `just rolling` prints the figures of docs/internals/measuring.md.
+//! time: what it notices of it. `.ci/campaign rolling` prints the figures of docs/internals/measuring.md.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};

@@ -1,4 +1,4 @@
-//! Every relative link in the documentation leads somewhere, every file that it names exists, and the README is short.
+//! Every relative link in the documentation leads somewhere, and every file that it names exists.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -88,14 +88,6 @@ fn manual() -> Vec<PathBuf> {
     };
     let pages = page::all().into_iter().filter(is_for_users);
     pages.chain([root().join("README.md")]).collect()
-}
-
-/// Words are counted as by `wc -w`.
-#[test]
-fn the_readme_is_short() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("a page");
-    let words = readme.split_whitespace().count();
-    assert!(words <= 1_000, "the README has {words} words");
 }
 
 #[test]

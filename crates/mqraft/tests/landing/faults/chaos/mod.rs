@@ -3,7 +3,7 @@
 //!
 //! Each round breaks one thing at random (kill -9 or SIGSTOP of a node, kill or SIGSTOP of the
 //! broker) while clients write, and ends when a write has been acknowledged again. CI runs a few
-//! rounds of each story; `just chaos` runs 200 in all: `MQRAFT_CHAOS_ROUNDS` is the number for
+//! rounds of each story; `.ci/campaign chaos` runs 200 in all: `MQRAFT_CHAOS_ROUNDS` is the number for
 //! each of the four stories, `MQRAFT_CHAOS_SEED` repeats a run's choices.
 
 mod cluster;

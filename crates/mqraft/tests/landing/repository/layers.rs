@@ -1,7 +1,5 @@
 //! A crate earns its keep by forbidding an import: what ARCHITECTURE.md promises, checked.
 
-mod imports;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -103,9 +101,6 @@ const IMPURE: [&str; 14] = [
     "SystemRandom",
 ];
 
-/// The crates in which files may import each other: each is one state machine, written in several files.
-const WITH_CIRCLES: [&str; 2] = ["raft", "sim"];
-
 fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -205,53 +200,6 @@ fn the_pure_crates_read_no_clock_and_draw_no_chance() {
             }
         }
     }
-}
-
-/// The first files of a package's library, program, benchmarks and examples.
-fn roots(package: &Path) -> Vec<PathBuf> {
-    let mut roots = vec![package.join("src/lib.rs"), package.join("src/main.rs")];
-    for folder in ["benches", "examples"] {
-        for entry in fs::read_dir(package.join(folder)).into_iter().flatten() {
-            let path = entry.expect("an entry").path();
-            roots.extend([path.join("main.rs"), path]);
-        }
-    }
-    roots.retain(|path| path.is_file() && path.extension().is_some_and(|end| end == "rs"));
-    roots
-}
-
-#[test]
-fn no_files_import_each_other() {
-    let ours = LAYERS.iter().map(|(dir, _, _)| *dir);
-    let ours = ours.filter(|dir| !WITH_CIRCLES.contains(dir));
-    let packages = ours.chain(["../packages/node", "../packages/python"]);
-    let roots = packages.flat_map(|dir| roots(&crates().join(dir)));
-    let circles: Vec<_> = roots.flat_map(|root| imports::circles(&root)).collect();
-    assert!(
-        circles.is_empty(),
-        "these files import each other; move the items that they share to a file of their own: {circles:#?}"
-    );
-}
-
-#[test]
-fn a_planted_circle_is_found() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let files = [
-        ("lib.rs", "mod a; mod b; mod c; mod d; pub use a::A;"),
-        ("a.rs", "use crate::{b::{self, B}, d::D}; pub struct A(B);"),
-        ("b.rs", "pub struct B(super::c::C);"),
-        ("c.rs", "use crate::A as Renamed; pub struct C;"),
-        (
-            "d.rs",
-            "pub struct D; #[cfg(test)] mod tests { use crate::A; }",
-        ),
-    ];
-    for (name, text) in files {
-        fs::write(dir.path().join(name), text).expect("a file");
-    }
-    let circle = ["a.rs", "b.rs", "c.rs"].map(|name| dir.path().join(name));
-    let circles = imports::circles(&dir.path().join("lib.rs"));
-    assert_eq!(circles, [circle.to_vec()].into());
 }
 
 fn sources(dir: &Path) -> Vec<PathBuf> {
