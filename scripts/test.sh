@@ -1,27 +1,36 @@
 #!/usr/bin/env bash
-# usage: scripts/test.sh [--install] [ARGUMENTS OF cargo test…]
+# usage: scripts/test.sh [--install] [--list-skipped] [ARGUMENTS OF cargo test…]
 #
-# Runs `cargo test --workspace` and sums up its results. It needs only Rust and a C compiler: tests that lack root or a
-# program are skipped, and named at the end. With MQRAFT_REQUIRE_ALL=1 they fail instead.
-# `--install` first installs the programs that the tests start from Debian's packages, which needs root.
+# Runs `cargo test --workspace`, and ends with `N passed, N failed, N skipped`. It needs only Rust and a C compiler.
+# Without Mosquitto the tests use the embedded broker; those that need root or a missing program are skipped. With
+# MQRAFT_REQUIRE_ALL=1 they fail instead.
+#
+#   --install        first installs the programs that the tests start from Debian's packages, which needs root
+#   --list-skipped   prints the names of the skipped tests, and not only the reasons
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-installer=
-if [ "${1:-}" = --install ]; then
+installer='' lists_skipped=''
+while true; do
+  case "${1:-}" in
+    --install)
+      scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
+        nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
+        node:nodejs python3:python3 xz:xz-utils pgrep:procps &
+      installer=$!
+      ;;
+    --list-skipped) lists_skipped=1 ;;
+    *) break ;;
+  esac
   shift
-  scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
-    nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
-    node:nodejs python3:python3 xz:xz-utils pgrep:procps &
-  installer=$!
-fi
+done
 
 # A test that is interrupted cannot remove its files. Brokers that give up root must be able to reach theirs.
 scratch=$(mktemp -d)
 chmod 755 "$scratch"
 mkdir -m 1777 "$scratch/tmp"
 trap 'wait; rm -rf "$scratch"' EXIT
-# Tests that need what is not here add a line: their name, a tab, and why.
+# A test that is skipped adds a line with three fields between tabs: its program, its name and the reason.
 export MQRAFT_SKIPPED=$scratch/skipped
 touch "$MQRAFT_SKIPPED"
 
@@ -35,18 +44,37 @@ if [ -n "$(ls -A "$scratch/tmp")" ]; then
   printf '\nThe tests left files in their temporary directory, which is now removed:\n'
   find "$scratch/tmp" -mindepth 1 -maxdepth 3
 fi
-if [ -s "$MQRAFT_SKIPPED" ]; then
-  sort -u -t $'\t' -k 2 -k 1,1 -o "$MQRAFT_SKIPPED" "$MQRAFT_SKIPPED"
-  awk -F '\t' '$2 != why { why = $2; print "\nSkipped: " why } { print "  " $1 }' "$MQRAFT_SKIPPED"
-  printf '\nThe tests named above were skipped, although cargo counts them as passed:\n'
-  cut -f 2- "$MQRAFT_SKIPPED" | uniq -c | sort -rn
-  echo "To run them on Debian, as root: scripts/test.sh --install"
-elif [ "$result" = 0 ]; then
-  printf '\nNo test lacked anything that it needs.\n'
-fi
-# A filter that matches no test is an error.
-awk '/^test .* FAILED$/
+
+# A test that skipped one part and failed in another counts as failed. One with several reasons counts for its first.
+sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$scratch/output" >"$scratch/failed"
+awk -F '\t' 'FILENAME == ARGV[1] { failed[$0]; next } !($2 in failed) && !seen[$1, $2]++ { print $3 "\t" $2 }' \
+  "$scratch/failed" "$MQRAFT_SKIPPED" | sort >"$scratch/reasons"
+skipped=$(wc -l <"$scratch/reasons")
+# Cargo counts skipped tests as passed, and prints no counts for a test program that crashes.
+read -r passed failed ignored < <(awk -v skipped="$skipped" '
   /^test result:/ { passed += $4; failed += $6; ignored += $8 }
-  END { printf "%d passed, %d failed, %d ignored.\n", passed, failed, ignored; exit !passed }' "$scratch/output" || result=1
-if [ "$result" = 0 ]; then echo "No test failed."; else echo "FAILED: see above."; fi
+  /^  process didn.t exit successfully: .*\/deps\// { failed++ }
+  END { print (passed > skipped ? passed - skipped : 0), failed + 0, ignored + 0 }' "$scratch/output")
+
+if [ "$skipped" != 0 ]; then
+  if [ -n "$lists_skipped" ]; then
+    awk -F '\t' '$1 != why { why = $1; print "\nSkipped: " why } { print "  " $2 }' "$scratch/reasons"
+  fi
+  printf '\nSkipped, although cargo counts them as passed:\n'
+  cut -f 1 "$scratch/reasons" | uniq -c | sort -rn
+  echo "--list-skipped names them. As root on Debian, --install runs them all."
+fi
+if [ -s "$scratch/failed" ]; then
+  printf '\nFailed:\n'
+  sed 's/^/  /' "$scratch/failed"
+fi
+echo
+[ "$ignored" = 0 ] || echo "Not counted: $ignored with #[ignore], which belong to .ci/campaign or are helpers of other tests."
+if [ "$result" != 0 ] && [ "$failed" = 0 ]; then
+  echo "cargo test failed: see above."
+elif [ $((passed + failed + skipped)) = 0 ]; then
+  echo "No test matches these arguments."
+  result=1
+fi
+echo "$passed passed, $failed failed, $skipped skipped"
 exit "$result"
