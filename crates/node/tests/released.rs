@@ -7,6 +7,7 @@
 #![allow(deprecated, dead_code)]
 
 mod names;
+mod operations;
 mod services;
 
 use std::collections::{BTreeMap, BTreeSet};

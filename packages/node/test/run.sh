@@ -15,13 +15,13 @@ export TMPDIR=$scratch
 trap 'rm -rf "$folder" "$scratch"' EXIT
 
 if [ "${1:-}" = --install ]; then
-  "$here/../../../scripts/install-debian.sh" mosquitto:mosquitto node:nodejs npm:npm openssl:openssl
+  "$here/../../../scripts/install-debian.sh" mosquitto:mosquitto node:nodejs npm:npm openssl:openssl xz:xz-utils
 fi
 
 "$here/../../../scripts/version.sh" --check
 package=$(node "$here/../pack.js" "$folder")
 nodes=$(node "$here/../../node-red/pack.js" "$folder")
-cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.js "$folder"
+cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.{js,xz} "$folder"
 cd "$folder"
 npm init -y >/dev/null
 npm install --no-audit --no-fund --silent "./$package" "./$nodes" "node-red@${MQRAFT_NODE_RED:-4}" \

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use serde_json::Value;
 use testkit::recorded::{
-    Gateways, RELEASES, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES, RecordedPair, recording,
-    restore,
+    Gateways, RELEASES, RELEASES_WITH_DIRECT, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES,
+    RecordedPair, recording, restore,
 };
-use testkit::{Bench, Process, eventually, todays_program};
+use testkit::{Bench, Process, eventually, require, todays_program};
 
 #[test]
 fn every_recording_is_tested() {
@@ -91,6 +92,7 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
+    require!(RecordedPair::tools_or_skip());
     for release in RELEASES_WITH_SERVICES {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
@@ -114,6 +116,7 @@ fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_standby_writes_the_files_that_a_release_stored() {
+    require!(RecordedPair::tools_or_skip());
     for release in RELEASES_WITH_SERVICES {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let config = pair.read("gw-1/mqraft.toml");
@@ -123,6 +126,50 @@ fn a_standby_writes_the_files_that_a_release_stored() {
         let machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
         pair.await_healthy(build, "gw-2", &machines);
         assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_direct_pair_that_a_release_set_up_keeps_its_history_and_needs_no_broker() {
+    require!(RecordedPair::tools_or_skip());
+    for release in RELEASES_WITH_DIRECT {
+        let (mut pair, build) = (RecordedPair::restore_direct(release), todays_program());
+        let machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
+        pair.await_healthy(build, "gw-1", &machines);
+        pair.await_whole(build, &machines);
+        assert_eq!(pair.read("environment"), "hall 2 502\n");
+
+        let recorded: Value = pair.read("history.json").parse().expect("JSON");
+        let recorded = recorded["history"].as_array().expect("a list");
+        let history = pair.ask(build, "service history collector -o json").json();
+        let history = history["history"].as_array().expect("a list");
+        assert!(
+            recorded.len() >= 2 && history.starts_with(recorded),
+            "{history:#?}"
+        );
+
+        for machine in &machines {
+            machine.expect_log("direct path to");
+        }
+        pair.bench.broker().kill();
+        let list = pair.ask(build, "list").expect_exit(0);
+        assert_eq!(list.stdout, pair.read("keys.txt"));
+    }
+}
+
+/// Only `gw-2` returns after the power cut.
+#[cfg(target_os = "linux")]
+#[test]
+fn one_machine_of_a_direct_pair_that_a_release_set_up_takes_over() {
+    require!(RecordedPair::tools_or_skip());
+    for release in RELEASES_WITH_DIRECT {
+        let (pair, build) = (RecordedPair::restore_direct(release), todays_program());
+        let machines = [pair.start(build, "gw-2")];
+        pair.await_healthy(build, "gw-2", &machines);
+        machines[0].assert_logged("taking over without gw-1");
+        assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
+        assert_eq!(pair.ask(build, "list").stdout, pair.read("keys.txt"));
     }
 }
 

@@ -7,7 +7,10 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{complete_configuration, recording};
-use crate::{Answer, Bench, PATIENCE, PlainClient, Process, logs_of, wait_for};
+use crate::{
+    Answer, Bench, PATIENCE, PlainClient, Process, logs_of, program_or_skip, python_or_skip,
+    wait_for,
+};
 
 /// Two machines with the broker as tiebreaker, as they were after a power cut. An operator has moved their service
 /// `collector` to `gw-1`, against the priorities. `gw-2` has its files only in the cluster's state.
@@ -20,20 +23,36 @@ impl RecordedPair {
     /// The nodes' names.
     pub const MACHINES: [&str; 2] = ["gw-1", "gw-2"];
 
-    /// The recorded program, which here also notes if it runs twice.
+    /// The recorded program, which here also notes if it runs twice, and the variables of `meter.env`.
     const PROGRAM: &str = "#!/bin/sh
 exec 9>>../running
 flock -n 9 || echo 'it runs twice' >>../starts
 echo $MQRAFT_NODE $MQRAFT_FENCING_TOKEN >>../starts
+echo $METER $PORT >../environment
 touch alive
 exec sleep 600";
 
     /// Restores the files and the retained messages of this release; starts no machine.
     pub fn restore(release: &str) -> RecordedPair {
+        RecordedPair::unpack(release, "pair.tar.xz")
+    }
+
+    /// [`RecordedPair::restore`] for the pair that also has a direct path, a take-over time of 20 s, an `env-file` and
+    /// the file `history.json`.
+    pub fn restore_direct(release: &str) -> RecordedPair {
+        RecordedPair::unpack(release, "direct-pair.tar.xz")
+    }
+
+    /// Whether the programs that unpack and describe the files are installed; else skips the test.
+    pub fn tools_or_skip() -> bool {
+        program_or_skip("xz") && python_or_skip()
+    }
+
+    fn unpack(release: &str, archive: &str) -> RecordedPair {
         let pair = RecordedPair {
             bench: Bench::start(),
         };
-        let archive = recording(release).join("pair.tar.xz");
+        let archive = recording(release).join(archive);
         pair.run("tar", &["-xpf", &archive.to_string_lossy()]);
         for machine in RecordedPair::MACHINES {
             complete_configuration(&pair.bench, machine);
