@@ -24,6 +24,7 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::http::{HeaderValue, StatusCode};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
@@ -110,7 +111,8 @@ async fn upgrade<S: ByteStream>(
     stream: S,
     max_packet: usize,
 ) -> Result<WsBytes<S>, DisconnectReason> {
-    let refused = |error: WsError| match error {
+    let refused = |error: WsError| {
+        match error {
         WsError::Http(response) => {
             let status = response.status();
             let detail = format!("HTTP status {status}");
@@ -128,9 +130,13 @@ async fn upgrade<S: ByteStream>(
                 )),
             },
         },
+        WsError::Protocol(ProtocolError::HandshakeIncomplete) => DisconnectReason::WebSocket {
+            detail: "the broker closed the connection during the handshake; check that the port is a websocket port".to_owned(),
+        },
         other => DisconnectReason::WebSocket {
             detail: other.to_string(),
         },
+    }
     };
     let request = broker.websocket_url().into_client_request();
     // The library's error may repeat the URL, and with it a signature.
