@@ -71,19 +71,8 @@ fn mirrored(bench: &Bench, key: &str) -> String {
 /// 80 terms in 20 s, and no log said why.
 #[test]
 fn a_broker_that_allows_one_session_for_each_user_loses_no_leader() {
-    // Its own, the second that ended it, and its own again. A node tells that by when they end: if it is kept from
-    // running for some milliseconds just then, it takes another round.
-    let mut seen = Vec::new();
-    let has_one_interruption = |_| {
-        seen.push(sessions_of_nodes_that_keep_their_leader());
-        seen.last().is_some_and(|sessions| *sessions == [3, 3, 3])
-    };
-    assert!((0..3).any(has_one_interruption), "{seen:?}");
-}
-
-/// Runs a cluster through a change of leader; how many sessions each node had.
-fn sessions_of_nodes_that_keep_their_leader() -> Vec<usize> {
-    let mut bench = users_as_client_ids();
+    require_mosquitto!();
+    let bench = users_as_client_ids();
     let mut nodes = cluster(&bench, "--requests --mirror door");
     put(&bench, "door");
     for node in &nodes {
@@ -92,6 +81,13 @@ fn sessions_of_nodes_that_keep_their_leader() -> Vec<usize> {
     let answer = ask(&bench, r#"{"op":"get","key":"door"}"#);
     answer.assert_contains(r#""value":"open""#);
     assert_eq!(mirrored(&bench, "door"), "open");
+
+    let sessions = || {
+        let log = bench.mosquitto().log();
+        let of = |id| log.matches(&format!(" as {id} (")).count();
+        VOTERS.split(',').map(of).collect::<Vec<_>>()
+    };
+    let settled = sessions();
 
     let leads = |node: &Process| node.log().contains("became leader");
     eventually!(|| nodes.iter().any(leads));
@@ -108,9 +104,7 @@ fn sessions_of_nodes_that_keep_their_leader() -> Vec<usize> {
         let log = node.log();
         assert_eq!(log.matches(FOUND_OUT).count(), 1, "{log}");
     }
-    let log = bench.broker().log();
-    let sessions = |id| log.matches(&format!(" as {id} (")).count();
-    VOTERS.split(',').map(sessions).collect()
+    assert_eq!(sessions(), settled, "no session ends once a node knows");
 }
 
 /// DISCONNECT with the reason "message rate too high".
