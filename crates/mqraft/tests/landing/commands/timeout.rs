@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use testkit::{Answer, Bench, Broker, Process, Text, eventually, free_port, require_mosquitto};
+use testkit::{Answer, Bench, Process, Text, eventually};
 
 /// What a process needs beside on a busy machine.
 const SLACK: Duration = Duration::from_millis(1_500);
@@ -77,9 +77,9 @@ fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
 #[test]
 fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
     let _turn = testkit::Turn::timed();
-    require_mosquitto!();
-    let bench = Bench::without_broker();
-    let port = free_port();
+    let mut bench = Bench::start();
+    let port = bench.broker().port();
+    bench.broker().kill();
     let begun = Instant::now();
     let commands = [
         "get door",
@@ -93,8 +93,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
     // Late, but in time for one more attempt: commands pause for up to 1 s between theirs.
     let late = || begun.elapsed() > Duration::from_millis(3_500);
     eventually!(late);
-    let configuration = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");
-    let _broker = Broker::mosquitto(port, &configuration);
+    bench.broker().restart();
     for command in &mut all {
         let code = command.exit_code();
         let took = begun.elapsed();

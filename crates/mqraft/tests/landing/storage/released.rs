@@ -8,7 +8,7 @@ use testkit::recorded::{
     Gateways, RELEASES, RELEASES_WITH_DIRECT, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES,
     RecordedPair, recording, restore,
 };
-use testkit::{Bench, Process, eventually, require, todays_program};
+use testkit::{Bench, Process, eventually, todays_program};
 
 #[test]
 fn every_recording_is_tested() {
@@ -92,7 +92,6 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
-    require!(RecordedPair::tools_or_skip());
     for release in RELEASES_WITH_SERVICES {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
@@ -116,7 +115,6 @@ fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_standby_writes_the_files_that_a_release_stored() {
-    require!(RecordedPair::tools_or_skip());
     for release in RELEASES_WITH_SERVICES {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let config = pair.read("gw-1/mqraft.toml");
@@ -132,7 +130,6 @@ fn a_standby_writes_the_files_that_a_release_stored() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_direct_pair_that_a_release_set_up_keeps_its_history_and_needs_no_broker() {
-    require!(RecordedPair::tools_or_skip());
     for release in RELEASES_WITH_DIRECT {
         let (mut pair, build) = (RecordedPair::restore_direct(release), todays_program());
         let machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
@@ -162,7 +159,6 @@ fn a_direct_pair_that_a_release_set_up_keeps_its_history_and_needs_no_broker() {
 #[cfg(target_os = "linux")]
 #[test]
 fn one_machine_of_a_direct_pair_that_a_release_set_up_takes_over() {
-    require!(RecordedPair::tools_or_skip());
     for release in RELEASES_WITH_DIRECT {
         let (pair, build) = (RecordedPair::restore_direct(release), todays_program());
         let machines = [pair.start(build, "gw-2")];

@@ -1,9 +1,10 @@
 //! A machine that keeps its power through an outage keeps its files.
 
-use testkit::{Bench, written_so_far};
+use testkit::{Bench, python_or_skip, require, written_so_far};
 
 #[test]
 fn an_outage_loses_no_write_to_a_mapped_file() {
+    require!(python_or_skip());
     let _turn = testkit::Turn::timed();
     let mut bench = Bench::start();
     bench.write("mapped.py", include_str!("mapped.py"));

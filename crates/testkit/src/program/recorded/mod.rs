@@ -1,6 +1,7 @@
 //! Earlier releases: their programs, and the files that they stored. Each directory below `crates/mqraft/tests/released`
 //! is named after the commit of a release, and was recorded by `record.sh` there.
 
+mod describe;
 mod pair;
 
 use std::fs::{self, File};

@@ -6,11 +6,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::describe::describe;
 use super::{complete_configuration, recording};
-use crate::{
-    Answer, Bench, PATIENCE, PlainClient, Process, logs_of, program_or_skip, python_or_skip,
-    wait_for,
-};
+use crate::{Answer, Bench, PATIENCE, PlainClient, Process, logs_of, wait_for};
 
 /// Two machines with the broker as tiebreaker, as they were after a power cut. An operator has moved their service
 /// `collector` to `gw-1`, against the priorities. `gw-2` has its files only in the cluster's state.
@@ -34,18 +32,13 @@ exec sleep 600";
 
     /// Restores the files and the retained messages of this release; starts no machine.
     pub fn restore(release: &str) -> RecordedPair {
-        RecordedPair::unpack(release, "pair.tar.xz")
+        RecordedPair::unpack(release, "pair.tar.gz")
     }
 
     /// [`RecordedPair::restore`] for the pair that also has a direct path, a take-over time of 20 s, an `env-file` and
     /// the file `history.json`.
     pub fn restore_direct(release: &str) -> RecordedPair {
-        RecordedPair::unpack(release, "direct-pair.tar.xz")
-    }
-
-    /// Whether the programs that unpack and describe the files are installed; else skips the test.
-    pub fn tools_or_skip() -> bool {
-        program_or_skip("xz") && python_or_skip()
+        RecordedPair::unpack(release, "direct-pair.tar.gz")
     }
 
     fn unpack(release: &str, archive: &str) -> RecordedPair {
@@ -53,7 +46,9 @@ exec sleep 600";
             bench: Bench::start(),
         };
         let archive = recording(release).join(archive);
-        pair.run("tar", &["-xpf", &archive.to_string_lossy()]);
+        let mut tar = Command::new("tar");
+        tar.arg("-xpf").arg(archive);
+        Answer::of(tar, &pair.bench).expect_exit(0);
         for machine in RecordedPair::MACHINES {
             complete_configuration(&pair.bench, machine);
         }
@@ -88,7 +83,7 @@ exec sleep 600";
 
     /// The names, modes, times and checksums in a machine's synced directory, in the form of `files.txt`.
     pub fn files(&self, machine: &str) -> String {
-        self.run("python3", &["describe", &format!("{machine}/files")])
+        describe(&self.bench.path(machine).join("files"))
     }
 
     /// The service, as this build lists it; null if the cluster does not answer.
@@ -125,11 +120,5 @@ exec sleep 600";
     fn json(&self, build: &Path, words: &str) -> Value {
         let answer = self.ask(build, &format!("{words} -o json"));
         serde_json::from_str(&answer.stdout).unwrap_or_default()
-    }
-
-    fn run(&self, program: &str, words: &[&str]) -> String {
-        let mut command = Command::new(program);
-        command.args(words);
-        Answer::of(command, &self.bench).expect_exit(0).stdout
     }
 }
