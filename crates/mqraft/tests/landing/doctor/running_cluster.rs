@@ -9,6 +9,7 @@ use super::{login, password_of, retained};
 /// with a cluster key and without.
 #[test]
 fn a_running_cluster_does_not_notice() {
+    let _turn = testkit::Turn::timed();
     let bench = Bench::start();
     does_not_notice(&bench, &bench.insecure());
     let bench = Bench::start();

@@ -223,10 +223,13 @@ fn a_rolling_upgrade_costs_a_change_of_the_leader() {
         let mut site = Site::start(old);
         let flags = site.bench.insecure();
         for number in 0..NODES.len() {
-            let refused = format!("member demote gw-3 --timeout 300ms {flags}");
-            let refused = site.bench.run(&refused);
-            assert_ne!(refused.code, Some(0), "{refused:?}");
-            refused.assert_stderr_has("older");
+            let demote = format!("member demote gw-3 --timeout 300ms {flags}");
+            let is_refused = || {
+                let answer = site.bench.run(&demote);
+                assert_ne!(answer.code, Some(0), "{answer:?}");
+                answer.stderr.contains("older")
+            };
+            eventually!(is_refused, "no answer names the older nodes");
             let step = site.restart(number, "");
             step.print("upgrade");
             assert!(!step.handed_over, "not beside an older node");

@@ -300,6 +300,7 @@ fn a_scrape_takes_little() {
 /// As many requests as one process can send: most are refused, and the cluster keeps its leader.
 #[test]
 fn a_flood_does_not_reach_the_cluster() {
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::start();
     let (node, port) = lone(&bench, "open", "");
     let refused = AtomicUsize::new(0);

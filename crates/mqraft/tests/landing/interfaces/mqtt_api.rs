@@ -276,6 +276,7 @@ fn a_request_cannot_reach_beyond_its_own_topic() {
 /// A flood of one name is refused, costs the others nothing, and the cluster does not lose its leader.
 #[test]
 fn a_flood_is_refused_and_the_cluster_goes_on() {
+    let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::start();
     let nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);

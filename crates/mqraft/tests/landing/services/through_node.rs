@@ -190,6 +190,7 @@ fn the_node_answers_only_a_process_that_knows_the_secret() {
 
 #[test]
 fn a_service_follows_its_node_into_another_cluster() {
+    let _turn = testkit::Turn::timed();
     let (here, there) = (Bench::start(), Bench::start());
     let site = |bench: &Bench, id| {
         bench.write(

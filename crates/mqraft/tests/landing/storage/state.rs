@@ -65,17 +65,18 @@ fn leases_from_the_command_line() {
             .trim()
             .to_owned()
     };
-    // Long enough for four more commands on a busy machine.
+    let long = grant("55500ms");
+    run(&format!("put here yes --lease {long}")).expect_exit(0);
+    let show = run(&format!("lease show {long}")).expect_exit(0);
+    show.assert_stdout_has("of 55.5s, with 1 keys");
+    assert_eq!(run("lease list").stdout, format!("{long}\n"));
+    run(&format!("lease keep-alive {long} --once")).expect_exit(0);
+    // Only one command has to be done before this lease ends.
     let short = grant("5500ms");
     run(&format!("put here yes --lease {short}")).expect_exit(0);
-    let show = run(&format!("lease show {short}")).expect_exit(0);
-    show.assert_stdout_has("of 5.5s, with 1 keys");
-    assert_eq!(run("lease list").stdout, format!("{short}\n"));
-    run(&format!("lease keep-alive {short} --once")).expect_exit(0);
     eventually!(|| run("get here").code == Some(1), "it ends");
     run(&format!("lease show {short}")).expect_exit(1);
     run(&format!("put here yes --lease {short}")).expect_exit(1);
-    let long = grant("1m");
     run(&format!("put here yes --lease {long}")).expect_exit(0);
     run(&format!("lease revoke {long}")).expect_exit(0);
     run("get here").expect_exit(1);
