@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use testkit::{Mosquitto, TempDir, require_mosquitto, wait_for};
+use testkit::{Broker, TempDir, wait_for};
 
 use crate::common::SOON;
 
@@ -55,13 +55,11 @@ fn every_example_is_tested_stands_alone_and_is_in_the_manual() {
 
 #[test]
 fn election() {
-    require_mosquitto!();
     the_next_best_polls_after_a_kill("election");
 }
 
 #[test]
 fn blocking() {
-    require_mosquitto!();
     the_next_best_polls_after_a_kill("blocking");
 }
 
@@ -78,7 +76,6 @@ fn the_next_best_polls_after_a_kill(example: &'static str) {
 
 #[test]
 fn presence() {
-    require_mosquitto!();
     let mut copies = Copies::of("presence");
     copies.start(&["gw-1", "north"]);
     copies.start(&["gw-2", "south"]);
@@ -91,7 +88,6 @@ fn presence() {
 
 #[test]
 fn watch() {
-    require_mosquitto!();
     let mut copies = Copies::of("watch");
     copies.start(&["gw-1", "shut"]);
     copies.line("door/gw-1 became shut");
@@ -105,7 +101,6 @@ fn watch() {
 
 #[test]
 fn lock() {
-    require_mosquitto!();
     let mut copies = Copies::of("lock");
     copies.start(&["gw-1"]);
     copies.start(&["gw-2"]);
@@ -122,7 +117,6 @@ fn lock() {
 
 #[test]
 fn work() {
-    require_mosquitto!();
     const ALL: [&str; 6] = ["line-1", "line-2", "line-3", "line-4", "line-5", "line-6"];
     fn share<'a>(lines: &'a [String], start: &str) -> Vec<&'a str> {
         let latest = lines.iter().rev().find_map(|line| line.strip_prefix(start));
@@ -146,7 +140,7 @@ struct Copies {
     program: PathBuf,
     children: Vec<Child>,
     lines: Arc<Mutex<Vec<String>>>,
-    broker: Mosquitto,
+    broker: Broker,
     state: TempDir,
 }
 
@@ -156,7 +150,7 @@ impl Copies {
             program: built().join(example),
             children: Vec::new(),
             lines: Arc::default(),
-            broker: Mosquitto::start(),
+            broker: Broker::start(),
             state: TempDir::new().expect("a directory"),
         }
     }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::RaftNode;
-use testkit::{Mosquitto, TempDir};
+use testkit::{Broker, TempDir};
 
 /// Holds `BROKER NAME METRIC` in a process that is to be a node.
 const ARGUMENTS: &str = "MQRAFT_TEST_CANDIDATE";
@@ -44,7 +44,7 @@ pub(crate) fn become_node_if_asked() {
 /// A broker and the nodes gw-1, gw-2 and so on. Each node is this program, started again with `words`.
 pub(crate) struct Site {
     words: Vec<String>,
-    broker: Mosquitto,
+    broker: Broker,
     home: TempDir,
     nodes: Vec<Child>,
     lines: (Sender<String>, Receiver<String>),
@@ -56,7 +56,7 @@ impl Site {
     pub(crate) fn new(words: &[&str]) -> Site {
         Site {
             words: words.iter().map(ToString::to_string).collect(),
-            broker: Mosquitto::start(),
+            broker: Broker::start(),
             home: testkit::temp_dir(),
             nodes: Vec::new(),
             lines: channel(),

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use raft_over_mqtt::{ErrorKind, NodeBuilder, RaftNode};
-use testkit::{Mosquitto, TempDir, require_mosquitto};
+use testkit::{Broker, TempDir};
 use tokio::sync::oneshot;
 
 use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
@@ -20,7 +20,6 @@ macro_rules! events {
         #[test]
         fn $name() {
             events::become_node_if_asked();
-            require_mosquitto!();
             let event: fn(Site) -> Duration = $event;
             event(Site::new(&["--exact", concat!("elect::", stringify!($name)), "--nocapture"]));
         }
@@ -39,14 +38,14 @@ events! {
 
 /// Three nodes, of which the first is the best and leads.
 struct Three {
-    broker: Mosquitto,
+    broker: Broker,
     _dir: TempDir,
     nodes: Vec<RaftNode>,
 }
 
 impl Three {
     async fn start(node: impl Fn(&str, &str, &TempDir) -> NodeBuilder) -> Three {
-        let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+        let (broker, dir) = (Broker::start(), testkit::temp_dir());
         let metric = |name: &str| 10.0 * name[3..].parse::<f64>().unwrap();
         let url = broker.url();
         let nodes = start_all(NAMES, |name| node(&url, name, &dir).metric(metric(name))).await;
@@ -81,7 +80,6 @@ fn listed(url: &str, name: &str, dir: &TempDir) -> NodeBuilder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn work_that_returns_an_error_gives_up_the_lead_until_it_is_started_again() {
-    require_mosquitto!();
     let three = Three::start(electing).await;
     let best = &three.nodes[0];
     let failed = best.lead(async |_| Err::<(), _>("the port is gone")).await;
@@ -97,7 +95,6 @@ async fn work_that_returns_an_error_gives_up_the_lead_until_it_is_started_again(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn work_that_panics_gives_up_the_lead() {
-    require_mosquitto!();
     let three = Three::start(listed).await;
     let work = three.nodes[0].lead(async move |_| panic!("a bug in the work"));
     assert!(tokio::spawn(work).await.unwrap_err().is_panic());
@@ -106,7 +103,6 @@ async fn work_that_panics_gives_up_the_lead() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_blocks_its_thread_gives_up_the_lead() {
-    require_mosquitto!();
     let timeout = Duration::from_millis(500);
     let three =
         Three::start(|url, name, dir| electing(url, name, dir).stall_timeout(timeout)).await;
@@ -119,7 +115,6 @@ async fn work_that_blocks_its_thread_gives_up_the_lead() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_steps_down_leads_again_afterwards() {
-    require_mosquitto!();
     let three = Three::start(electing).await;
     three.nodes[0].step_down(Duration::MAX).await.unwrap();
     three.led_by(1).await;
@@ -132,8 +127,7 @@ async fn a_node_that_steps_down_leads_again_afterwards() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_node_keeps_trying_its_failed_work() {
-    require_mosquitto!();
-    let (broker, dir) = (Mosquitto::start(), testkit::temp_dir());
+    let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let node = electing(&broker.url(), "gw-1", &dir).start().await.unwrap();
     for _ in 0..3 {
         let tried = within(SOON, node.lead(async |_| Err::<(), _>(()))).await;
@@ -143,7 +137,6 @@ async fn a_lone_node_keeps_trying_its_failed_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn work_goes_on_through_a_restart_of_the_broker_with_a_long_failover_time() {
-    require_mosquitto!();
     let failover = Duration::from_secs(30);
     let mut three =
         Three::start(|url, name, dir| electing(url, name, dir).failover(failover)).await;
