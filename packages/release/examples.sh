@@ -12,7 +12,7 @@ follow_readme() {
   first_block "$1" >"$2"
   first_block console | sed 's/^\$ //; $s/^/exec /' >commands
   bash -e commands >output &
-  await grep '^count 2,' output
+  await grep '^gw-1 leads,' output
   kill $!
   wait $! || true
 }
@@ -38,6 +38,7 @@ PATH=$PWD/venv/bin:$PATH
 python -m zipfile --extract ./*manylinux*_x86_64.whl unpacked
 cp unpacked/*.dist-info/METADATA README
 follow_readme python service.py
+python -c 'import raft_over_mqtt; print(raft_over_mqtt.generate_key())' >cluster.key
 python ~/automation.py pi-1 mqtt://localhost cluster.key >automation.log &
 await grep 'pi-1 acts' automation.log
 mosquitto_pub -t raft/home/req/hall -m '{"op":"put","key":"motion/hall","value":"on"}'

@@ -27,7 +27,12 @@ pub struct Reply {
 pub enum Answer {
     /// Done, or nothing there.
     Nothing,
-    /// A node, client or session that further requests go to.
+    /// A node that has started, and the directory of its files.
+    Node {
+        handle: u64,
+        data_dir: String,
+    },
+    /// A client, candidate or session that further requests go to.
     Handle {
         handle: u64,
     },
@@ -73,6 +78,10 @@ pub enum Answer {
     Members {
         leader: String,
         members: Vec<MemberInfo>,
+    },
+    /// Why a request is still waiting. Its real answer follows under the same number.
+    Waiting {
+        still_waiting: String,
     },
     Event(Event),
     SessionEvents(Vec<SessionEvent>),
@@ -200,8 +209,15 @@ pub enum Event {
     Follower,
     /// Role, leader, term, brokers or problems changed.
     Change { status: StatusInfo },
+    /// Another node has `arrived`, `changed` its role, metric or tags, or `departed`.
+    Presence { kind: &'static str, node: NodeInfo },
     /// A line of the node's log, and its level: `info`, `warn` or `error`.
-    Log { line: String, level: &'static str },
+    Log {
+        line: String,
+        level: &'static str,
+        /// What to print on stderr if the program has no logger. `None` for `info`, and beyond the rate limit.
+        warning: Option<String>,
+    },
     /// The program hung, and the node gave up the lead; or it runs again.
     Stalled { stalled: bool },
     /// The node has ended, by itself if there is an error.
@@ -250,7 +266,7 @@ impl From<&Status> for StatusInfo {
 }
 
 /// A node that is online.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs)] // As in `ActiveNode`.
 pub struct NodeInfo {
     pub name: String,

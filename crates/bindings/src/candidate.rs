@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use raft_over_mqtt::{
-    Candidacy, Candidate, Contender, DEFAULT_PRIORITY, Data, Held, KeyRange, Kv, Queue,
+    Candidacy, Candidate, Contender, DEFAULT_PRIORITY, Data, Error, Held, KeyRange, Kv, Outage,
+    Progress, Queue,
 };
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::data::Millis;
 use crate::failure::Failure;
+use crate::handles::Access;
 use crate::stall::Stall;
 
 /// The options of a candidate, as in [`Candidacy`].
@@ -61,14 +63,56 @@ impl Entrant {
     }
 }
 
-/// Waits until the election is won. While the program hangs it stays out of the queue.
-pub(crate) async fn stand(mut contender: Contender, stall: &Stall) -> Result<Held, Failure> {
+/// Takes a failure after which a request keeps trying.
+pub(crate) type Warn<'a> = &'a (dyn Fn(Failure) + Sync);
+
+/// Waits until the election is won. While the program hangs it stays out of the queue. With `client` it outlasts all
+/// transient failures and warns of them.
+pub(crate) async fn stand(
+    mut contender: Contender,
+    stall: &Stall,
+    client: Option<(&Access, Warn<'_>)>,
+) -> Result<Held, Failure> {
     loop {
         stall.ended().await;
+        let winning = async {
+            match client {
+                Some((access, warn)) => next_with_warnings(&mut contender, access, warn).await,
+                None => Ok(contender.next().await?),
+            }
+        };
         tokio::select! {
             biased;
             () = stall.begun() => {}
-            held = contender.next() => return Ok(held?),
+            held = winning => return held,
+        }
+    }
+}
+
+/// [`Contender::next`] for a client, which has no log that would say why it never wins. Each reason is reported once
+/// for an outage, and then rarely.
+async fn next_with_warnings(
+    contender: &mut Contender,
+    access: &Access,
+    warn: Warn<'_>,
+) -> Result<Held, Failure> {
+    let mut outage = Outage::default();
+    loop {
+        let step = match contender.step().await {
+            Ok(Progress::Held(held)) => return Ok(held),
+            Ok(_) => Ok(()),
+            Err(Error::NoSuchLease) => continue,
+            Err(error) if error.is_transient() => Err(error.into()),
+            Err(error) => return Err(error.into()),
+        };
+        match access.explain(step).await {
+            Ok(()) => outage.end(),
+            Err(mut failure) => {
+                if let Some(message) = outage.tell(&failure.message) {
+                    failure.message = format!("the election keeps waiting: {message}");
+                    warn(failure);
+                }
+            }
         }
     }
 }

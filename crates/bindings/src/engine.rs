@@ -79,8 +79,9 @@ impl Engine {
         let task = self.runtime.spawn(async move {
             let on = request.on;
             let node = inner.handles.node(on).ok();
+            let warn = |failure| inner.warn(number, failure);
             let done = match (
-                carry_out(request, number, &inner.handles, &inner.heart).await,
+                carry_out(request, number, &inner.handles, &inner.heart, &warn).await,
                 node,
             ) {
                 (Err(failure), Some(node)) => Err(node.explain(failure).await),
@@ -186,6 +187,16 @@ impl Drop for Engine {
 }
 
 impl Inner {
+    /// Reports a failure after which the request keeps trying.
+    fn warn(&self, number: u64, failure: Failure) {
+        let still_waiting = failure.spelled(self.spelling).message;
+        (self.answers)(Reply {
+            number,
+            failure: None,
+            answer: Answer::Waiting { still_waiting },
+        });
+    }
+
     fn answer(&self, number: u64, done: Result<(Answer, Option<Handle>), Failure>) {
         if lock(&self.asked).remove(&number).is_none() || self.shut.load(Ordering::Acquire) {
             return;

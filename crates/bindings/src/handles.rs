@@ -24,6 +24,10 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    pub(crate) fn is_client(&self) -> bool {
+        matches!(self.api.cluster(), Cluster::Client(_))
+    }
+
     /// Adds the cause to the outcome of a request that got no answer.
     pub(crate) async fn explain<T>(&self, done: Result<T, Failure>) -> Result<T, Failure> {
         match done {
@@ -94,26 +98,24 @@ impl Handles {
         lock(&self.0).remove(&number)
     }
 
-    pub(crate) fn api(&self, number: u64) -> Result<Arc<JsonApi>, Failure> {
+    pub(crate) fn access(&self, number: u64) -> Result<Arc<Access>, Failure> {
         match self.get(number) {
-            Some(Handle::Cluster(access, _)) => Ok(Arc::clone(&access.api)),
+            Some(Handle::Cluster(access, _)) => Ok(access),
             _ => Err(Failure::closed("the node or client")),
         }
+    }
+
+    pub(crate) fn api(&self, number: u64) -> Result<Arc<JsonApi>, Failure> {
+        Ok(Arc::clone(&self.access(number)?.api))
     }
 
     /// The notice of the end of this node or client.
     pub(crate) fn notice(&self, number: u64) -> Result<Notice, Failure> {
-        match self.get(number) {
-            Some(Handle::Cluster(access, _)) => Ok(access.closing.notice()),
-            _ => Err(Failure::closed("the node or client")),
-        }
+        Ok(self.access(number)?.closing.notice())
     }
 
     pub(crate) fn stall(&self, number: u64) -> Result<Stall, Failure> {
-        match self.get(number) {
-            Some(Handle::Cluster(access, _)) => Ok(access.stall.clone()),
-            _ => Err(Failure::closed("the node or client")),
-        }
+        Ok(self.access(number)?.stall.clone())
     }
 
     /// The node of this number, or of the watch of this number.

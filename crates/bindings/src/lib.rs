@@ -24,6 +24,7 @@ mod node;
 mod operations;
 mod options;
 mod outbox;
+mod presence;
 mod request;
 mod runtime;
 mod secrets;

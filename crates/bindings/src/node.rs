@@ -1,28 +1,40 @@
 //! A running node: its events, and how it gives up the lead when its program hangs.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{RaftNode, Role};
+use raft_over_mqtt::{RaftNode, WarningLimit};
 use serde::Serialize;
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
 use tokio::task::JoinSet;
 
 use crate::answer::{Event, NodeInfo, StatusInfo};
 use crate::failure::Failure;
-use crate::lock;
 use crate::options::Options;
 use crate::stall::Stall;
+use crate::{lock, presence};
 
 /// How many events may wait for a slow program. Beyond it log lines and changes are left out.
 const EVENTS: usize = 1_024;
 
+/// How long a node steps down by default.
+const STEP_DOWN: Duration = Duration::from_secs(60);
+
 /// A node that another language has started.
 pub(crate) struct Node {
     pub(crate) raft: RaftNode,
-    pub(crate) events: AsyncMutex<mpsc::Receiver<Event>>,
-    metric: Arc<Mutex<Option<f64>>>,
+    events: AsyncMutex<Events>,
+    /// The absolute path of the node's data directory, as given or chosen by default.
+    pub(crate) data_dir: PathBuf,
+    step_down: Arc<Mutex<StepDown>>,
     _tasks: JoinSet<()>,
+}
+
+/// The events that the program has yet to take. Presence has its own queue, so that a large fleet crowds nothing out.
+struct Events {
+    own: mpsc::Receiver<Event>,
+    presence: mpsc::Receiver<Event>,
 }
 
 /// The state of a node at this moment.
@@ -41,26 +53,43 @@ pub struct NodeState {
 
 impl Node {
     pub(crate) async fn start(options: &Options, stall: Stall) -> Result<Node, Failure> {
-        let (events, told) = mpsc::channel(EVENTS);
-        let raft = options.node()?.start().await?;
-        let metric = Arc::new(Mutex::new(options.metric));
+        let (events, own) = mpsc::channel(EVENTS);
+        let (presence_events, presence) = mpsc::channel(1);
+        let builder = options.node()?;
+        let data_dir = builder.checked_data_dir()?;
+        let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
+        let raft = builder.start().await?;
+        let step_down = Arc::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(tell_lead(raft.clone(), events.clone()));
-        let logs = options.log == Some(true);
-        tasks.spawn(tell_changes(raft.clone(), events.clone(), logs));
+        let (peers, name) = (raft.presence_manager(), options.id()?);
+        tasks.spawn(presence::send_events(peers, name.clone(), presence_events));
+        let logs = options.log != Some(false);
+        tasks.spawn(tell_changes(raft.clone(), name, events.clone(), logs));
         let guard = LeadGuard {
             raft: raft.clone(),
-            metric: Arc::clone(&metric),
+            step_down: Arc::clone(&step_down),
             stall,
             events,
         };
         tasks.spawn(guard.watch());
         Ok(Node {
             raft,
-            events: AsyncMutex::new(told),
-            metric,
+            events: AsyncMutex::new(Events { own, presence }),
+            data_dir,
+            step_down,
             _tasks: tasks,
         })
+    }
+
+    /// The next event; `None` once there are no more.
+    pub(crate) async fn next_event(&self) -> Option<Event> {
+        let Events { own, presence } = &mut *self.events.lock().await;
+        tokio::select! {
+            biased;
+            event = own.recv() => event,
+            Some(event) = presence.recv() => Some(event),
+        }
     }
 
     /// Why a request failed: where the node has ended by itself, the request tells only that it has ended.
@@ -73,10 +102,11 @@ impl Node {
         ended.map_or_else(with_cause, |()| failure)
     }
 
-    pub(crate) async fn set_metric(&self, metric: f64) -> Result<(), Failure> {
-        self.raft.set_metric(metric).await?;
-        *lock(&self.metric) = Some(metric);
-        Ok(())
+    /// Leaves the lead to the other nodes, by default for as long as a candidate of a service does.
+    pub(crate) async fn step_down(&self, time: Option<Duration>) -> Result<(), Failure> {
+        let time = time.unwrap_or(STEP_DOWN);
+        *lock(&self.step_down) = StepDown(Some((Instant::now(), time)));
+        Ok(self.raft.step_down(time).await?)
     }
 
     pub(crate) fn state(&self) -> NodeState {
@@ -107,14 +137,21 @@ async fn tell_lead(raft: RaftNode, events: mpsc::Sender<Event>) {
 }
 
 /// Tells what has changed, with `logs` what the node logs, and at last how it ended.
-async fn tell_changes(raft: RaftNode, events: mpsc::Sender<Event>, logs: bool) {
+async fn tell_changes(raft: RaftNode, name: String, events: mpsc::Sender<Event>, logs: bool) {
     let (mut log, mut last_line) = (raft.watch_log(), 0);
+    let mut warnings = WarningLimit::default();
     let mut tell_log = || {
         let lines = logs.then(|| raft.log_lines(last_line));
         for line in lines.into_iter().flatten() {
             last_line = line.number;
             let (line, level) = (line.message, line.level);
-            let _ = events.try_send(Event::Log { line, level });
+            let warning = (level != "info").then(|| warnings.format(&name, &line));
+            let warning = warning.flatten();
+            let _ = events.try_send(Event::Log {
+                line,
+                level,
+                warning,
+            });
         }
     };
     let mut statuses = raft.watch_status();
@@ -149,7 +186,7 @@ pub(crate) const RELINQUISH: Duration = Duration::from_secs(10);
 /// Gives up the lead of a program that hangs: its work stands still, and another could do it.
 struct LeadGuard {
     raft: RaftNode,
-    metric: Arc<Mutex<Option<f64>>>,
+    step_down: Arc<Mutex<StepDown>>,
     stall: Stall,
     events: mpsc::Sender<Event>,
 }
@@ -164,26 +201,25 @@ impl LeadGuard {
         }
     }
 
-    /// Leads no more until the program gives a sign of life.
+    /// Steps down until the program gives a sign of life.
     async fn step_aside(&self) {
-        let metric = *lock(&self.metric);
-        // Otherwise the next leader would hand back to a better one.
-        if metric.is_some() {
-            let _ = self.raft.set_metric(f64::MAX).await;
-        }
-        // What the program acts under it cannot give up now; what this library does, it gives up soon.
+        // The program cannot release its claims now, so the transfer waits only for the library's own.
         let _ = self.raft.set_relinquish_timeout(SOON).await;
-        while self.stall.lasts() {
-            if self.raft.role() == Some(Role::Leader) {
-                // Refused while no other voter can lead: then it is asked again.
-                let _ = self.raft.transfer(None).await;
-            }
-            self.stall.pause().await;
-        }
+        let _ = self.raft.step_down(Duration::MAX).await;
+        self.stall.ended().await;
         let _ = self.raft.set_relinquish_timeout(RELINQUISH).await;
-        let metric = *lock(&self.metric);
-        if let Some(metric) = metric {
-            let _ = self.raft.set_metric(metric).await;
-        }
+        let remaining = lock(&self.step_down).remaining();
+        let _ = self.raft.step_down(remaining).await;
+    }
+}
+
+/// The program's own last step-down, which a stall must not cut short.
+#[derive(Default)]
+struct StepDown(Option<(Instant, Duration)>);
+
+impl StepDown {
+    fn remaining(&self) -> Duration {
+        let remaining = |(begun, time): (Instant, Duration)| time.saturating_sub(begun.elapsed());
+        self.0.map(remaining).unwrap_or_default()
     }
 }

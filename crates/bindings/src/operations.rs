@@ -11,7 +11,7 @@ use raft_over_mqtt::{
 };
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
-use crate::candidate::{Entrant, must_give_way, stand};
+use crate::candidate::{Entrant, Warn, must_give_way, stand};
 use crate::claim::Claim;
 use crate::data::{Millis, Sum};
 use crate::failure::Failure;
@@ -40,6 +40,7 @@ pub(crate) async fn carry_out(
     number: u64,
     handles: &Handles,
     heart: &Arc<Heart>,
+    warn: Warn<'_>,
 ) -> Result<Done, Failure> {
     check_size(&operation)?;
     let kv = || {
@@ -54,7 +55,12 @@ pub(crate) async fn carry_out(
         Operation::Start { options } => {
             let stall = Stall::watch(heart, options.stall_timeout());
             let node = Node::start(&options, stall.clone()).await?;
-            return made(Handle::cluster(node.raft.clone(), Some(node), stall));
+            let started = Answer::Node {
+                handle: number,
+                data_dir: node.data_dir.to_string_lossy().into_owned(),
+            };
+            let handle = Handle::cluster(node.raft.clone(), Some(node), stall);
+            return Ok((started, Some(handle)));
         }
         Operation::Connect { options } => {
             let (mqtt, prefix, cluster, keys) = options.client()?;
@@ -79,7 +85,7 @@ pub(crate) async fn carry_out(
             Answer::Nothing
         }
         Operation::Event => {
-            let event = handles.node(on)?.events.lock().await.recv().await;
+            let event = handles.node(on)?.next_event().await;
             let event = event.unwrap_or(Event::Ended {
                 code: None,
                 message: None,
@@ -97,7 +103,7 @@ pub(crate) async fn carry_out(
             })
         }
         Operation::SetMetric { metric } => {
-            handles.node(on)?.set_metric(metric).await?;
+            handles.node(on)?.raft.set_metric(metric).await?;
             Answer::Nothing
         }
         Operation::Transfer { to } => {
@@ -173,6 +179,14 @@ pub(crate) async fn carry_out(
             let leadership = handles.node(on)?.raft.leadership().await?;
             return Ok(claimed(Claim::on_lead(leadership), number));
         }
+        Operation::ResumeWork => {
+            handles.node(on)?.raft.resume_after_pause().await;
+            Answer::Nothing
+        }
+        Operation::ReportFailure => {
+            handles.node(on)?.raft.report_failure();
+            Answer::Nothing
+        }
         Operation::Lock {
             name,
             permits,
@@ -215,13 +229,15 @@ pub(crate) async fn carry_out(
                 contender = contender.failing_at_first();
             }
             let notice = handles.notice(on)?;
+            let access = handles.access(on)?;
+            let client = (patient && access.is_client()).then_some((&*access, warn));
             let standing = async move {
                 let mut turn = None;
                 if let Some(candidate) = candidate {
                     let turn = turn.insert(handles.entrant(candidate)?.turn().await);
                     contender = contender.as_candidate(&turn.candidate);
                 }
-                Ok((stand(contender, &stall).await?, turn))
+                Ok((stand(contender, &stall, client).await?, turn))
             };
             let (held, turn) = notice.unless_given(standing).await?;
             return Ok(claimed(Claim::on_place(held, turn, notice, hung), number));
@@ -231,8 +247,11 @@ pub(crate) async fn carry_out(
             handles.entrant(on)?.candidate.set_unfit(why.as_deref());
             Answer::Nothing
         }
-        Operation::StepDown => {
-            handles.entrant(on)?.candidate.step_down();
+        Operation::StepDown { time } => {
+            match handles.entrant(on) {
+                Ok(entrant) => entrant.candidate.step_down(),
+                Err(_) => handles.node(on)?.step_down(time.map(|time| time.0)).await?,
+            }
             Answer::Nothing
         }
         Operation::WillRelease => {

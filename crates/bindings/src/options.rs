@@ -118,15 +118,19 @@ macro_rules! derive_options {
             keep_alive: Option<Millis>,
             hand_over: Option<SwitchOr<HandOverOptions>>,
             witness: Option<bool>,
-            /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::refound`].
+            /// Starts from the settings of [`RaftNode::elect`].
+            elect: Option<bool>,
             refound: Option<bool>,
-            /// For the same programs: [`NodeBuilder::common_name`].
+            /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::common_name`].
             common_name: Option<String>,
             requests: Option<SwitchOr<Vec<String>>>,
             /// How long the program may hang before it gives up the lead and its elections; false: for ever.
             stall_timeout: Option<SwitchOr<Millis>>,
-            /// Whether to pass on the node's log lines.
+            /// Whether to pass on the node's log lines; by default they are.
             pub(crate) log: Option<bool>,
+            /// The package prints warnings itself, through its language's console or logging. Only the type is checked here.
+            #[serde(rename = "stderrWarnings")]
+            _stderr_warnings: Option<bool>,
         }
 
         impl Options {
@@ -251,17 +255,24 @@ impl Options {
         }
     }
 
+    /// The node's name.
+    pub(crate) fn id(&self) -> Result<String, Failure> {
+        let id = self.id.clone();
+        id.ok_or_else(|| Failure::option("a node needs an `id`"))
+    }
+
     /// The node that was asked for, ready to start.
     pub(crate) fn node(&self) -> Result<NodeBuilder, Failure> {
-        let id = self
-            .id
-            .clone()
-            .ok_or_else(|| Failure::option("a node needs an `id`"))?;
-        let mut node = self.configure(RaftNode::initialize(self.mqtt()?, id));
+        let id = self.id()?;
+        let elects = self.elect == Some(true);
+        let mut node = self.configure(match elects {
+            true => RaftNode::elect(self.mqtt()?, id)?,
+            false => RaftNode::initialize(self.mqtt()?, id),
+        });
         match &self.hand_over {
             None | Some(SwitchOr::Switch(true)) => {}
             Some(SwitchOr::Switch(false)) => node = node.hand_over(None),
-            Some(SwitchOr::Set(given)) => node = node.hand_over(Some(hand_over(given))),
+            Some(SwitchOr::Set(given)) => node = node.hand_over(Some(hand_over(given, elects))),
         }
         match &self.requests {
             None | Some(SwitchOr::Switch(false)) => {}
@@ -279,11 +290,17 @@ impl Options {
         if self.witness == Some(true) {
             node = node.witness();
         }
-        let node = node.keys(self.keys()?);
+        let has_key = self.cluster_key.is_some() || self.cluster_key_file.is_some();
+        if !elects || has_key || self.insecure == Some(false) {
+            node = node.keys(self.keys()?);
+        }
+        // The package prints them, through its language's console or logging.
+        let node = node.stderr_warnings(false);
         match &self.data_dir {
+            None if elects => Ok(node),
             Some(dir) if !dir.as_os_str().is_empty() => Ok(node),
             _ => Err(Failure::option("a node needs a ")
-                .naming("`{dataDir}`: its votes and its log must outlive the process")),
+                .naming("`{dataDir}`: its votes and its log must outlive the process. `RaftNode.elect` chooses one")),
         }
     }
 
@@ -360,8 +377,11 @@ impl Options {
     }
 }
 
-fn hand_over(given: &HandOverOptions) -> HandOver {
-    let usual = HandOver::default();
+fn hand_over(given: &HandOverOptions, elects: bool) -> HandOver {
+    let usual = match elects {
+        true => HandOver::EAGER,
+        false => HandOver::default(),
+    };
     HandOver {
         hysteresis: given.hysteresis.unwrap_or(usual.hysteresis),
         hold: given.hold.map_or(usual.hold, |time| time.0),

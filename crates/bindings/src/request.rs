@@ -102,6 +102,10 @@ pub(crate) enum Operation {
     // Claims.
     /// Waits until the node is the only leader.
     Lead,
+    /// The program is about to run the leader's work, also if that has failed before.
+    ResumeWork,
+    /// The leader's work has failed, so another node has to take over.
+    ReportFailure,
     /// Waits for a place in a lock, or without `wait` takes one only if it is free.
     Lock {
         name: String,
@@ -124,7 +128,10 @@ pub(crate) enum Operation {
     SetUnfit {
         why: Option<String>,
     },
-    StepDown,
+    /// Lets others go first: a candidate's service, or a node's lead for `time`.
+    StepDown {
+        time: Option<Millis>,
+    },
     /// Promises that a claim will be released. A candidate that has to give way then keeps it until that release.
     WillRelease,
     /// Waits until a claim is lost.

@@ -16,7 +16,7 @@ builder.rs    witness             witness
 builder.rs    expect_voters       expectVoters
 builder.rs    auto                auto
 builder.rs    join                join
-builder.rs    refound             - programs for node-raft-over-mqtt 1.2.1 get it; others rely on tokens that only grow
+builder.rs    refound             - `elect` includes it
 builder.rs    data_dir            dataDir
 builder.rs    tag                 tags
 builder.rs    metric              metric
@@ -30,7 +30,7 @@ builder.rs    election_timeout    electionTimeout
 builder.rs    heartbeat_interval  heartbeatInterval
 builder.rs    hand_over           handOver
 builder.rs    stall_timeout       stallTimeout
-builder.rs    stderr_warnings     - warnings go to the language's own stderr
+builder.rs    stderr_warnings     stderrWarnings
 builder.rs    autopilot           autopilot
 builder.rs    request_timeout     requestTimeout
 builder.rs    keys                clusterKeyFile
@@ -45,6 +45,10 @@ builder.rs    mirror              mirror
 builder.rs    one_session         oneSession
 builder.rs    opens_sessions      - for the dashboard of `mqraft`
 builder.rs    log_function        - `log_lines` has the same lines, with their levels
+node.rs       name                - the caller has it
+node.rs       set_tags            - not yet asked for: `tags` sets them at the start
+node.rs       get_str             get
+node.rs       put_str             put
 node.rs       is_leader           isLeader
 node.rs       fencing_token       token
 node.rs       role                role
@@ -89,11 +93,13 @@ leadership.rs is_held             isHeld
 leadership.rs remaining           - a time that a pause of the event loop makes wrong; the token does not go wrong
 leadership.rs lost                signal
 leadership.rs leadership          leadership
+elect.rs      elect               elect
 lead.rs       lead                whileLeader
 lead.rs       while_leader        whileLeader
+lead.rs       spawn_lead          whileLeader
 lead.rs       step_down           stepDown
 lead.rs       report_failure      - whileLeader calls it when its work throws
-lead.rs       resume_work         - whileLeader calls it when it begins
+lead.rs       resume_after_pause  - whileLeader calls it when it begins
 kv.rs         with_timeout        timeout
 kv.rs         timeout             timeout
 kv.rs         with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link
@@ -107,6 +113,8 @@ kv.rs         compare_and_swap    cas
 kv.rs         transact            txn
 kv.rs         add                 add
 kv.rs         get                 get
+kv.rs         get_str             get
+kv.rs         put_str             put
 kv.rs         read                - get says the same
 kv.rs         range               - list reads a whole range, however many answers that takes
 kv.rs         list                list
@@ -240,8 +248,8 @@ connection.rs only_brokers        - for `mqraft doctor`
 presence.rs   active_nodes        nodes
 presence.rs   active_nodes_count  nodes
 presence.rs   agreed              - nodes tells who is there; `mqraft nodes` what was agreed
-presence.rs   changes             - nodes tells who is there
-presence.rs   next                - as `changes`
+presence.rs   changes             presence
+presence.rs   next                presence
 agreed.rs     watch               - nodes tells who is there; `mqraft nodes` what was agreed
 agreed.rs     next                - as `watch`
 work.rs       work                - not yet asked for: elections by name share work too
@@ -278,7 +286,7 @@ fn every_function_is_offered_or_left_out_for_a_reason() {
         listed.entry(file).or_default().push(function);
     }
     for file in files() {
-        let folders = ["", "brokers", "handle", "recipes", "state"].into_iter();
+        let folders = ["brokers", "handle", "recipes", "state", ""].into_iter();
         let mut paths =
             folders.map(|folder| root().join("crates/node/src").join(folder).join(file));
         let text = paths

@@ -152,6 +152,7 @@ pub use crate::{
     log::LogFunction,
     log::history::LogLine,
     log::outage::Outage,
+    log::stderr::WarningLimit,
     metrics::{BrokerMetrics, Durations, Metrics},
     recipes::contender::{Claim, Contender, Progress},
     recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME},

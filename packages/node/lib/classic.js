@@ -135,12 +135,7 @@ class ClassicNode extends RaftNode {
       ...this.#client.options,
       id: nodeName(this.#id),
       commonName,
-      // As in 1.2.1, the nodes that are left get a leader, whatever became of the others and of their disks.
-      refound: true,
-      // As in 1.2.1, the best metric leads within seconds, however often it changes.
-      handOver: { hold: 3_500, tenure: 0 },
-      // Of two nodes, either goes on at once, and with the keys.
-      tiebreaker: 'broker',
+      elect: true,
       dataDir: this.#chooseDataDir(),
       // The broker lets in clients with a certificate, and every client that it lets in may take part, as ever. Without
       // TLS a key that is the same wherever the common name is keeps no secret, but nodes take it.
@@ -220,8 +215,19 @@ class ClassicNode extends RaftNode {
     begin(this.#waiting);
   }
 
+  /** The first listener is the node's own, for `logFunction`. */
+  _hasLogger() {
+    return this.#logFunction !== undefined || this.listenerCount('log') > 1;
+  }
+
+  /** `_fail` reports a node that cannot run, once. Each further attempt would repeat the same warnings. */
+  _log({ line, level, warning }) {
+    const isReported = this.#reported !== undefined || line.startsWith('stopped: ');
+    super._log({ line, level, warning: isReported ? undefined : warning });
+  }
+
   async _ask(request, ...options) {
-    this.#usesState ||= !['setMetric', 'waitForLeader'].includes(request.op);
+    this.#usesState ||= !['setMetric', 'waitForLeader', 'stepDown'].includes(request.op);
     return super._ask(request, ...options);
   }
 

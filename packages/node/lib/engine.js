@@ -46,6 +46,7 @@ function onExit(code) {
 
 function told({ number, failure, answer }) {
   const asked = waiting.get(number);
+  if (answer?.stillWaiting) return asked?.warn?.(answer.stillWaiting);
   waiting.delete(number);
   keepAlive();
   if (asked?.settle) asked.settle(failure, answer);
@@ -54,9 +55,9 @@ function told({ number, failure, answer }) {
 }
 
 /**
- * Asks the cluster. With `background` the process need not live for the answer.
+ * Asks the cluster. With `background` the process need not live for the answer. `warn` learns why it takes so long.
  */
-async function ask(request, { signal, background = false } = {}) {
+async function ask(request, { signal, background = false, warn } = {}) {
   signal?.throwIfAborted();
   let number;
   try {
@@ -70,7 +71,7 @@ async function ask(request, { signal, background = false } = {}) {
   try {
     return await new Promise((resolve, reject) => {
       const settle = (failure, answer) => (failure ? reject(new RaftError(failure)) : resolve(answer));
-      waiting.set(number, { settle, background, isEndless: ENDLESS.has(request.op) });
+      waiting.set(number, { settle, warn, background, isEndless: ENDLESS.has(request.op) });
       keepAlive();
       abort = () => {
         if (engine.cancel(number)) waiting.delete(number);

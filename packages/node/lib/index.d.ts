@@ -60,6 +60,8 @@ export interface ClusterOptions extends BrokerOptions {
   failover?: number;
   /** How long the event loop may hang before the lead and elections pass on; 8,000 by default, `false`: for ever. */
   stallTimeout?: number | boolean;
+  /** Whether warnings go to stderr while there is no `log` listener; `true` by default. */
+  stderrWarnings?: boolean;
 }
 
 export interface NodeOptions extends ClusterOptions {
@@ -109,9 +111,12 @@ export interface NodeOptions extends ClusterOptions {
   mirror?: string[];
   /** For brokers that allow one session for each user or client id. */
   oneSession?: boolean;
-  /** Whether there are `log` events; without it, if there is a listener when it starts. */
+  /** Whether there are `log` events, and warnings on stderr; `true` by default. */
   log?: boolean;
 }
+
+/** The options of {@link RaftNode.elect}. Each one overrides a default of that mode. */
+export type ElectOptions = Partial<Omit<NodeOptions, 'broker' | 'id' | 'voters' | 'expectVoters' | 'auto'>>;
 
 /** What went wrong. */
 export class RaftError extends Error {
@@ -337,12 +342,22 @@ export interface Status {
   trouble: string | null;
 }
 
+/** A node that is online. */
+export interface ActiveNode {
+  name: string;
+  role: string;
+  metric: number;
+  tags: Record<string, string>;
+}
+
 export interface NodeEvents {
   /** This node is the only leader from now on; with the fencing token. */
   leader: [token: number];
   /** It no longer is. */
   follower: [];
   change: [status: Status];
+  /** Another node came online, changed its role, metric or tags, or went offline. Those already online arrive first. */
+  presence: [kind: 'arrived' | 'changed' | 'departed', node: ActiveNode];
   /** It stopped by itself. */
   error: [error: RaftError];
   /** It has stopped. */
@@ -358,6 +373,11 @@ export class RaftNode extends State<NodeEvents> {
   static readonly STATES: { FOLLOWER: string; CANDIDATE: string; LEADER: string };
   constructor(options: NodeOptions);
   static start(options: NodeOptions): Promise<RaftNode>;
+  /**
+   * Starts a node for leader election and presence. The lowest `metric` leads, down to the last node left. It needs no
+   * voters and no `dataDir`, and a cluster key only for a broker on another machine. The broker must be one process.
+   */
+  static elect(broker: string | string[], name: string, options?: ElectOptions): Promise<RaftNode>;
   /** The node of a program that was written for node-raft-over-mqtt 1.2.1; one for each process. */
   static initialize(client: MQTTClient, id: string): ClassicNode;
   start(): Promise<this>;
@@ -368,7 +388,7 @@ export class RaftNode extends State<NodeEvents> {
   isLeader(): boolean;
   status(): (Status & { isLeader: boolean; token: number | null }) | null;
   /** The nodes that are there. */
-  nodes(): { name: string; role: string; metric: number; tags: Record<string, string> }[];
+  nodes(): ActiveNode[];
   waitForLeader(options?: RequestOptions): Promise<string>;
   setMetric(metric: number): Promise<void>;
   /** Waits until it leads. A transfer aborts the claim's signal, and then waits up to 10 s for its `release()`. */
@@ -376,8 +396,13 @@ export class RaftNode extends State<NodeEvents> {
   /**
    * Runs `work` while this node is the only leader. Its signal is aborted when that is lost; once it has ended, it
    * begins anew when the node leads again, until it ends by itself. Fails with `CLOSED` once the node has stopped.
+   *
+   * If `work` throws, this rejects and another node takes over. This node then leads only if no other can, until
+   * `whileLeader` is called again and a back-off has passed.
    */
   whileLeader<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
+  /** Leaves the lead to any other node for `time` milliseconds, 60,000 by default. A later call replaces the time. */
+  stepDown(time?: number): Promise<void>;
   /** Reads a key as it stands on this node: at once, and perhaps behind. */
   getStale(key: Data): Promise<Buffer | null>;
   getStale(key: Data, encoding: BufferEncoding): Promise<string | null>;
@@ -386,8 +411,8 @@ export class RaftNode extends State<NodeEvents> {
   ref(): this;
 }
 
-/** A process that uses a cluster and is no node of it. */
-export class RaftClient extends State<Record<never, never[]>> {
+/** A process that uses a cluster and is no node of it. Its `log` events say why `whileElected` gets no answer. */
+export class RaftClient extends State<Pick<NodeEvents, 'log'>> {
   private constructor();
   static connect(options: ClusterOptions & Cancel): Promise<RaftClient>;
   /** Gives up its locks and elections, and ends the connection. */

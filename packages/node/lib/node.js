@@ -4,6 +4,7 @@ const {
   checkSignal,
   checkWork,
   clusterOptions,
+  kindOf,
   known,
   optionsOf,
 } = require('./arguments.js');
@@ -11,6 +12,15 @@ const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
 const { MQTTClient } = require('./mqtt-client.js');
 const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
+
+/** The fields of each native event that its listeners get. */
+const EVENT_ARGUMENTS = {
+  leader: ['token'],
+  follower: [],
+  change: ['status'],
+  presence: ['kind', 'node'],
+  stalled: ['stalled'],
+};
 
 /** A node of a cluster: it votes, holds the state and may lead. */
 class RaftNode extends State {
@@ -51,6 +61,15 @@ class RaftNode extends State {
     return node;
   }
 
+  /** Starts a node for leader election and presence, which needs no further options. */
+  static async elect(broker, name, options) {
+    if (typeof broker !== 'string' && !Array.isArray(broker)) {
+      throw wrong(`the first argument of \`elect\` must be the broker's URL, not ${kindOf(broker)}`);
+    }
+    if (typeof name !== 'string') throw wrong(`the node's name must be text, not ${kindOf(name)}`);
+    return RaftNode.start({ ...optionsOf(options), broker, id: name, elect: true });
+  }
+
   /** Starts it, once; it is there when this returns, and its cluster perhaps later. */
   async start() {
     if (this.#stopping) await this.#stopping.catch(() => {});
@@ -69,8 +88,8 @@ class RaftNode extends State {
 
   async #start() {
     const { stallTimeout = true, ...options } = clusterOptions(this._settings());
-    const log = this.listenerCount('log') > 0 || undefined;
-    const { handle } = await ask({ op: 'start', options: { log, ...options, stallTimeout } });
+    const { handle } = await ask({ op: 'start', options: { ...options, stallTimeout } });
+    this._printsWarnings = options.stderrWarnings !== false;
     this.#handle = handle;
     this.#failure = undefined;
     this.stallTimeout = typeof stallTimeout === 'number' ? stallTimeout : undefined;
@@ -94,8 +113,8 @@ class RaftNode extends State {
         tell(() => this.emit('stop'));
         return;
       }
-      const value = { leader: told.token, change: told.status, stalled: told.stalled }[event];
-      tell(() => this.emit(event, ...(event === 'log' ? [told.line, told.level] : [value])));
+      if (event === 'log') this._log(told);
+      else tell(() => this.emit(event, ...EVENT_ARGUMENTS[event].map((field) => told[field])));
     }
   }
 
@@ -180,11 +199,23 @@ class RaftNode extends State {
     return new Claim(await this._ask({ op: 'lead' }, options));
   }
 
-  /** Runs `work(signal, token)` while this node is the only leader. */
+  /** Runs `work(signal, token)` while this node is the only leader. If it throws, another node takes over. */
   async whileLeader(work, options) {
     checkWork(work);
     const given = known(options, []);
-    return whileHeld(() => this.leadership(given), work, given.signal);
+    // If the node does not run, `leadership` says so or waits for it.
+    await this._ask({ op: 'resumeWork' }).catch(() => {});
+    try {
+      return await whileHeld(() => this.leadership(given), work, given.signal);
+    } catch (error) {
+      if (!given.signal?.aborted) await this._ask({ op: 'reportFailure' }).catch(() => {});
+      throw error;
+    }
+  }
+
+  /** Leaves the lead to the other nodes for `time` milliseconds. */
+  async stepDown(time) {
+    await this._ask({ op: 'stepDown', time });
   }
 
   /** Reads a key as it stands on this node: at once, and perhaps behind. */
@@ -205,8 +236,9 @@ class RaftClient extends State {
   /** Aborted when it is closed: what goes on under its claims ends then. */
   _closed = this.#closed.signal;
 
-  constructor(handle, stallTimeout) {
+  constructor(handle, { stallTimeout, stderrWarnings }) {
     super();
+    this._printsWarnings = stderrWarnings !== false;
     this.stallTimeout = typeof stallTimeout === 'number' ? stallTimeout : undefined;
     this.#handle = handle;
     begin(this);
@@ -221,7 +253,7 @@ class RaftClient extends State {
       process.emitWarning(`a client is no node, and has no use for ${unused.join(', ')}`, { code: 'RAFT_OPTION' });
     }
     const { handle } = await ask({ op: 'connect', options }, { signal });
-    return new RaftClient(handle, options.stallTimeout);
+    return new RaftClient(handle, options);
   }
 
   _running() {

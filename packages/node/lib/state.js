@@ -3,7 +3,7 @@
 const { EventEmitter } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
-const { ask, claims, native } = require('./engine.js');
+const { ask, claims, native, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
 const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
 
@@ -201,6 +201,9 @@ class Watch {
 
 /** The replicated state. */
 class State extends EventEmitter {
+  /** The option `stderrWarnings`. */
+  _printsWarnings = true;
+
   /** The number of the node or client, once there is one. */
   _on() {
     throw new Error('not implemented');
@@ -209,7 +212,21 @@ class State extends EventEmitter {
   /** Asks it, with the `options` of a call, which may have these `names` and a signal. */
   async _ask(request, options, names = []) {
     const { signal, ...given } = known(options, names);
-    return ask({ ...given, ...request, on: await this._on() }, { signal });
+    return ask(
+      { ...given, ...request, on: await this._on() },
+      { signal, warn: (line) => this._log({ line, level: 'warn', warning: line }) },
+    );
+  }
+
+  /** Whether the program handles log lines itself. */
+  _hasLogger() {
+    return this.listenerCount('log') > 0;
+  }
+
+  /** Emits a log line. A warning that no logger takes goes to the console, which pm2 and worker threads redirect. */
+  _log({ line, level, warning }) {
+    if (warning && this._printsWarnings && !this._hasLogger()) console.error('node-raft-over-mqtt: %s', warning);
+    tell(() => this.emit('log', line, level));
   }
 
   async put(key, value, options) {

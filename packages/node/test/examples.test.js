@@ -47,16 +47,31 @@ async function printing(programs) {
   return until('one prints', () => programs.find(({ texts }, at) => texts.length > before[at]), 30_000);
 }
 
-test("the README's first program works alone, and after a restart of the broker", async () => {
+test("the README's first program shows presence, and leads down to the last node", async () => {
   const broker = await mosquitto();
-  const service = run('service.mjs', [], folder(broker, '# node-raft', ['service.mjs']));
-  await printing([service]);
-  assert.match(service.texts[0], /^count 1,/);
+  const dir = folder(broker, '# node-raft', ['service.mjs']);
+  const prints = ({ texts }, start) => until(start, () => texts.some((line) => line.startsWith(start)), 30_000);
+  const worse = run('service.mjs', ['gw-2', '20'], dir);
+  await prints(worse, 'gw-2 leads,');
+  const better = run('service.mjs', ['gw-1', '10'], dir);
+  await prints(worse, 'gw-1 arrived');
+  await prints(better, 'gw-1 leads,');
   await broker.stop();
   await broker.start();
-  await printing([service]);
-  await printing([service]);
-  assert.equal(service.child.exitCode, null);
+  better.texts.length = 0;
+  await prints(better, 'gw-1 leads,');
+  worse.texts.length = 0;
+  better.child.kill('SIGKILL');
+  await prints(worse, 'gw-1 departed');
+  await prints(worse, 'gw-2 leads,');
+});
+
+test("the README's state outlives its program", async () => {
+  const dir = folder(await mosquitto(), '## Shared state', ['count.mjs']);
+  for (const count of [1, 2]) {
+    const { ended, texts } = run('count.mjs', [], dir);
+    assert.deepEqual([await ended, texts], [{ code: 0, signal: null }, [`count ${count}`]]);
+  }
 });
 
 test("of the README's workers one runs the job, also after a restart of the broker and of that worker", async () => {

@@ -25,7 +25,7 @@ cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/tes
 cd "$folder"
 npm init -y >/dev/null
 npm install --no-audit --no-fund --silent "./$package" "./$nodes" "node-red@${MQRAFT_NODE_RED:-4}" \
-  typescript@5 @types/node@20 @biomejs/biome@2 express@5
+  typescript@5 @types/node@20 @biomejs/biome@2 express@5 esbuild@0 webpack@5
 (cd "$here/../.." && "$folder/node_modules/.bin/biome" check .)
 node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2022 --lib es2023,esnext.disposable types.ts
 node --test --test-concurrency=1 .

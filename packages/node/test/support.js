@@ -9,6 +9,9 @@ const readline = require('node:readline');
 
 const started = new Set();
 
+// The default data directories of these tests and their programs stay out of the user's home.
+process.env.XDG_STATE_HOME = temporary();
+
 /** Ends all that was started here: to be called when a file's tests are over, however they went. */
 function endAll() {
   for (const child of started) child.kill('SIGKILL');

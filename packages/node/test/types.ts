@@ -47,6 +47,15 @@ export async function modern(signal: AbortSignal): Promise<void> {
   await client.close().catch((error: unknown) => error instanceof RaftError && error.missing);
 }
 
+export async function elected(): Promise<void> {
+  await using node = await RaftNode.elect('mqtt://a', 'gw-1', { metric: 10, stderrWarnings: false });
+  node.on('presence', (kind, peer) => kind === 'departed' && peer.metric.toFixed());
+  await node.stepDown(30_000);
+  await (await RaftNode.elect(['mqtt://a'], 'gw-2')).stepDown();
+  // @ts-expect-error: this mode has no list of voters.
+  await RaftNode.elect('mqtt://a', 'gw-1', { voters: ['gw-1'] });
+}
+
 export function classic(): void {
   const client = new MQTTClient();
   client.host = 'localhost';

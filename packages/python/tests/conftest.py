@@ -61,6 +61,13 @@ class Mosquitto:
         self.process.wait()
 
 
+@pytest.fixture(autouse=True)
+def state_home(tmp_path, monkeypatch):
+    """Keeps default data directories out of the user's home."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state"
+
+
 @pytest.fixture(scope="session")
 def broker():
     mosquitto = Mosquitto()

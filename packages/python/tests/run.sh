@@ -23,7 +23,7 @@ fi
 python3 -m venv "$folder/venv"
 PATH=$folder/venv/bin:$PATH
 pip install --quiet --disable-pip-version-check --no-compile 'maturin>=1.9,<2' 'ruff<1' 'mypy<3' pytest uvloop \
-  gunicorn uvicorn starlette
+  gunicorn uvicorn starlette flask
 ruff check "$package"
 ruff format --check "$package"
 if [ -n "${MQRAFT_BUILT:-}" ]; then

@@ -89,6 +89,8 @@ def test_editors_and_mypy_see_the_options_without_asyncio_too():
     program = """from raft_over_mqtt import sync
 sync.RaftNode("mqtt://a", "a", data_dir="d", auto=True).put("a", "b")
 sync.RaftNode("mqtt://a", "a", data_dir="d", voter=["a"])
-sync.RaftClient("mqtt://a", insecure="yes")"""
+sync.RaftClient("mqtt://a", insecure="yes")
+sync.RaftNode.elect("mqtt://a", "a", metric=1).step_down(5)
+sync.RaftNode.elect("mqtt://a", "a", metrik=1)"""
     report = api.run(["--strict", "--cache-dir", os.devnull, "-c", program])[0]
-    assert [line.split(":")[1] for line in report.splitlines() if "error:" in line] == ["3", "4"]
+    assert [line.split(":")[1] for line in report.splitlines() if "error:" in line] == ["3", "4", "6"]

@@ -1,13 +1,17 @@
 """Whole programs: those of the README, and how programs end."""
 
 import contextlib
+import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import threading
+from http.client import HTTPException
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from conftest import until
@@ -53,14 +57,47 @@ def next_line(process):
     return until("it prints", lambda: process.lines[count:], 40)[0]
 
 
-def test_the_first_example_works_alone_and_after_a_restart_of_the_broker(readme, python):
-    service = python("service.py")
-    assert next_line(service).startswith("count 1,")
+def prints(process, start):
+    until(start, lambda: any(line.startswith(start) for line in process.lines), 40)
+
+
+def test_the_first_example_shows_presence_and_leads_down_to_the_last_node(readme, python):
+    worse = python("service.py", "gw-2", "20")
+    prints(worse, "gw-2 leads,")
+    better = python("service.py", "gw-1", "10")
+    prints(worse, "gw-1 arrived")
+    prints(better, "gw-1 leads,")
     readme.stop()
     readme.start()
-    for _ in range(2):
-        assert next_line(service).startswith("count")
-    assert service.poll() is None
+    better.lines.clear()
+    prints(better, "gw-1 leads,")
+    worse.lines.clear()
+    better.kill()
+    prints(worse, "gw-1 departed")
+    prints(worse, "gw-2 leads,")
+
+
+def test_the_state_outlives_its_program(readme, python):
+    for count in (1, 2):
+        program = python("count.py")
+        prints(program, f"count {count}")
+        assert program.wait(20) == 0
+
+
+def test_flask_has_a_node_before_and_after_a_reload(readme, python, tmp_path):
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        port = free.getsockname()[1]
+
+    def answer():
+        with contextlib.suppress(OSError, HTTPException), urlopen(f"http://127.0.0.1:{port}/", timeout=5) as response:
+            return json.load(response)
+
+    python("-m", "flask", "run", "--debug", "--port", str(port))
+    until("it leads", lambda: answer() == {"leads": True}, 40)
+    app = tmp_path / "app.py"
+    app.write_text(app.read_text().replace('"leads"', '"reloaded"'))
+    until("it leads with the new code", lambda: answer() == {"reloaded": True}, 40)
 
 
 @pytest.mark.parametrize(

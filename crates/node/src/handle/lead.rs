@@ -141,19 +141,13 @@ impl RaftNode {
         self.wake();
     }
 
-    /// Declares that the program is ready to work, and returns whether its work had failed. For the packages in other
+    /// Declares that the program is ready to work, and pauses briefly if its work had failed. For the packages in other
     /// languages.
     #[doc(hidden)]
-    pub fn resume_work(&self) -> bool {
+    pub async fn resume_after_pause(&self) {
         let had_failed = self.shared().work().history.on_resumed();
         if had_failed {
             self.wake();
-        }
-        had_failed
-    }
-
-    pub(crate) async fn resume_after_pause(&self) {
-        if self.resume_work() {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

@@ -7,7 +7,7 @@ pub(crate) mod once;
 pub(crate) mod outage;
 mod pair;
 mod repeats;
-mod stderr;
+pub(crate) mod stderr;
 mod tolerance;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

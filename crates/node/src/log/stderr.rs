@@ -17,7 +17,7 @@ const QUEUED_LINES: usize = 32;
 #[derive(Default)]
 pub(crate) struct Stderr {
     is_on: AtomicBool,
-    repeats: Mutex<Repeats>,
+    limit: Mutex<WarningLimit>,
     printer: Mutex<Option<SyncSender<String>>>,
 }
 
@@ -32,14 +32,28 @@ impl Stderr {
         if !(has_no_subscriber && self.is_on.load(Ordering::Relaxed)) {
             return;
         }
-        let Some(message) = lock(&self.repeats).bounded("", message, clock::now()) else {
+        let Some(warning) = lock(&self.limit).format(node, message) else {
             return;
         };
-        // Brokers and peers supply parts of a message, and must not control the terminal.
-        let message = message.replace(char::is_control, " ");
         let mut printer = lock(&self.printer);
         let printer = printer.get_or_insert_with(start_printer);
-        let _ = printer.try_send(format!("raft-over-mqtt: {node}: {message}"));
+        let _ = printer.try_send(format!("raft-over-mqtt: {warning}"));
+    }
+}
+
+/// The rate limit of warnings on stderr. The packages for other languages use it too.
+#[derive(Debug, Default)]
+pub struct WarningLimit(Repeats);
+
+impl WarningLimit {
+    /// Returns the line to print, or `None` if there have been too many.
+    pub fn format(&mut self, node: &str, message: &str) -> Option<String> {
+        let message = self.0.bounded("", message, clock::now())?;
+        // Brokers and peers supply parts of a message, and must not control the terminal.
+        Some(format!(
+            "{node}: {}",
+            message.replace(char::is_control, " ")
+        ))
     }
 }
 

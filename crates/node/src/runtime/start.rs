@@ -212,7 +212,9 @@ impl NodeBuilder {
         Ok(checked)
     }
 
-    fn checked_data_dir(&self) -> Result<PathBuf> {
+    /// Returns the data directory that the node will use. For the packages in other languages.
+    #[doc(hidden)]
+    pub fn checked_data_dir(&self) -> Result<PathBuf> {
         match &self.data_dir {
             Some(dir) => Ok(dir.clone()),
             None if self.has_default_data_dir => {

@@ -4,10 +4,26 @@ from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterable, Mapping
-from typing import SupportsFloat
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Concatenate, ParamSpec, SupportsFloat, TypeVar
 
 from .errors import OptionError
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+
+def with_options_of(
+    model: Callable[Concatenate[Any, P], None],
+) -> Callable[[Callable[..., T]], Callable[Concatenate[Any, P], T]]:
+    """Give a method the parameters of a constructor, for type checkers, editors and `help`."""
+
+    def decorate(method: Callable[..., T]) -> Callable[Concatenate[Any, P], T]:
+        result = inspect.signature(method).return_annotation
+        vars(method)["__signature__"] = inspect.signature(model).replace(return_annotation=result)
+        return method
+
+    return decorate
 
 
 def milliseconds(seconds: object, name: str = "a time") -> float | None:

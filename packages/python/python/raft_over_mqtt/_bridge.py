@@ -11,7 +11,7 @@ import signal
 import threading
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from ._native import Engine, forked, guard_signal, signal_handled
@@ -62,6 +62,7 @@ class Bridge:
         # Its answers come there. Not kept by this, which lives as long as the loop.
         self._loop = weakref.ref(loop)
         self._waiting: dict[int, asyncio.Future[Any]] = {}
+        self._warners: dict[int, Callable[[str], None]] = {}
         self.has_ended = False
         loop.add_reader(self.engine.fileno(), self._take)
         self._beat(loop)
@@ -82,6 +83,10 @@ class Bridge:
 
     def _take(self) -> None:
         for told in self.engine.take():
+            if isinstance(told["answer"], dict) and "stillWaiting" in told["answer"]:
+                if warn := self._warners.get(told["number"]):
+                    warn(told["answer"]["stillWaiting"])
+                continue
             future = self._waiting.pop(told["number"], None)
             if future is None or future.done():
                 self._give_back(told["answer"])
@@ -136,9 +141,11 @@ class Bridge:
         else:
             loop.call_soon_threadsafe(self.give_up, asked)
 
-    async def ask(self, op: str, **request: Any) -> Any:
-        """Asks, and waits for the answer."""
+    async def ask(self, op: str, *, warn: Callable[[str], None] | None = None, **request: Any) -> Any:
+        """Asks, and waits for the answer. `warn` learns why it takes so long."""
         asked = self.begin(op, **request)
+        if warn is not None:
+            self._warners[asked.number] = warn
         try:
             return await asked.answer
         except asyncio.CancelledError:
@@ -147,6 +154,8 @@ class Bridge:
             else:
                 self.give_up(asked)
             raise
+        finally:
+            self._warners.pop(asked.number, None)
 
     def shut_down(self) -> None:
         """Stops all nodes at the end of the program. Later requests fail: no answer would come."""

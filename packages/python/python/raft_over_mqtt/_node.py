@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict, TypeVar
 
-from ._arguments import check_callable, milliseconds
+from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
-from ._state import Claim, Claiming, State, while_held
+from ._state import Claim, Claiming, State, is_failure, is_stray_cancellation, while_held
 from .errors import OptionError, RaftError, error_of
 
 T = TypeVar("T")
@@ -112,6 +113,7 @@ class RaftClient(State):
         request_timeout: float | None = None,
         failover: float | None = None,
         stall_timeout: float | None = None,
+        stderr_warnings: bool | None = None,
         username: str | None = None,
         password: str | None = None,
         password_file: StrPath | None = None,
@@ -131,6 +133,7 @@ class RaftClient(State):
         given["broker"] = broker if isinstance(broker, str) else list(broker)
         self._given = _options(given)
         self._stall_timeout = stall_timeout
+        self._prints_warnings = stderr_warnings is not False
 
     async def connect(self) -> None:
         """Connect to the broker."""
@@ -179,7 +182,7 @@ class RaftNode(State):
         broker: str | Sequence[str],
         id: str,
         *,
-        data_dir: StrPath,
+        data_dir: StrPath | None = None,
         voters: Sequence[str] | None = None,
         expect_voters: int | None = None,
         auto: bool | None = None,
@@ -210,6 +213,7 @@ class RaftNode(State):
         mirror: Sequence[str] | None = None,
         one_session: bool | None = None,
         stall_timeout: float | None = None,
+        stderr_warnings: bool | None = None,
         username: str | None = None,
         password: str | None = None,
         password_file: StrPath | None = None,
@@ -223,10 +227,11 @@ class RaftNode(State):
         proxy: str | None = None,
         on_leader: Callable[[int], object] | None = None,
         on_follower: Callable[[], object] | None = None,
+        on_presence: Callable[[Literal["arrived", "changed", "departed"], ActiveNode], object] | None = None,
         on_error: Callable[[RaftError], object] | None = None,
         log: Callable[[str], object] | None = None,
     ) -> None:
-        """Say what the node is; it does not run yet.
+        """Say what the node is; it does not run yet. `data_dir` is required, except by :meth:`elect`.
 
         `voters` found the cluster and vote: the same list on each, and the first start needs all of them. With `auto`
         in its place the node joins the cluster that is there, or founds it; with `join` it founds none. All nodes have
@@ -240,23 +245,28 @@ class RaftNode(State):
         With `direct="0.0.0.0:7374"` nodes that reach each other go on while the broker is away: docs/direct.md.
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
-        longer is, `on_error` when it has stopped by itself, and `log` with each line that it logs. Without `on_error`
-        the event loop's exception handler is told. One that is an `async def` runs as a task.
+        longer is, and `on_error` when it has stopped by itself. Without `on_error` the event loop's exception handler
+        is told. `on_presence` gets "arrived", "changed" or "departed" and the other node; those that are already online
+        arrive first. A callback that is an `async def` runs as a task.
+
+        Log lines go to `log`, or else to the logger "raft_over_mqtt". If that has no handler, warnings go to stderr,
+        unless `stderr_warnings` is false.
 
         `ca`, `certificate` and `key` are the names of PEM files, or their content.
         """
-        calls = ("self", "__class__", "calls", "on_leader", "on_follower", "on_error", "log")
+        calls = ("self", "__class__", "calls", "on_leader", "on_follower", "on_presence", "on_error", "log")
         # Copied first: under a debugger Python 3.12 adds to `locals()` while it is read.
         given = dict(locals())
         given = {name: value for name, value in given.items() if name not in calls}
         given["broker"] = broker if isinstance(broker, str) else list(broker)
         self._given = _options(given)
-        self._given["log"] = log is not None
         self._stall_timeout = stall_timeout
-        self._data_dir = self._store = os.fspath(data_dir)
+        self._prints_warnings = stderr_warnings is not False
+        self._store = ""
         self._calls: dict[str, Callable[..., object] | None] = {
             "leader": on_leader,
             "follower": on_follower,
+            "presence": on_presence,
             "error": on_error,
             "log": log,
         }
@@ -267,20 +277,29 @@ class RaftNode(State):
         self._calling: set[asyncio.Future[object]] = set()
         self._telling: asyncio.Task[None] | None = None
 
+    @classmethod
+    @with_options_of(__init__)
+    def elect(cls, *args: Any, **options: Any) -> RaftNode:
+        """Make a node for leader election and presence: `async with RaftNode.elect("mqtt://localhost", "gw-1")`.
+
+        The node with the lowest `metric` leads, down to the last one left. It needs no voters and no `data_dir`, and a
+        cluster key only if the broker is on another machine. That broker must be one process, neither clustered nor
+        bridged. The options are those of the constructor, and each overrides a default of this mode.
+        """
+        node = cls(*args, **options)
+        node._given["elect"] = True
+        return node
+
     async def start(self) -> None:
         """Start it. It is there when this returns, and its cluster perhaps later: `wait_for_leader`."""
         way = bridge()
         way.beat_for(self._stall_timeout)
-        handle = (await way.ask("start", options=self._given))["handle"]
-        self._way, self._handle, self._failure = way, handle, None
-        self._found_store()
+        started = await way.ask("start", options=self._given)
+        self._way, self._handle, self._failure = way, started["handle"], None
+        self._store = started["dataDir"]
+        directories.add(self._store)
         hand_over_at_end()
         self._telling = asyncio.create_task(self._tell())
-
-    def _found_store(self) -> None:
-        """Note where the native part has its files: the working directory may have changed since the node was made."""
-        self._store = os.path.abspath(self._data_dir)
-        directories.add(self._store)
 
     async def _tell(self) -> None:
         """Call back with what the node tells."""
@@ -294,8 +313,13 @@ class RaftNode(State):
                     self._failure = {"code": told["code"], "message": told["message"], "oldest": None, "missing": []}
                     self._fail(error_of(self._failure))
                 return
-            values = {"leader": ("token",), "log": ("line",)}.get(event, ())
-            self._call(event, *(told[name] for name in values))
+            if event == "presence":
+                self._call(event, told["kind"], ActiveNode(**told["node"]))
+            elif event == "log" and self._calls["log"] is None:
+                self._log(told["line"], told["level"], told["warning"])
+            else:
+                values = {"leader": ("token",), "log": ("line",)}.get(event, ())
+                self._call(event, *(told[name] for name in values))
 
     def _fail(self, error: RaftError) -> None:
         """Tell why it has stopped by itself: also without `on_error`."""
@@ -389,8 +413,27 @@ class RaftNode(State):
         """Run `work` while this node is the only leader.
 
         It is cancelled when that is lost, and begins anew when the node leads again, until it ends by itself.
+
+        If `work` raises, so does this, and another node takes over. This node then leads only if no other can, until
+        `while_leader` is called again and a back-off has passed. Cancelling this call is no failure.
         """
-        return await while_held(self.leadership, work)
+        check_callable(work, "work")
+        await self._ask("resumeWork")
+        try:
+            return await while_held(self.leadership, work)
+        except BaseException as error:
+            if is_failure(error) or is_stray_cancellation(error):
+                await self._report_failure()
+            raise
+
+    async def _report_failure(self) -> None:
+        # A node that has stopped, or belongs to the parent of a fork, has no lead to give up.
+        with contextlib.suppress(RaftError, RuntimeError):
+            await self._ask("reportFailure")
+
+    async def step_down(self, seconds: float = 60) -> None:
+        """Leave the lead to any other node for this time. A later call replaces the time, so 0 ends the step-down."""
+        await self._ask("stepDown", time=milliseconds(seconds, "`seconds`"))
 
     async def get_stale(self, key: str | bytes) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""

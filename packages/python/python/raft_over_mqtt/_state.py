@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._arguments import check_callable, json_of, milliseconds, steps
 from ._bridge import Asked, Bridge, hiding_nothing
+from ._log import log_line
 from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
 
 if TYPE_CHECKING:
@@ -103,6 +104,11 @@ def _range(keys: Data | Prefix) -> dict[str, Data]:
     return {"prefix": keys.prefix} if isinstance(keys, Prefix) else {"key": keys}
 
 
+def is_failure(error: BaseException | None) -> bool:
+    """Whether work that ends with this has failed. Cancellation, Ctrl-C and a successful exit are no failures."""
+    return isinstance(error, Exception) or (isinstance(error, SystemExit) and bool(error.code))
+
+
 class Claim:
     """Something that is held and can be lost: the lead, a lock, an election that was won."""
 
@@ -133,7 +139,7 @@ class Claim:
 
     def _ends_with(self, error: BaseException | None) -> None:
         """Reports work that has failed: a candidate that keeps failing gets no failback."""
-        if isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
+        if is_failure(error):
             self._way.engine.crashed(self._handle)
 
     def _leave(self) -> None:
@@ -155,6 +161,11 @@ if sys.version_info >= (3, 11):
 
     def _uncancel(task: asyncio.Task[Any]) -> int:
         return task.uncancel()
+
+    def is_stray_cancellation(error: BaseException) -> bool:
+        """Whether the error comes from awaiting something else that was cancelled, while this task was not."""
+        task = asyncio.current_task()
+        return isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling() == 0
 else:
     # Python 3.10 does not count how often a task was cancelled. What is lost is counted here: of two blocks, one in the
     # other, that are lost together both have to end.
@@ -170,6 +181,10 @@ else:
     def _uncancel(task: asyncio.Task[Any]) -> int:
         _cancelled[task] = _cancelling(task) - 1
         return _cancelled[task]
+
+    def is_stray_cancellation(error: BaseException) -> bool:
+        """Python 3.10 cannot tell whose cancellation it is."""
+        return False
 
 
 class Claiming(Awaitable[Claim]):
@@ -337,6 +352,11 @@ class State:
     _failure: Failure | None = None
     #: Its elections that were held at its latest win.
     _wins: Sequence[Claim] = ()
+    #: The option `stderr_warnings`.
+    _prints_warnings = True
+
+    def _log(self, line: str, level: str, warning: str | None) -> None:
+        log_line(line, level, warning if self._prints_warnings else None)
 
     def _ends_with(self, error: BaseException | None) -> None:
         for claim in self._wins:
@@ -355,7 +375,7 @@ class State:
 
     async def _ask(self, op: str, **request: Any) -> Any:
         way, handle = self._running()
-        return await way.ask(op, on=handle, **request)
+        return await way.ask(op, on=handle, warn=lambda line: self._log(line, "warn", line), **request)
 
     async def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
         """Set a key. It is on the disks of a majority when this returns."""

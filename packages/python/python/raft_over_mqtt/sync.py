@@ -15,7 +15,6 @@ import asyncio
 import concurrent.futures
 import contextlib
 import functools
-import inspect
 import os
 import queue
 import sys
@@ -23,17 +22,16 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Generic, TypeVar
 
 from . import _node, _state
-from ._arguments import check_plain_function
+from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
 from ._node import ActiveNode, Status
 from ._state import Change, Data, Entries, Entry, Members, Prefix, Transacted, Written
 from .errors import Closed, LeaseEnded, RaftError
 
 T = TypeVar("T")
-P = ParamSpec("P")
 Of = TypeVar("Of", _node.RaftNode, _node.RaftClient)
 
 _lock = threading.Lock()
@@ -47,18 +45,6 @@ def _after_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_after_fork)
-
-
-def _with_options_of(
-    model: Callable[Concatenate[Any, P], None],
-) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
-    """Gives a constructor the parameters of another one, for type checkers, editors and `help`."""
-
-    def decorate(constructor: Callable[..., None]) -> Callable[Concatenate[Any, P], None]:
-        vars(constructor)["__signature__"] = inspect.signature(model)
-        return constructor
-
-    return decorate
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:
@@ -372,7 +358,7 @@ class _State(Generic[Of]):
 class RaftClient(_State[_node.RaftClient]):
     """A process that uses a cluster and is no node of it; the options are those of `raft_over_mqtt.RaftClient`."""
 
-    @_with_options_of(_node.RaftClient.__init__)
+    @with_options_of(_node.RaftClient.__init__)
     def __init__(self, *args: Any, **options: Any) -> None:
         """Connect to the broker."""
         self._inner = _node.RaftClient(*args, **options)
@@ -429,16 +415,27 @@ class _Callbacks:
 class RaftNode(_State[_node.RaftNode]):
     """A node of a cluster; the options are those of `raft_over_mqtt.RaftNode`. Callbacks come on another thread."""
 
-    @_with_options_of(_node.RaftNode.__init__)
+    @with_options_of(_node.RaftNode.__init__)
     def __init__(self, *args: Any, **options: Any) -> None:
         """Start it."""
+        self._start(_node.RaftNode, args, options)
+
+    @classmethod
+    @with_options_of(_node.RaftNode.__init__)
+    def elect(cls, *args: Any, **options: Any) -> RaftNode:
+        """Start a node for leader election and presence, as :meth:`raft_over_mqtt.RaftNode.elect`."""
+        node = cls.__new__(cls)
+        node._start(_node.RaftNode.elect, args, options)
+        return node
+
+    def _start(self, make: Callable[..., _node.RaftNode], args: Sequence[Any], options: dict[str, Any]) -> None:
         self._callbacks: _Callbacks | None = None
-        for name in ("on_leader", "on_follower", "on_error", "log"):
+        for name in ("on_leader", "on_follower", "on_presence", "on_error", "log"):
             if options.get(name) is not None:
                 check_plain_function(options[name], name)
                 self._callbacks = self._callbacks or _Callbacks()
                 options[name] = self._callbacks.later(options[name])
-        self._inner = _node.RaftNode(*args, **options)
+        self._inner = make(*args, **options)
         _wait(self._inner.start(), self._inner.stop)
         if self._callbacks is not None:
             self._callbacks.start()
@@ -489,9 +486,21 @@ class RaftNode(_State[_node.RaftNode]):
     def while_leader(self, work: Callable[[Claim], T]) -> T:
         """Run `work` when this node is the only leader, and anew if it was lost meanwhile.
 
-        It cannot be interrupted: it has to look at `lead.is_held` before each step.
+        It cannot be interrupted: it has to look at `lead.is_held` before each step. If it raises, another node takes
+        over, as in :meth:`raft_over_mqtt.RaftNode.while_leader`.
         """
-        return _while_held(self.leadership, work)
+        check_plain_function(work, "work")
+        _wait(self._inner._ask("resumeWork"))
+        try:
+            return _while_held(self.leadership, work)
+        except BaseException as error:
+            if _state.is_failure(error):
+                _end(self._inner._report_failure())
+            raise
+
+    def step_down(self, seconds: float = 60) -> None:
+        """Leave the lead to any other node for this time. A later call replaces the time."""
+        _wait(self._inner.step_down(seconds))
 
     def get_stale(self, key: Data) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""

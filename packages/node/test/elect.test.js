@@ -1,0 +1,123 @@
+// `RaftNode.elect`, and what becomes of the lead when the leader's work fails, ends or steps down.
+
+const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const path = require('node:path');
+const { after, before, describe, test } = require('node:test');
+const { RaftNode, generateKey } = require('node-raft-over-mqtt');
+const { endAll, mosquitto, temporary, until } = require('./support.js');
+
+let broker;
+let clusters = 0;
+
+before(async () => {
+  broker = await mosquitto();
+});
+
+after(endAll);
+
+/** Two nodes, of which the first has the better metric and leads. */
+async function pair(t, options, url = broker.url) {
+  const cluster = `c${++clusters}`;
+  const start = (name, metric) => RaftNode.elect(url, name, { cluster, metric, stderrWarnings: false, ...options });
+  const nodes = await Promise.all([start('a', 10), start('b', 20)]);
+  t.after(() => Promise.all(nodes.map((node) => node.stop())));
+  const isWhole = () => nodes.every((node) => node.status().voters.length === 2);
+  await until('the best of two voters leads', () => isWhole() && nodes[0].isLeader(), 60_000);
+  return nodes;
+}
+
+/** Checks that `node` stays the leader for longer than a better metric needs to take over. */
+async function assertKeepsLead(node) {
+  assert.ok(node.isLeader());
+  await assert.rejects(once(node, 'follower', { signal: AbortSignal.timeout(4_500) }), { name: 'AbortError' });
+}
+
+const fail = () => {
+  throw new Error('the port is gone');
+};
+
+describe('elect', { concurrency: 4 }, () => {
+  for (const [how, work] of Object.entries({ throws: fail, rejects: async () => fail() })) {
+    test(`work that ${how} gives up the lead until it is started again`, async (t) => {
+      const [a, b] = await pair(t);
+      const { token: before } = a.status();
+      await assert.rejects(a.whileLeader(work), /the port is gone/);
+      await until('the other leads', () => b.isLeader());
+      await assertKeepsLead(b);
+      const token = await a.whileLeader((_, token) => token, { signal: AbortSignal.timeout(30_000) });
+      assert.ok(token > before);
+    });
+  }
+
+  test('work that returns or is cancelled keeps the lead', async (t) => {
+    const [a] = await pair(t);
+    await a.whileLeader(() => {});
+    const stop = new AbortController();
+    const cancelled = (signal) => {
+      stop.abort();
+      signal.throwIfAborted();
+    };
+    await assert.rejects(a.whileLeader(cancelled, { signal: stop.signal }), { name: 'AbortError' });
+    await assertKeepsLead(a);
+  });
+
+  test('a node whose work has failed works again if no other node is left', async (t) => {
+    const [a, b] = await pair(t);
+    await b.stop();
+    await assert.rejects(a.whileLeader(fail), /the port is gone/);
+    assert.equal(await a.whileLeader(() => 'again', { signal: AbortSignal.timeout(8_000) }), 'again');
+  });
+
+  test('work can step down, and begins anew when that is ended', async (t) => {
+    const [a, b] = await pair(t);
+    let times = 0;
+    const working = a.whileLeader(async (signal) => {
+      if (++times > 1) return;
+      await a.stepDown();
+      if (!signal.aborted) await once(signal, 'abort');
+    });
+    await until('the other leads', () => b.isLeader());
+    await assertKeepsLead(b);
+    await a.stepDown(0);
+    await until('it works again', () => times === 2);
+    await working;
+    await assert.rejects(a.stepDown(-1), { code: 'OPTION' });
+    await assert.rejects(a.stepDown('1s'), { code: 'OPTION' });
+  });
+
+  test('with a failover time of 30 s the work goes on through a restart of the broker', async (t) => {
+    const own = await mosquitto();
+    const [a] = await pair(t, { failover: 30_000 }, own.url);
+    const claim = await a.leadership();
+    await own.stop();
+    await until('it misses the broker', () => !a.status().connected);
+    await own.start();
+    await a.put('door', 'open');
+    assert.deepEqual([claim.isHeld, a.status().token], [true, claim.token]);
+    await claim.release();
+  });
+
+  test('options override the defaults', async () => {
+    const [dataDir, clusterKey] = [temporary(), generateKey()];
+    const node = await RaftNode.elect(broker.url, 'x', { cluster: 'own', dataDir, clusterKey, tags: { room: 'hall' } });
+    await node.whileLeader(() => {});
+    assert.deepEqual(node.nodes()[0].tags, { room: 'hall' });
+    await node.stop();
+    assert.ok(fs.existsSync(path.join(dataDir, 'identity')));
+  });
+
+  test('wrong arguments are named', async () => {
+    for (const [args, message] of [
+      [[{ broker: broker.url, id: 'a' }], /first argument of `elect` must be the broker's URL/],
+      [[broker.url], /name must be text, not undefined/],
+      [[broker.url, 'a', 10], /options must be an object/],
+      [[broker.url, 'a', { metrik: 10 }], /metrik/],
+      // Refused before any connection is made.
+      [['mqtt://broker.invalid', 'a'], /generateKey/],
+    ]) {
+      await assert.rejects(RaftNode.elect(...args), { code: 'OPTION', message });
+    }
+  });
+});
