@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Error, KeyEvent, Kv};
+use raft_over_mqtt::{Error, KeyEvent, Kv, RaftNode};
 use serde::{Deserialize, Serialize};
 use testkit::{Rng, Turn, number_from_env};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{open, prefix, stored_bytes};
-use crate::common::{NAMES, SOON, within};
+use crate::common::{NAMES, mqtt};
 
 const ACCOUNTS: u8 = 8;
 
@@ -120,7 +120,11 @@ async fn a_machine_agrees_with_a_plain_model_under_random_faults() {
     let _turn = Turn::heavy();
     let seed = number_from_env("MQRAFT_SEED", 1);
     println!("MQRAFT_SEED={seed}");
-    let cluster = TestCluster::start(NAMES).await;
+    // Megabytes of commands delay heartbeats in a debug build, so the default of 150 ms would keep deposing leaders.
+    let cluster = TestCluster::start_with(NAMES, |url, name| {
+        Ok(RaftNode::initialize(mqtt(url), name).election_timeout(Duration::from_secs(1)))
+    })
+    .await;
     let mut world = World {
         client: cluster.client().await.kv(),
         cluster,
@@ -208,7 +212,10 @@ impl World {
                 }
             }
         };
-        within(SOON, written).await;
+        tokio::select! {
+            () = written => {}
+            () = self.progress(1_000) => panic!("no snapshot was written"),
+        }
         self.stop_all().await;
         NAMES.iter().for_each(|name| self.cluster.kill(name));
         for name in NAMES {
@@ -240,7 +247,7 @@ impl World {
                 .cluster
                 .node(node)
                 .kv()
-                .with_timeout(Duration::from_millis(self.rng.u64(300..600))),
+                .with_timeout(Duration::from_millis(self.rng.u64(800..1_500))),
         };
         let mut process = JoinSet::new();
         process.spawn(run(name, kv, self.rng.fork(), Arc::clone(&self.history)));
@@ -276,6 +283,7 @@ impl World {
     /// Waits until a process has completed a call that saw all commands so far.
     async fn until_caught_up(&self, name: &str) {
         let goal = self.history.lock().unwrap().latest;
+        println!("{name} has to see {goal} commands");
         let has_seen = || self.history.lock().unwrap().latest_of.get(name) > Some(&goal);
         self.cluster.wait_until(has_seen).await;
     }
