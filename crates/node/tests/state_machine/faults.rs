@@ -285,7 +285,14 @@ impl World {
         let goal = self.history.lock().unwrap().latest;
         println!("{name} has to see {goal} commands");
         let has_seen = || self.history.lock().unwrap().latest_of.get(name) > Some(&goal);
-        self.cluster.wait_until(has_seen).await;
+        // The others keep the cluster busy, so the deadline is counted in their commands.
+        for _ in 0..200 {
+            if has_seen() {
+                return;
+            }
+            self.progress(10).await;
+        }
+        panic!("{name} does not catch up");
     }
 
     async fn check(mut self) {
