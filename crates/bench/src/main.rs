@@ -25,6 +25,7 @@
 //! | `presence` | `--rounds` observers arrive, idle, die, and outlast a restart of the broker |
 //! | `idle` | the cost of an idle node |
 //! | `size` | memory, restarts, snapshots, watches, leases, observers: at the usual size and at ten times it |
+//! | `state-machine` | `--rounds` commands beside plain puts: exit code 1 below half their rate, or if memory or disk grow |
 //! | `soak` | an even load for `--rounds` minutes: exit code 1 if anything grows, comes late or is lost |
 //!
 //! `just profile=dist bench` measures the program as it is shipped. `keepalived` and `everyday` need keepalived, and
@@ -58,6 +59,7 @@ mod setup;
 mod silence;
 mod size;
 mod soak;
+mod state_machine;
 mod table;
 mod traffic;
 mod volume;
@@ -113,6 +115,9 @@ fn main() -> ExitCode {
         "presence" => presence::print(dir.path(), rounds.unwrap_or(10_000)),
         "idle" => idle::print(dir.path()),
         "size" => size::print(dir.path(), rounds.unwrap_or(3), after(&words, "--only")),
+        "state-machine" => {
+            return state_machine::run(dir.path(), rounds.unwrap_or(1_000_000) as u64);
+        }
         "soak" => {
             let every = after(&words, "--kill-every");
             let every = every.map(|word| word.parse::<Span>().expect("a time").0);

@@ -135,6 +135,19 @@ impl Cluster {
             .expect("a client that does not panic")
     }
 
+    /// Runs work on the thread of a node. Node 0 is the leader.
+    pub(crate) fn run_at<F>(&self, node: usize, work: impl FnOnce(Kv) -> F) -> F::Output
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let task = match node.checked_sub(1).map(|index| &self.followers[index]) {
+            None => self.runtime.spawn(work(self.leader.kv())),
+            Some(follower) => follower.runtime.spawn(work(follower.node.kv())),
+        };
+        let done = self.runtime.block_on(task);
+        done.expect("work that does not panic")
+    }
+
     /// Puts a second with `clients` of them under way at any time.
     pub(crate) fn throughput(&self, clients: usize, duration: Duration) -> f64 {
         self.stream(clients, duration).1
