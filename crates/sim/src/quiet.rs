@@ -171,7 +171,7 @@ impl World {
     }
 
     /// The other bounds are for the limits of a fast link, so nodes that have found theirs slow get time to notice.
-    fn let_limits_shrink(&mut self) {
+    pub(crate) fn let_limits_shrink(&mut self) {
         let healed = self.now;
         while let Some(name) = self.node_with_longer_limits() {
             assert!(

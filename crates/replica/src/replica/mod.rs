@@ -392,6 +392,7 @@ impl Replica {
         self.serve_watches();
         self.forget_export();
         self.check_disk_progress();
+        self.with_split_brain(|split, node, _| split.keep_contact(node));
         self.consider_hand_over();
         self.consult_autopilot();
         self.follow_pace();
@@ -410,7 +411,6 @@ impl Replica {
             }
         }
         self.keep_pair();
-        self.with_split_brain(|split, node, _| split.keep_contact(node));
         self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
         self.update_rank();
         self.update_limits();

@@ -16,21 +16,22 @@
 
 use std::time::Duration;
 
-use raft::{Lease, Raft, Time};
+use raft::{Lease, Raft, Settings, Time};
 
 use super::SplitBrain;
 use super::situation::Situation;
+use crate::failover::Failover;
 
 /// How long a session must have lasted before a contact counts, so that another cluster has had time to be heard.
 const LISTEN: Duration = Duration::from_millis(500);
 
-/// The round trips that two clusters need to notice each other.
-const MEETING_LINK_TIMES: u32 = 4;
+/// The round trips to the broker that two clusters need to notice each other.
+const MEETING_ROUND_TRIPS: u32 = 8;
 
 #[derive(Default)]
 pub(super) struct Contact {
-    /// The lease that this node's failover time asks for. A new cluster starts with a shorter one.
-    configured_lease: Duration,
+    /// The wait for the lease that this node's failover time asks for. A new cluster starts with a shorter lease.
+    configured_wait: Duration,
     connected_at: Time,
     probed_at: Time,
     /// When the newest probe that came back was sent.
@@ -44,9 +45,14 @@ pub(super) struct Contact {
 }
 
 impl Contact {
-    pub(super) fn new(configured_lease: Duration) -> Contact {
+    pub(super) fn new(failover: Option<Failover>) -> Contact {
+        let wait = |failover: Failover| {
+            Settings::default()
+                .with_lease(failover.lease())
+                .lease_wait()
+        };
         Contact {
-            configured_lease,
+            configured_wait: failover.map_or(Duration::ZERO, wait),
             ..Contact::default()
         }
     }
@@ -77,7 +83,8 @@ impl Contact {
 
     /// The earliest contact that a lease may count from.
     fn counts_from(&self, node: &Situation<'_>) -> Option<Time> {
-        let (since, meeting) = (self.since?, MEETING_LINK_TIMES * node.link_time());
+        let since = self.since?;
+        let meeting = lease(node).min(MEETING_ROUND_TRIPS * round_trip(node));
         let listened = self.connected_at + LISTEN.max(meeting);
         // A leader releases its lease only if it was exclusive, so its successor has nothing to wait for.
         let lease_in_raft = node.raft.and_then(Raft::lease);
@@ -85,7 +92,7 @@ impl Contact {
         if self.confirmed.is_some() || (was_released && since <= node.leads_since) {
             return Some(listened);
         }
-        let waited = since + lease(node).max(self.configured_lease) + meeting;
+        let waited = since + settings(node).lease_wait().max(self.configured_wait) + meeting;
         Some(waited.max(listened))
     }
 
@@ -94,7 +101,10 @@ impl Contact {
         if !(node.leads() && node.is_running && node.is_connected) {
             return None;
         }
-        let retry_at = self.probed_at + (lease(node) / 8).max(node.link_time());
+        let mut retry_at = self.probed_at + lease(node) / 8;
+        if self.echoed < Some(self.probed_at) {
+            retry_at = retry_at.max(self.probed_at + 2 * round_trip(node));
+        }
         let awaited = self.counts_from(node).filter(|at| self.latest < Some(*at));
         let awaited = awaited.map(|at| if self.probed_at < at { at } else { retry_at });
         let interval = raft::Options::heartbeat_interval(lease(node));
@@ -106,9 +116,17 @@ impl Contact {
     }
 }
 
-fn lease(node: &Situation<'_>) -> Duration {
+fn settings(node: &Situation<'_>) -> Settings {
     let settings = node.raft.map(|raft| raft.configuration().settings);
-    settings.unwrap_or_default().lease()
+    settings.unwrap_or_default()
+}
+
+fn lease(node: &Situation<'_>) -> Duration {
+    settings(node).lease()
+}
+
+fn round_trip(node: &Situation<'_>) -> Duration {
+    node.raft.map_or(Duration::ZERO, Raft::broker_round_trip)
 }
 
 fn votes_alone(node: &Situation<'_>) -> bool {

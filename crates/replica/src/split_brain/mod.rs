@@ -86,9 +86,8 @@ pub(crate) struct SplitBrain {
 
 impl SplitBrain {
     pub(crate) fn new(refounds: bool, failover: Option<Failover>) -> SplitBrain {
-        let lease = failover.map(Failover::lease).unwrap_or_default();
         SplitBrain {
-            contact: refounds.then(|| Contact::new(lease)),
+            contact: refounds.then(|| Contact::new(failover)),
             refounding: Refounding::new(refounds),
             ..SplitBrain::default()
         }

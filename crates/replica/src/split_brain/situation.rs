@@ -86,10 +86,6 @@ impl Situation<'_> {
         key == self.key || other.is_some_and(|other| other.key == key)
     }
 
-    pub(super) fn link_time(&self) -> Duration {
-        self.raft.map_or(self.first_link_time, Raft::link_time)
-    }
-
     pub(super) fn campaign_timeout(&self) -> Duration {
         self.raft
             .map_or(self.election_timeout, Raft::campaign_timeout)

@@ -45,7 +45,7 @@ fn the_best_node_leads_within_three_seconds_of_the_start_and_no_other_before_it(
             let mut fleet = Fleet::electing();
             NAMES[..count].iter().for_each(|who| fleet.start(who));
             fleet.set_metric(best, 10.0);
-            assert_eq!(fleet.first_leader(2_900), *best, "of {count}");
+            assert_eq!(fleet.first_leader(2_300), *best, "of {count}");
         }
     }
 }
@@ -166,6 +166,10 @@ fn a_node_that_steps_down_hands_over_at_once_and_stays_behind() {
                 fleet.run(seconds);
                 assert_eq!(fleet.leaders(), ["b"], "set-up {setup}, {count} nodes");
             }
+            let hands_back = fleet.world.node("b").config.hand_over.is_some();
+            set_availability(&mut fleet, "a", Availability::Ready);
+            fleet.run(20);
+            assert_eq!(fleet.leaders(), [if hands_back { "a" } else { "b" }]);
         }
     }
 }
@@ -279,10 +283,10 @@ fn the_best_node_leads_again_after_each_long_outage() {
                 .iter()
                 .for_each(|who| fleet.world.connect(&name(who)));
             fleet.run(4);
-            assert_eq!(fleet.leaders(), ["b"]);
+            assert_eq!(fleet.leaders().len(), 1);
             fleet.world.deaf_to.clear();
             fleet.world.connect(&name("a"));
-            fleet.run(2);
+            fleet.run(3);
             assert_eq!(
                 fleet.leaders(),
                 ["a"],

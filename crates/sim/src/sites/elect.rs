@@ -23,6 +23,9 @@ const WORK_TURN: Micros = 250 * MS;
 /// Within this after all has healed the best node leads: several clusters may have to end, one after the other.
 const SETTLED_BOUND: Micros = 200 * SECOND;
 
+/// How long it then has to lead before the trials begin: foreign nodes are remembered, and a long lease is kept, for 30 s.
+const QUIET: Micros = 45 * SECOND;
+
 #[derive(Default)]
 pub(crate) struct Elections {
     /// The broker has lost retained messages, and with them perhaps the highest token.
@@ -201,6 +204,7 @@ impl World {
         let nodes = self.voters();
         let best = *self.rng.pick(&nodes).expect("a node");
         self.sites.elections.programs.clear();
+        self.let_limits_shrink();
         self.settle_on(best);
         let failover = self.plan.profile.failover().map(Failover::time);
         if nodes.len() > 1 {
@@ -221,7 +225,7 @@ impl World {
     fn settle_on(&mut self, best: usize) {
         let until = self.now + SETTLED_BOUND;
         let mut settled_since = self.now;
-        while self.now < settled_since + 20 * SECOND {
+        while self.now < settled_since + QUIET {
             // A node that joins another cluster starts with the default metric.
             let metric = Metric::new(-1.0).expect("finite");
             self.arrive(best, Input::SetMetric(metric));

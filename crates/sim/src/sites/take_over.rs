@@ -99,6 +99,9 @@ impl World {
                 self.sites.take_overs.has_happened = true;
                 self.happened("a node takes over by time");
             }
+            PairEvent::Outlasts { .. } if self.plan.profile.elects => {
+                self.sites.take_overs.has_happened = true;
+            }
             PairEvent::KeepsState { .. } => self.sites.take_overs.keeping.push(host),
             _ => {}
         }

@@ -56,8 +56,10 @@ pub(crate) struct HandOverState {
     history: Option<MetricHistory>,
     /// A change of the leader before this time is put down to an outage of the broker.
     outage_until: Time,
-    /// The leader that an outage has replaced with the present one.
+    /// The leader before that outage.
     displaced: Option<NodeKey>,
+    /// Whether the present leader came to lead because of an outage.
+    is_by_outage: bool,
     /// The configuration and the own metric that the advantages were worked out with.
     compared: Option<(Index, Metric)>,
     deadline: Option<Time>,
@@ -76,6 +78,7 @@ impl HandOverState {
             history: follows_clear_changes.then(MetricHistory::default),
             outage_until: Time(0),
             displaced: None,
+            is_by_outage: false,
             compared: None,
             deadline: None,
         }
@@ -98,6 +101,9 @@ impl HandOverState {
 
     /// This node is back after a time without any broker.
     pub(crate) fn on_reconnected(&mut self, now: Time) {
+        if now >= self.outage_until {
+            self.displaced = self.leader;
+        }
         self.outage_until = now + AFTER_OUTAGE;
     }
 
@@ -111,9 +117,8 @@ impl HandOverState {
             self.giver = None;
         }
         let former = self.leader.replace(leader);
-        let is_by_outage = now < self.outage_until && self.giver.is_none();
-        self.displaced = former.filter(|_| is_by_outage);
-        if let Some(former) = former.filter(|_| !is_by_outage) {
+        self.is_by_outage = former.is_some() && now < self.outage_until;
+        if let Some(former) = former.filter(|_| !self.is_by_outage) {
             self.note(now);
             // It has failed, or had a reason to hand over, and must not get the lead back at once.
             self.advantages.restart(|key| key == former, now);
@@ -145,9 +150,9 @@ impl HandOverState {
             0 => Duration::ZERO,
             failures => plan.hold.saturating_mul(1 << failures.min(MAX_DOUBLINGS)),
         };
-        let tenure = match self.displaced {
-            Some(_) => Duration::ZERO,
-            None => self.tenure(plan, now),
+        let tenure = match self.is_by_outage {
+            true => Duration::ZERO,
+            false => self.tenure(plan, now),
         };
         self.since + tenure.max(back_off)
     }
@@ -178,6 +183,8 @@ impl Replica {
         // A step that is due and has no effect is tried again with the next event.
         self.hand_over.deadline = successor.map(|(_, at)| at).filter(|at| *at > self.now);
         match successor.filter(|(_, at)| *at <= self.now) {
+            // Only an exclusive leader can release its lease, so handing over any earlier would restart the wait.
+            Some((key, _)) if self.is_voter(key) && self.split_brain.awaits_contact() => {}
             Some((key, _)) if self.is_voter(key) => self.hand_over(key, reason),
             Some((key, _)) => self.give_vote(key),
             None => self.move_vote_by_metric(plan),
@@ -261,7 +268,7 @@ impl Replica {
         nodes
     }
 
-    /// Forgets the node that gave this one the lead, once it has gone: then it may have the lead again.
+    /// Forgets the node that gave this one the lead, once it has gone or stepped down. It may then have the lead again.
     fn forget_giver(&mut self) {
         let Some(giver) = self.hand_over.giver else {
             return;
@@ -269,14 +276,16 @@ impl Replica {
         let voters = self.raft.as_ref().map(|raft| &raft.configuration().voters);
         let name = voters.and_then(|voters| voters.get(&giver));
         let node = name.and_then(|name| self.presence.get(name.as_str()));
-        if node.is_none_or(|node| node.key != giver) {
+        if node.is_none_or(|node| node.key != giver || node.metric >= Metric::STEPPED_DOWN) {
             self.hand_over.giver = None;
         }
     }
 
     /// The member that gets the lead if nothing changes, and when.
     fn successor_by_metric(&self, plan: HandOver) -> Option<(NodeKey, Time)> {
-        if !self.metric.is_set() && self.hand_over.giver.is_some() {
+        // No older build follows clear changes.
+        let may_be_older = self.hand_over.giver.is_some() && self.hand_over.history.is_none();
+        if !self.metric.is_set() && may_be_older {
             return None;
         }
         let raft = self.raft.as_ref()?;
@@ -289,12 +298,10 @@ impl Replica {
         let earliest = self.hand_over.earliest(plan, self.now).max(self.now);
         let wait = self.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS);
         let state = &self.hand_over;
+        let is_after_outage = state.is_by_outage && self.now < state.outage_until;
+        let displaced = state.displaced.filter(|_| is_after_outage);
         let due_at = |(key, lasted_at): (NodeKey, Time)| match self.availability() {
-            Availability::Ready
-                if state.displaced == Some(key) && self.now < state.outage_until =>
-            {
-                (key, state.since)
-            }
+            Availability::Ready if displaced == Some(key) => (key, state.since),
             Availability::Ready => (key, lasted_at),
             _ => (key, self.preference.since.max(state.since)),
         };

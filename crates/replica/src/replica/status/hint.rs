@@ -115,14 +115,10 @@ impl Replica {
             .verify(&tagged(topic, term, revision), &tag)
         {
             // A node that has known a leader may find its successor's term there, and nothing is wrong.
-            let is_from_before = retained && !self.has_known_leader();
-            // Where clusters replace each other, a higher term may be of one that has come and gone meanwhile.
+            // But where clusters replace each other, a higher term may be of one that came and went in its absence.
             let may_be_foreign = self.split_brain.refounds() && Term(term) > self.term();
-            let term = Term(if is_from_before || may_be_foreign {
-                term
-            } else {
-                0
-            });
+            let is_from_before = retained && (!self.has_known_leader() || may_be_foreign);
+            let term = Term(if is_from_before { term } else { 0 });
             self.split_brain.on_told(revision, term);
         }
     }
