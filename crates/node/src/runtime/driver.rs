@@ -18,7 +18,8 @@ use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
     Availability, Bequest, Done, Effect, Event, Input, KeyRing, LeaderTask, Link, Metric, Name,
-    PairEvent, Publish, Replica, RequestError, Session, SessionPlan, StopReason, Token, Trouble,
+    PairEvent, PresenceEvent, Publish, Replica, RequestError, Session, SessionPlan, StopReason,
+    Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -151,6 +152,8 @@ pub(crate) struct DriverState {
     nodes_at: Time,
     /// The list has changed, and is to be updated then.
     nodes_late: bool,
+    /// Changes of presence, held back until the list shows them.
+    presence_events: Vec<PresenceEvent>,
     stopping: bool,
     /// The node's cluster has ended in favour of this node's.
     successor: Option<Name>,
@@ -806,7 +809,7 @@ impl Driver {
             Event::Presence(change) => {
                 self.state.changed = true;
                 self.integrations.on_presence();
-                self.shared.tell_presence(change);
+                self.state.presence_events.push(change);
             }
             Event::Agreed => self.state.changed = true,
             Event::Refused { topic, reason } => {
@@ -914,6 +917,9 @@ impl Driver {
         let each = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
         self.state.nodes_at = now + SHOW_EACH.saturating_mul(each);
         self.shared.set_nodes(nodes);
+        for event in self.state.presence_events.drain(..) {
+            self.shared.tell_presence(event);
+        }
         let agreed = self.replica.agreed();
         self.shared.set_agreed(AgreedMembers {
             revision: agreed.revision(),
