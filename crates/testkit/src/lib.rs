@@ -60,9 +60,6 @@ pub use text::Text;
 pub use turn::Turn;
 pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};
 
-/// Another name for [`Broker`].
-pub type Mosquitto = Broker;
-
 /// A fresh directory, removed on drop.
 ///
 /// # Panics

@@ -92,24 +92,3 @@ macro_rules! require_mosquitto {
         $crate::require!($crate::mosquitto_or_skip())
     };
 }
-
-/// [`require_mosquitto!`], then starts a Mosquitto: with default settings, or from the given builder.
-#[macro_export]
-macro_rules! broker_or_skip {
-    () => {
-        $crate::broker_or_skip!($crate::Broker::builder())
-    };
-    ($builder:expr) => {{
-        $crate::require_mosquitto!();
-        $builder.start()
-    }};
-}
-
-/// [`broker_or_skip!`], and a `Bench` with that broker.
-#[cfg(feature = "program")]
-#[macro_export]
-macro_rules! bench_or_skip {
-    ($($builder:expr)?) => {
-        $crate::Bench::of($crate::broker_or_skip!($($builder)?))
-    };
-}
