@@ -34,8 +34,8 @@ fn entries_below(dir: &Path, folder: &Path) -> Vec<PathBuf> {
 fn line(dir: &Path, name: &Path) -> String {
     let (path, name) = (dir.join(name), quoted(name.as_os_str()));
     let file = path.symlink_metadata().expect("an entry");
-    let letter = |(at, letter)| {
-        if file.mode() & (0o400 >> at) == 0 {
+    let letter = |(at, letter): (usize, char)| {
+        if file.mode() & (0o400_u32 >> at) == 0 {
             '-'
         } else {
             letter
