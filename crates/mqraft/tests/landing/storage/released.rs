@@ -127,9 +127,16 @@ fn a_standby_writes_the_files_that_a_release_stored() {
     }
 }
 
+/// One test, because two copies of the pair would find each other at the recorded addresses.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_direct_pair_that_a_release_set_up_keeps_its_history_and_needs_no_broker() {
+fn a_direct_pair_that_a_release_set_up_goes_on() {
+    both_return_with_their_history_and_need_no_broker();
+    one_returns_and_takes_over();
+}
+
+#[cfg(target_os = "linux")]
+fn both_return_with_their_history_and_need_no_broker() {
     for release in RELEASES_WITH_DIRECT {
         let (mut pair, build) = (RecordedPair::restore_direct(release), todays_program());
         let machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
@@ -155,10 +162,8 @@ fn a_direct_pair_that_a_release_set_up_keeps_its_history_and_needs_no_broker() {
     }
 }
 
-/// Only `gw-2` returns after the power cut.
 #[cfg(target_os = "linux")]
-#[test]
-fn one_machine_of_a_direct_pair_that_a_release_set_up_takes_over() {
+fn one_returns_and_takes_over() {
     for release in RELEASES_WITH_DIRECT {
         let (pair, build) = (RecordedPair::restore_direct(release), todays_program());
         let machines = [pair.start(build, "gw-2")];

@@ -36,7 +36,7 @@ exec sleep 600";
     }
 
     /// [`RecordedPair::restore`] for the pair that also has a direct path, a take-over time of 20 s, an `env-file` and
-    /// the file `history.json`.
+    /// the file `history.json`. Only one copy may run at a time, since its nodes remember each other's addresses.
     pub fn restore_direct(release: &str) -> RecordedPair {
         RecordedPair::unpack(release, "direct-pair.tar.gz")
     }
