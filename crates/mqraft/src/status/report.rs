@@ -163,7 +163,12 @@ fn versions_line<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Opt
 
 /// A metric in a table: a node without one ranks behind all that have one, so it is no number.
 pub(crate) fn shown_metric(metric: Option<f64>) -> String {
-    metric.map_or_else(|| "-".to_owned(), |metric| metric.to_string())
+    match metric {
+        None => "-".to_owned(),
+        // A node that has stepped down has a metric of over 300 digits.
+        Some(metric) if metric.abs() >= 1e16 => format!("{metric:e}"),
+        Some(metric) => metric.to_string(),
+    }
 }
 
 fn without_a_vote(status: &NodeStatus, agreed: Option<&AgreedMembers>) -> &'static str {
