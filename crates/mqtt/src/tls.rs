@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -177,12 +177,21 @@ pub enum TlsFault {
     },
 }
 
+/// The cryptography of all TLS connections.
+#[allow(
+    deprecated,
+    reason = "newer rustls prefers post-quantum providers, but frames need ring anyway"
+)]
+pub(crate) fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Reads the files and checks them against each other. `alpn` is the application protocol to name.
 pub(crate) fn client_config(
     files: &TlsFiles,
     alpn: Option<&str>,
 ) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(|source| TlsError::Unusable {
             path: PathBuf::new(),
@@ -315,7 +324,7 @@ fn own_authorities(path: &Path) -> Result<OwnAuthorities, TlsError> {
 /// does not read, is sent as well.
 fn key_pair(certificate: &Path, key: &Path) -> Result<SingleCertAndKey, TlsError> {
     let failed = |error| pair_error(certificate, key, error);
-    let provider = ring::default_provider();
+    let provider = provider();
     let signing_key = provider.key_provider.load_private_key(private_key(key)?);
     let signing_key = signing_key.map_err(failed)?;
     let pair = CertifiedKey::new(certificates(certificate)?, signing_key);

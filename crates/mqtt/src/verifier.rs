@@ -21,7 +21,7 @@ use tokio_rustls::rustls::client::danger::{
 };
 use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
 use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key,
+    WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
 };
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
@@ -47,7 +47,7 @@ impl OwnAuthorities {
         authorities: Vec<CertificateDer<'static>>,
         roots: RootCertStore,
     ) -> Result<Self, Error> {
-        let provider = ring::default_provider();
+        let provider = crate::tls::provider();
         let algorithms = provider.signature_verification_algorithms;
         let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.into());
         let strict = builder.build();
