@@ -37,7 +37,7 @@ pub use store::{OpenError, WriteError};
 use crate::state_machine::fault::Fault;
 
 /// The error type of this library. [`Error::kind`] groups its variants.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A name is not valid in an MQTT topic.
@@ -315,6 +315,13 @@ impl From<replica::FailoverError> for Error {
 }
 
 const TIMEOUT_GUESSES: &str = "is there a leader (see `mqraft status`), and are cluster, prefix and cluster key the right ones?";
+
+/// Shows the message, because this is what users see when `main` returns an error or `unwrap` fails.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}: {self}", self.kind())
+    }
+}
 
 /// Lets [`RaftNode::elect`](crate::RaftNode::elect) take an [`Mqtt`](crate::Mqtt), whose conversion cannot fail.
 impl From<std::convert::Infallible> for Error {

@@ -163,7 +163,7 @@ async fn a_bad_url_or_a_remote_broker_without_a_key_is_refused() {
     let refusal = RaftNode::elect("http://127.0.0.1", "gw-1").unwrap_err();
     assert_eq!(refusal.kind(), ErrorKind::Invalid);
     let remote = RaftNode::elect("mqtt://broker.example", "gw-1").unwrap();
-    let refusal = remote.verify().unwrap_err().to_string();
+    let refusal = format!("{:?}", remote.verify().unwrap_err());
     assert!(refusal.contains("cluster key"), "{refusal}");
 }
 
