@@ -3,7 +3,8 @@
 //!
 //! Levels: a lost quorum is an error. A voter that failed, and no leader for longer than an election takes, are
 //! warnings. Leaders, members, transfers and voters that were stopped are information, the steps of an election
-//! are for debugging.
+//! are for debugging. A node that may create a new cluster repairs most problems by itself, so it logs them as
+//! information, and as errors only if they last.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,6 +23,9 @@ const ELECTION: u32 = 3;
 
 /// The shortest stall of the process that is logged.
 const STALL: Duration = Duration::from_secs(1);
+
+/// How long a node that may create a new cluster gets to repair a problem. Two clusters take about 12 s to merge.
+const SELF_REPAIR: Duration = Duration::from_secs(20);
 
 /// Logs what happens to the cluster of one node.
 #[derive(Default)]
@@ -51,6 +55,10 @@ pub(crate) struct ClusterLog {
     /// New nodes get a vote by themselves, since the cluster was founded without a list of voters.
     pub(crate) gives_votes: bool,
     pub(crate) has_tiebreaker: bool,
+    /// The node replaces a cluster that has lost its majority.
+    pub(crate) refounds: bool,
+    /// When to report a problem that such a node has not repaired.
+    unrepaired_at: Option<Time>,
     has_quorum: bool,
     /// The log has said that writes are unavailable, and not yet that they work again.
     is_outage_told: bool,
@@ -290,6 +298,10 @@ impl ClusterLog {
                     let why = "its lease ended while this process stood still";
                     (Level::WARN, why.to_owned())
                 }
+                _ if self.has_conflict && self.refounds => {
+                    let why = "nodes of an earlier cluster are back, and the two are merging";
+                    (Level::WARN, why.to_owned())
+                }
                 _ if self.has_conflict => {
                     let why = "another cluster or process uses this one's name or key";
                     (Level::WARN, why.to_owned())
@@ -406,6 +418,9 @@ impl ClusterLog {
                         ", no majority: writes are unavailable"
                     }
                 };
+                if self.refounds {
+                    level = Level::INFO;
+                }
                 let message =
                     format!("voter {name} {state}: {online} of {voters} voters online{outlook}");
                 let fields = Fields {
@@ -498,7 +513,22 @@ impl ClusterLog {
             _ => Level::WARN,
         };
         let message = trouble.to_string();
+        if self.refounds && may_repair_itself(trouble) {
+            self.unrepaired_at.get_or_insert(now + SELF_REPAIR);
+            return self.say("problem", now, Level::INFO, &message, Fields::default());
+        }
         self.say("problem", now, level, &message, Fields::default());
+    }
+
+    /// Logs the node's `problems` as an error if they have outlasted the time for a repair.
+    pub(crate) fn report_unrepaired(&mut self, problems: Option<&str>, now: Time) {
+        match problems {
+            None => self.unrepaired_at = None,
+            Some(problems) if self.unrepaired_at.take_if(|at| now >= *at).is_some() => {
+                self.say("problem", now, Level::ERROR, problems, Fields::default());
+            }
+            Some(_) => {}
+        }
     }
 
     fn resolved(&mut self, trouble: &Trouble, now: Time) {
@@ -514,6 +544,19 @@ impl ClusterLog {
         };
         self.say("problem", now, Level::INFO, &message, Fields::default());
     }
+}
+
+fn may_repair_itself(trouble: &Trouble) -> bool {
+    matches!(
+        trouble,
+        Trouble::NoQuorum { .. }
+            | Trouble::Undecided { .. }
+            | Trouble::Leaderless { .. }
+            | Trouble::OtherCluster { .. }
+            | Trouble::TakesIn { .. }
+            | Trouble::GivesWay { .. }
+            | Trouble::Yields { .. }
+    )
 }
 
 fn is_conflict(trouble: &Trouble) -> bool {
@@ -603,6 +646,26 @@ mod tests {
 
     fn at(ms: u64) -> Time {
         Time(0) + Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_problem_that_a_new_cluster_would_repair_is_an_error_only_if_it_lasts() {
+        let errors = |log: &ClusterLog| {
+            let lines = log.log.history.after(0).into_iter();
+            lines.filter(|line| line.level != "info").count()
+        };
+        let (mut log, _) = log();
+        log.refounds = true;
+        let leaderless = Event::Trouble(Trouble::Leaderless { voters: Vec::new() });
+        log.event(&leaderless, at(0));
+        log.report_unrepaired(None, at(5_000));
+        log.event(&leaderless, at(10_000));
+        log.report_unrepaired(Some("no quorum"), at(29_000));
+        assert_eq!(errors(&log), 0);
+        for ms in [30_000, 31_000] {
+            log.report_unrepaired(Some("no quorum"), at(ms));
+        }
+        assert_eq!(errors(&log), 1);
     }
 
     /// The leader dies, no other is found for a while, then this node wins, claims, and loses the claim.

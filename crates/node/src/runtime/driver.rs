@@ -17,9 +17,9 @@ use std::time::{Duration, SystemTime};
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
-    Availability, Bequest, Done, Effect, Event, Input, KeyRing, LeaderTask, Link, Metric, Name,
-    PairEvent, PresenceEvent, Publish, Replica, RequestError, Session, SessionPlan, StopReason,
-    Token, Trouble,
+    Availability, Bequest, Done, Effect, Event, FrameError, Input, KeyRing, LeaderTask, Link,
+    Metric, Name, PairEvent, PresenceEvent, Publish, Refused, Replica, RequestError, Session,
+    SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -814,7 +814,11 @@ impl Driver {
             Event::Agreed => self.state.changed = true,
             Event::Refused { topic, reason } => {
                 self.shared.count_rejection(reason.to_string());
-                self.tell_once(format!("ignored a message on {topic}: {reason}"));
+                // Such nodes meet other clusters in the normal course of things.
+                let is_foreign = reason == Refused::Frame(FrameError::ForeignCluster);
+                if !(is_foreign && self.cluster_log.refounds) {
+                    self.tell_once(format!("ignored a message on {topic}: {reason}"));
+                }
             }
             Event::Rejected { from, reason } => {
                 self.shared.count_rejection(format!("{reason:?}"));
@@ -902,6 +906,8 @@ impl Driver {
         self.state.is_leader = is_leader;
         self.state.shown_at = now;
         let status = self.status();
+        self.cluster_log
+            .report_unrepaired(status.trouble.as_deref(), now);
         self.shared.status.send_if_modified(|shown| {
             let changed = *shown != status;
             *shown = status;

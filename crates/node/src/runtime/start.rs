@@ -412,7 +412,7 @@ impl NodeBuilder {
             log,
         } = handles;
         let apis = self.mqtt_apis(&checked, &connected, kv, shared, log);
-        let driver = Driver {
+        let mut driver = Driver {
             replica: opened.replica,
             links: connected.links,
             own_sessions: apis.iter().map(|one| Arc::clone(&one.own)).collect(),
@@ -434,6 +434,7 @@ impl NodeBuilder {
             log: log.clone(),
             state: DriverState::default(),
         };
+        driver.cluster_log.refounds = self.refounds;
         let mut others = JoinSet::new();
         for api in apis {
             others.spawn(api.run());
