@@ -46,6 +46,10 @@ impl RaftNode {
     /// you call `lead` again and a back-off has passed. The back-off is 10 s, and doubles with each further failure up to
     /// 5 min. Work that finishes in any other way keeps the lead.
     ///
+    /// The back-off only lets other nodes go first. A node that is alone runs the work again almost at once, so sleep
+    /// between attempts if you call `lead` in a loop. The work's own result is inside the one that `lead` returns: use
+    /// `.await??` to propagate both errors.
+    ///
     /// Another node also takes over if the work blocks its thread for longer than the
     /// [`stall_timeout`](crate::NodeBuilder::stall_timeout).
     ///
