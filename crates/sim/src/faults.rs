@@ -774,6 +774,7 @@ impl World {
     pub(crate) fn bury(&mut self, host: usize) {
         let key = self.draw_key();
         let disk = std::mem::replace(&mut self.hosts[host].disk, Disk::new(key));
+        self.forget_unsent_entry(host);
         let cluster = std::mem::take(&mut self.hosts[host].cluster);
         self.judges[cluster].graveyard.push(disk.remains());
         self.trace(host, || format!("loses its disk; its key is now {key}"));

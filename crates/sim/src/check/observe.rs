@@ -297,16 +297,21 @@ impl World {
         }
     }
 
-    /// A node starts. If its last process died as it went on alone, that term may be used again.
+    /// A node starts.
     pub(crate) fn observe_start(&mut self, host: usize) {
-        let h = &self.hosts[host];
-        let unsent = h.seen.unsent.filter(|_| self.is_judged());
+        self.forget_unsent_entry(host);
+        let h = &mut self.hosts[host];
+        h.seen = Seen::of(&h.disk.durable);
+    }
+
+    /// If a host's last process died as it went on alone, and the disk lacks that entry, its term may be used again.
+    pub(crate) fn forget_unsent_entry(&mut self, host: usize) {
+        let unsent = self.hosts[host].seen.unsent.take();
+        let (h, unsent) = (&self.hosts[host], unsent.filter(|_| self.is_judged()));
         if let Some(entry) = unsent.filter(|entry| !h.disk.holds(entry.index, entry.term)) {
             let at = At::new(self.now, host, &h.name);
             self.judges[h.cluster].learn(at, Fact::Vanished(entry));
         }
-        let h = &mut self.hosts[host];
-        h.seen = Seen::of(&h.disk.durable);
     }
 
     /// Takes note of when a node may call itself the only leader.
