@@ -215,7 +215,7 @@ pub enum Event {
     Log {
         line: String,
         level: &'static str,
-        /// What to print on stderr if the program has no logger. `None` for `info`, and beyond the rate limit.
+        /// The line for stderr if the program has no logger. `None` for `info` records and rate-limited ones.
         warning: Option<String>,
     },
     /// The program hung, and the node gave up the lead; or it runs again.

@@ -1,7 +1,7 @@
 //! Presence events: the differences between successive lists of a node's peers.
 //!
-//! They are derived from the list, so a listener that calls `nodes()` finds the change there, and a program that falls
-//! behind gets the net changes instead of a gap.
+//! Events are computed from the peer list, so `nodes()` already shows a change when its listener runs. A program that
+//! falls behind gets the net changes instead of a gap.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! An MQTT broker inside this process, for demos and tests.
 //!
-//! It listens only on the loopback interface, accepts any client, and keeps everything in memory. A session ends with its
+//! The broker listens only on loopback, accepts any client, and keeps everything in memory. A session ends with its
 //! connection, and messages for a client that does not read are dropped at a limit. Do not use it in production.
 //!
 //! ```no_run

@@ -15,7 +15,7 @@ use crate::state::kv;
 /// An iterator over the presence changes of other nodes, from
 /// [`RaftNode::presence_changes`](super::RaftNode::presence_changes).
 ///
-/// It keeps the node running, and ends when the node is shut down.
+/// The iterator keeps the node running, and ends when the node is shut down.
 #[derive(Debug)]
 pub struct PresenceChanges {
     pub(super) changes: presence::PresenceChanges,
@@ -45,7 +45,7 @@ impl Iterator for PresenceChanges {
 
 /// An iterator over the changes of a range of keys, from [`RaftNode::list_and_watch`](super::RaftNode::list_and_watch).
 ///
-/// It keeps the node running, and ends after its first error. [`kv::Watch::next`] lists the errors.
+/// The iterator keeps the node running, and ends after its first error. [`kv::Watch::next`] lists the errors.
 #[derive(Debug)]
 pub struct Watch {
     pub(super) watch: kv::Watch,

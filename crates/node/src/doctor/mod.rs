@@ -18,7 +18,7 @@
 //! # }
 //! ```
 //!
-//! It is safe to run beside a live cluster, even under the name of a running node. Nodes ignore its messages, and it
+//! The check can run beside a live cluster, even under the name of a running node. Nodes ignore its messages, and it
 //! restores any retained message that it changes. It does not check the cluster's health, which `mqraft status` does.
 
 // `test_messages.rs` explains why nodes ignore the messages, and `login.rs` how a running node keeps its session.

@@ -236,8 +236,8 @@ impl NodeBuilder {
     /// Sets a function that lists the addresses to announce for a [`direct`](Self::direct) listener on `0.0.0.0` or
     /// `[::]`.
     ///
-    /// It is called every few seconds, and may block. By default, or if it fails, the node announces the addresses from
-    /// which it reaches its brokers and default routers.
+    /// The function is called every few seconds, and may block. By default, or if it fails, the node announces the
+    /// addresses from which it reaches its brokers and default routers.
     pub fn direct_addresses(mut self, list: fn() -> std::io::Result<Vec<IpAddr>>) -> NodeBuilder {
         self.list_addresses = Some(list);
         self
@@ -317,8 +317,8 @@ impl NodeBuilder {
 
     /// Sets how often an idle leader sends a heartbeat.
     ///
-    /// It can be at most half of the election timeout, and the default is two fifths. A leader never waits longer than
-    /// two fifths of its lease.
+    /// The interval defaults to two fifths of the election timeout, and can be at most half of it. A leader never
+    /// waits longer than two fifths of its lease.
     pub fn heartbeat_interval(mut self, interval: Duration) -> NodeBuilder {
         self.heartbeat_interval = Some(interval);
         self

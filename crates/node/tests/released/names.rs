@@ -3,6 +3,7 @@
 //! Most of these paths are hidden from the documentation, so only this file keeps them from being removed. Add a
 //! module for each release, and never change an existing one.
 
+// The test is that each import compiles, so none of them is used.
 #![allow(unused_imports)]
 
 mod since_e18bac1 {
