@@ -18,6 +18,8 @@ pub(super) struct Cluster {
     slowest: u64,
     pub(super) revision: u64,
     pub(super) files: History,
+    /// A checksum of every change of a key and its time. Equal checksums show that a refactoring changed no behaviour.
+    pub(super) checksum: crc32fast::Hasher,
     pairs: BTreeMap<Bytes, KeyValue>,
     events: BTreeMap<Bytes, KeyValue>,
     leases: BTreeMap<LeaseId, Lease>,
@@ -38,6 +40,7 @@ impl Cluster {
             slowest,
             revision: 0,
             files: History::default(),
+            checksum: crc32fast::Hasher::new(),
             pairs: BTreeMap::new(),
             events: BTreeMap::new(),
             leases: BTreeMap::new(),
@@ -197,6 +200,11 @@ impl Cluster {
     }
 
     fn announce(&mut self, event: &KeyEvent, now: Time) {
+        self.checksum.update(&now.0.to_le_bytes());
+        self.checksum.update(event.key());
+        if let KeyEvent::Put(pair) = event {
+            self.checksum.update(&pair.value);
+        }
         let prefixes = ServiceKeys::prefixes(Some(NAME));
         let watch = prefixes
             .iter()

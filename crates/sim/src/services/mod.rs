@@ -259,6 +259,13 @@ impl Plant {
     }
 }
 
+impl Drop for Plant {
+    fn drop(&mut self) {
+        let (changes, checksum) = (self.cluster.revision, self.cluster.checksum.clone());
+        self.trace(|_| format!("{changes} changes, checksum {:08x}", checksum.finalize()));
+    }
+}
+
 /// The program fails on three machines, and on one of them only after 11 s.
 #[test]
 fn a_program_that_fails_on_three_machines_does_not_bounce() {
