@@ -4,7 +4,7 @@
 //! again under the claim.
 
 use super::custody::{Behind, Custody};
-use crate::record::{CandidateRecord, FilesRecord, Fitness, Health, one_line};
+use crate::record::{CandidateRecord, FilesRecord, Fitness, Health};
 use crate::view::ServiceView;
 
 /// A candidate's knowledge of its own directory.
@@ -23,7 +23,7 @@ pub struct FilesReport {
 }
 
 impl FilesReport {
-    /// Why this machine may not get the service now.
+    /// Why this machine must leave the service to the one that has the newest files.
     pub(crate) fn bar(&self, machine: &str, view: &ServiceView) -> Option<String> {
         let is_accepted = self.accepts_stale || view.behind().is_some_and(|it| it.accepted);
         let has_files =
@@ -35,10 +35,8 @@ impl FilesReport {
             .find(has_files)
             .filter(|_| would_start_empty);
         let owner = view.pinned().or(first_files.map(|other| &*other.machine));
-        match owner.filter(|owner| *owner != machine && !is_accepted) {
-            Some(owner) => Some(format!("only {owner} has the newest files")),
-            None => self.obstacle.as_deref().map(one_line),
-        }
+        let owner = owner.filter(|owner| *owner != machine && !is_accepted)?;
+        Some(format!("only {owner} has the newest files"))
     }
 
     /// The record that a standby writes for a holder that writes none: an earlier version, or one without a directory.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::Placement;
 use super::chronicle::cause_of;
+use super::{Placement, Source};
 use crate::back_off::LEAST_PROOF;
 use crate::drill::{DrillRecord, DrillState};
 use crate::history::EventKind;
@@ -92,7 +92,7 @@ impl Placement {
             .queue
             .iter()
             .filter(|it| it.record.machine != self.candidacy.machine);
-        self.files_fault.is_none()
+        self.condition(&Source::CopyBehind).is_none()
             && standbys.any(|it| {
                 view.is_target(&it.record.machine) && self.fit_since.contains_key(&it.lease)
             })
@@ -162,7 +162,7 @@ impl Placement {
             return None;
         }
         let standby = view.standbys().into_iter().find(|it| it.machine == *next);
-        Some(match &self.files_fault {
+        Some(match self.condition(&Source::CopyBehind) {
             Some(why) => format!("its files are no longer copied: {why}"),
             None => standby.map_or_else(|| format!("{next} is offline"), |it| it.in_words()),
         })

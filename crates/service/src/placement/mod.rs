@@ -21,21 +21,22 @@ use super::record::{
 };
 use super::view::{Queued, ServiceView};
 use chronicle::Chronicle;
+use conditions::{Conditions, Field, Source};
+pub use conditions::{DEMOTION, Obstacle};
 use drill::Drilling;
 use late_records::Unrecorded;
 use maintenance::Upkeep;
 use outage::Outage;
-pub use readiness::{DEMOTION, Obstacle};
 use run::Run;
 
 mod changes;
 mod chronicle;
+mod conditions;
 mod drill;
 mod late_records;
 mod maintenance;
 mod news;
 mod outage;
-mod readiness;
 mod run;
 mod standbys;
 #[cfg(test)]
@@ -138,12 +139,7 @@ pub enum Decision {
 #[derive(Clone, Debug)]
 pub struct Placement {
     candidacy: Candidacy,
-    unfit: Option<String>,
-    obstacle: Option<Obstacle>,
-    /// Why it waits for a resource of another service.
-    rival: Option<String>,
-    /// The troubles that stop nothing, by subject.
-    troubles: BTreeMap<String, String>,
+    conditions: Conditions,
     lifespan: Lifespan,
     /// How long the program last took to get ready here.
     ready_in: Option<Duration>,
@@ -154,11 +150,8 @@ pub struct Placement {
     is_wanted_back: bool,
     /// The steps of the start have succeeded.
     is_promoted: bool,
-    files_fault: Option<String>,
     /// `None` without a directory.
     files: Option<FilesReport>,
-    /// Why the files keep the service from this machine, as of the last step.
-    files_bar: Option<String>,
     pub(crate) back_off: BackOff,
     crash_loops: CrashLoops,
     upkeep: Upkeep,
@@ -211,19 +204,14 @@ impl Placement {
             drilling: Drilling::default(),
             token: None,
             candidacy,
-            unfit: None,
-            obstacle: None,
-            rival: None,
-            troubles: BTreeMap::new(),
+            conditions: Conditions::new(),
             lifespan: Lifespan::default(),
             ready_in: None,
             is_on_trial: false,
             trials_cut_short: 0,
             is_wanted_back: false,
             is_promoted: false,
-            files_fault: None,
             files: None,
-            files_bar: None,
             back_off: BackOff::default(),
             run: None,
             leaving: None,
@@ -273,18 +261,10 @@ impl Placement {
         self.fit_since.clear();
     }
 
-    /// The holder's files are no longer copied for this reason, or with `None` they are again.
-    pub fn set_files_fault(&mut self, why: Option<&str>) {
-        self.files_fault = why.map(one_line);
-    }
-
     /// The machine has a directory that follows the service, and this is its state. On a standby, the end of an
     /// obstacle is a repair.
     pub fn set_files(&mut self, report: FilesReport) {
-        let had_obstacle = self.files.as_ref().is_some_and(|it| it.obstacle.is_some());
-        if had_obstacle && report.obstacle.is_none() && self.run.is_none() {
-            self.back_off.repaired();
-        }
+        self.set_condition(Source::CannotRestore, report.obstacle.as_deref());
         self.files = Some(report);
     }
 
@@ -361,11 +341,11 @@ impl Placement {
             priority: self.candidacy.priority,
             failback_ms: failback.map(millis),
             fitness: self.fitness(),
-            why: why.map(one_line).or(self.crash_loops.doubt()),
+            why: why.or(self.why_doubtful()).map(one_line),
             failed_token: self.back_off.failed_token,
             ready_ms: self.ready_in.map(millis),
-            obstacle: self.obstacle.as_ref().map(|it| one_line(it.why())),
-            troubles: self.troubles.values().cloned().collect(),
+            obstacle: self.published_in(Field::Obstacle).next(),
+            troubles: self.published_in(Field::Troubles).collect(),
             is_job: self.lifespan.is_job(),
             definition: self.candidacy.definition.clone(),
             health: self.run.map(|run| run.health),
@@ -373,7 +353,7 @@ impl Placement {
             leaving: self.leaving,
             kept_token: self.kept_token,
             lapsed_token: self.outage.lapsed_token,
-            files_fault: self.files_fault.clone().filter(|_| self.run.is_some()),
+            files_fault: self.run.and(self.published_in(Field::FilesFault).next()),
             files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
             maintenance: Some(MaintenanceRecord {
@@ -448,7 +428,7 @@ impl Placement {
         if self.candidacy.prepares {
             (run.health, run.is_preparing) = (Health::Starting, true);
         }
-        self.files_fault = None;
+        self.set_files_fault(None);
         let is_ordered = std::mem::take(&mut self.has_new_order);
         let before = view.start.clone();
         if let Some(before) = before.clone().filter(|_| goes_on) {
@@ -518,13 +498,14 @@ impl Placement {
 
     fn observe(&mut self, view: &ServiceView, now: Time) {
         let is_standby = self.run.is_none() && self.kept_token.is_none();
-        self.files_bar = match &self.files {
+        let elsewhere = match &self.files {
             Some(files) => files.bar(&self.candidacy.machine, view),
             None if self.candidacy.lacks_directory && is_standby => {
                 view.bar_without_directory(&self.candidacy.machine)
             }
             None => None,
         };
+        self.set_condition(Source::FilesElsewhere, elsewhere.as_deref());
         let earlier = std::mem::replace(&mut self.order, view.order.clone());
         if earlier.stopped && !view.order.stopped {
             // All machines join the queue at once.
@@ -539,7 +520,7 @@ impl Placement {
                 false => self.back_off.end_waits(),
             }
             if is_start {
-                self.troubles.remove(DEMOTION);
+                self.set_trouble(DEMOTION, None);
             }
             self.has_new_order = true;
         }
@@ -636,6 +617,7 @@ impl Placement {
             None if view.is_returning(&self.candidacy.machine) => None,
             None => self.crash_loops.waits(now),
         };
+        self.set_condition(Source::CrashLoop, self.crash_loops.doubt().as_deref());
         if let Some(at) = due {
             self.wake_at(at);
         }
@@ -726,8 +708,8 @@ impl Placement {
             self.wake_at(at);
         }
         // Unasked, the service moves to no machine that would start with old files.
-        let may_move =
-            self.files_fault.is_none() || reason == MoveReason::Moved && self.has_new_order;
+        let may_move = self.condition(&Source::CopyBehind).is_none()
+            || reason == MoveReason::Moved && self.has_new_order;
         (now >= at && may_move).then_some(reason)
     }
 

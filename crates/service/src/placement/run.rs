@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::{Candidacy, Obstacle, Placement};
+use super::{Candidacy, Placement, Source};
 use crate::back_off::{CRASHES, LEAST_PROOF, STABLE, STARTED_WELL, doubled};
 use crate::lifespan::ENDS_EARLY;
 use crate::record::{Fitness, Health};
@@ -117,7 +117,7 @@ impl Placement {
     /// A check has failed. Returns whether that is excused, and so begins a new run: the program is restarting, or
     /// the check itself is broken and no other machine is fit.
     pub(crate) fn excuses_check(&mut self, now: Time) -> bool {
-        let is_broken = matches!(self.obstacle, Some(Obstacle::Check(_)))
+        let is_broken = self.condition(&Source::BrokenCheck).is_some()
             && self.fit_since.is_empty()
             && self.run.is_some()
             && !self.is_failing();
