@@ -61,7 +61,7 @@ pub use interface::{Grant, Input, Output, Repeat, Rules};
 pub use machine::Machine;
 pub use maintenance::Maintenance;
 pub use order::{FollowUp, Order, OrderReport, Outcome};
-pub use placement::{Candidacy, DEMOTION, Decision, Obstacle, Placement, Seat};
+pub use placement::{Awaited, Candidacy, DEMOTION, Decision, Obstacle, Placement, Seat};
 pub use record::{
     CandidateRecord, DEFAULT_PRIORITY, FilesRecord, Fitness, Health, MoveReason, ServiceKey,
     ServiceOrder, StartRecord,

@@ -179,7 +179,19 @@ impl CandidateTask {
         }
         self.shared.placed.notify_one();
         self.shared.noted.notify_one();
-        Ok(machine.place(view, self.seat, now))
+        let before = placement.awaited();
+        let decision = machine.place(view, self.seat, now);
+        if let Some(awaited) = machine
+            .placement()
+            .awaited()
+            .filter(|it| before != Some(*it))
+        {
+            tracing::info!(
+                "service {:?} is free: waiting a moment for {awaited}",
+                self.name
+            );
+        }
+        Ok(decision)
     }
 
     async fn wait(&mut self, is_published: bool) -> Result<()> {

@@ -18,9 +18,6 @@ use super::{Candidacy, Placement};
 use crate::record::StartRecord;
 use crate::view::ServiceView;
 
-/// A standby never waits longer for a machine that returns, whatever the record says.
-const LONGEST_RETURN: Duration = Duration::from_secs(120);
-
 impl Placement {
     /// Takes the priority, the failback and the facts about checks from `new`.
     pub fn reconfigure(&mut self, new: &Candidacy, now: Time) {
@@ -51,28 +48,6 @@ impl Placement {
             returns_ms: u64::try_from(within.as_millis()).ok(),
             ..start.clone()
         })
-    }
-
-    /// Whether the first of the queue still waits for a machine that returns.
-    pub(super) fn awaits_return(&mut self, view: &ServiceView, now: Time) -> bool {
-        let Some(StartRecord {
-            machine,
-            returns_ms: Some(within),
-            ..
-        }) = &view.start
-        else {
-            return false;
-        };
-        let is_back = view.has_arrived(machine);
-        if is_back || view.drained.contains(machine) {
-            return false;
-        }
-        let within = Duration::from_millis(*within).min(LONGEST_RETURN);
-        let until = *self.first_since.get_or_insert(now) + within;
-        if now < until {
-            self.wake_at(until);
-        }
-        now < until
     }
 }
 

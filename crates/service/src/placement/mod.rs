@@ -26,8 +26,9 @@ pub use conditions::{DEMOTION, Obstacle};
 use drill::Drilling;
 use late_records::Unrecorded;
 use maintenance::Upkeep;
-use outage::Outage;
 use run::Run;
+pub use waits::Awaited;
+use waits::{SETTLE, Waits};
 
 mod changes;
 mod chronicle;
@@ -41,9 +42,7 @@ mod run;
 mod standbys;
 #[cfg(test)]
 mod tests;
-
-/// How long a candidate that has just joined waits for a better machine, which may be starting too.
-const SETTLE: Duration = Duration::from_secs(2);
+mod waits;
 
 /// How long the target of an earlier move must have been back to get the service again, if no failback is set.
 const TARGET_STEADY: Duration = Duration::from_secs(10);
@@ -163,15 +162,13 @@ pub struct Placement {
     run: Option<Run>,
     leaving: Option<MoveReason>,
     kept_token: Option<u64>,
-    outage: Outage,
+    /// The claim that ran out here in an outage.
+    lapsed_token: Option<u64>,
     /// The time in which this machine joins again, until that is published.
     returns_within: Option<Duration>,
     /// The program has passed its check. That is reported once, also if it is left running into the next claim.
     has_passed_check: bool,
-    /// Until when a better machine is waited for.
-    settles_at: Time,
-    /// Since when its present entry has been the first of the queue.
-    first_since: Option<Time>,
+    waits: Waits,
     order_revision: Option<u64>,
     /// The order as of the last step.
     order: ServiceOrder,
@@ -216,11 +213,10 @@ impl Placement {
             run: None,
             leaving: None,
             kept_token: None,
-            outage: Outage::default(),
+            lapsed_token: None,
             returns_within: None,
             has_passed_check: false,
-            settles_at: Time(0),
-            first_since: None,
+            waits: Waits::default(),
             order_revision: None,
             order: ServiceOrder::default(),
             left_at: None,
@@ -247,7 +243,7 @@ impl Placement {
         if self.run.is_some() {
             self.back_off.left(token, now);
             self.left_at = Some(now);
-            self.outage.lapsed_token = token.filter(|_| self.leaving.is_none());
+            self.lapsed_token = token.filter(|_| self.leaving.is_none());
             // Its last record may not have come back from the cluster.
             let holder = self.holder.as_mut();
             if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
@@ -255,7 +251,7 @@ impl Placement {
             }
         }
         if self.leaving.take().is_none() {
-            self.settles_at = now + SETTLE;
+            self.waits.settles_at = now + SETTLE;
         }
         self.run = None;
         self.fit_since.clear();
@@ -352,7 +348,7 @@ impl Placement {
             failures: self.back_off.total,
             leaving: self.leaving,
             kept_token: self.kept_token,
-            lapsed_token: self.outage.lapsed_token,
+            lapsed_token: self.lapsed_token,
             files_fault: self.run.and(self.published_in(Field::FilesFault).next()),
             files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
@@ -389,10 +385,11 @@ impl Placement {
         self.follow_drill(view, now);
         let bar = self.bar(view);
         self.forget_lapse(view, bar.is_some());
+        self.waits.pending = None;
         let decision = match seat {
             Seat::Outside if bar.is_some() => Decision::Stay,
             Seat::Outside => {
-                self.first_since = None;
+                self.waits.first_since = None;
                 Decision::Join
             }
             Seat::Waiting(_) if bar.is_some() => Decision::Leave,
@@ -421,7 +418,7 @@ impl Placement {
         wall_ms: u64,
     ) -> StartRecord {
         let goes_on = self.kept_token.take().is_some();
-        self.outage = Outage::default();
+        (self.lapsed_token, self.waits.holder_due) = (None, Time(0));
         self.has_passed_check &= goes_on;
         self.is_promoted &= goes_on;
         let run = self.run.insert(self.new_run(now));
@@ -509,7 +506,7 @@ impl Placement {
         let earlier = std::mem::replace(&mut self.order, view.order.clone());
         if earlier.stopped && !view.order.stopped {
             // All machines join the queue at once.
-            self.settles_at = now + SETTLE;
+            self.waits.settles_at = now + SETTLE;
         }
         let before = self.order_revision.replace(view.order_revision);
         if before.is_some_and(|before| before != view.order_revision) {
@@ -632,7 +629,7 @@ impl Placement {
         if behind.any(|other| rank(view, &other.record) > own) {
             return Decision::Leave;
         }
-        if at > 0 || self.is_superseded(view) || self.awaits_return(view, now) {
+        if at > 0 || self.is_superseded(view) {
             return Decision::Stay;
         }
         // The others rank this machine by its record, which has yet to say that it stays behind.
@@ -641,48 +638,12 @@ impl Placement {
         if is_overrated && view.queue[at].has_record && view.queue.len() > 1 {
             return Decision::Stay;
         }
-        if now < self.settles_at && self.expects_better(view) {
-            self.wake_at(self.settles_at);
-            return Decision::Stay;
-        }
-        if let Some(until) = self.awaits_holder(view, now) {
+        if let Some((awaited, until)) = self.pending_wait(view, &view.queue[at].record, now) {
+            self.waits.pending = Some(awaited);
             self.wake_at(until);
             return Decision::Stay;
         }
-        let gives_up_at = *self.first_since.get_or_insert(now) + SETTLE;
-        if now < gives_up_at && rejoining(view).any(|other| rank(view, other) > own) {
-            self.wake_at(gives_up_at);
-            return Decision::Stay;
-        }
         Decision::Start
-    }
-
-    /// Whether a machine that should come first may be about to join.
-    fn expects_better(&self, view: &ServiceView) -> bool {
-        let Candidacy {
-            machine, priority, ..
-        } = &self.candidacy;
-        if self.kept_token.is_some()
-            || self.outage.lapsed_token.is_some()
-            || view.is_returning(machine)
-        {
-            return false;
-        }
-        let keeper = view.start.as_ref().filter(|start| start.keeps_running);
-        let mut others = view
-            .machines
-            .iter()
-            .filter(|(name, _)| *name != machine)
-            .peekable();
-        let is_first_start = others.peek().is_none() && *priority != DEFAULT_PRIORITY;
-        is_first_start
-            || others.any(|(name, known)| {
-                let is_better = view.is_target(name)
-                    || self.files.is_some() && view.was_interrupted(name)
-                    || keeper.is_some_and(|keeper| keeper.machine == *name)
-                    || known.priority > *priority && !view.is_target(machine);
-                is_better && !view.has_arrived(name) && !view.drained.contains(name)
-            })
     }
 
     fn reason_to_move(&mut self, view: &ServiceView, token: u64, now: Time) -> Option<MoveReason> {
@@ -742,19 +703,6 @@ impl Queued {
     pub(super) fn has_started(&self) -> bool {
         !self.has_record || self.record.health.is_some()
     }
-}
-
-/// The standbys that are between two entries in the queue. One may have stepped back by mistake, for an entry whose
-/// record had not reached it yet.
-fn rejoining(view: &ServiceView) -> impl Iterator<Item = &CandidateRecord> {
-    let is_queued = |lease| view.queue.iter().any(|queued| queued.lease == lease);
-    let outside = view
-        .candidates
-        .iter()
-        .filter(move |(lease, _)| !is_queued(**lease));
-    outside
-        .map(|(_, record)| record)
-        .filter(|record| record.health.is_none())
 }
 
 fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {

@@ -11,36 +11,20 @@ use super::{Placement, SETTLE};
 use crate::record::CandidateRecord;
 use crate::view::ServiceView;
 
-/// A candidate's memory of its last outage.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Outage {
-    /// The claim that ran out here.
-    pub(super) lapsed_token: Option<u64>,
-    /// Until when the machine that held the claim is waited for.
-    waits_until: Time,
-}
-
 impl Placement {
     /// The cluster has been out of reach until now, for most or all of a session that lives for `ttl`.
     ///
     /// If the holder has died instead, a new leader counts that time anew. So waiting half of it delays no takeover.
     pub fn was_out_of_reach(&mut self, ttl: Duration, now: Time) {
         if self.holder.is_some() {
-            self.outage.waits_until = now + SETTLE.min(ttl / 2);
+            self.waits.holder_due = now + SETTLE.min(ttl / 2);
         }
-    }
-
-    /// Until when this candidate leaves the service to the machine that had it.
-    pub(super) fn awaits_holder(&self, view: &ServiceView, now: Time) -> Option<Time> {
-        let seen = &self.holder.as_ref()?.record;
-        let may_return = seen.leaving.is_none() && !view.has_arrived(&seen.machine);
-        Some(self.outage.waits_until).filter(|until| may_return && now < *until)
     }
 
     /// A lapsed claim counts no more once another machine has started, or this one may not.
     pub(super) fn forget_lapse(&mut self, view: &ServiceView, is_barred: bool) {
         let is_over = |token: &mut u64| is_barred || view.has_started_after(*token);
-        self.outage.lapsed_token.take_if(is_over);
+        self.lapsed_token.take_if(is_over);
     }
 }
 

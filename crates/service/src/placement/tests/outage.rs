@@ -20,6 +20,8 @@ fn the_service_goes_on_where_it_ran_whoever_is_back_first() {
         let (a, b) = (plant.end_session("a"), plant.end_session("b"));
         plant.return_from_outage("b", b);
         plant.run(SECOND);
+        let awaited = plant.machines["b"].placement.awaited();
+        assert_eq!(awaited, Some(Awaited::FormerHolder));
         plant.return_from_outage("a", a);
         assert_eq!(plant.starts, "aa");
     }
