@@ -18,6 +18,7 @@ use crate::help;
 use crate::output::{self, Format};
 #[cfg(target_os = "linux")]
 use crate::process::{reexec, watchdog};
+use crate::service::args::RunArgs;
 #[cfg(target_os = "linux")]
 use crate::service::{check, kind};
 use crate::settings::LogFlags;
@@ -111,7 +112,7 @@ pub(crate) enum Command {
     Election(state::Election),
     Barrier(state::Barrier),
     Work(state::Work),
-    Run(Box<run::RunArgs>),
+    Run(Box<RunArgs>),
     Lock(run::LockArgs),
     #[cfg(target_os = "linux")]
     #[command(name = reexec::WATCHDOG, hide = true)]
@@ -167,7 +168,7 @@ impl Cli {
     pub(crate) fn parse_lean(arguments: &[std::ffi::OsString]) -> Option<Cli> {
         let named = clap::Command::new;
         let command = match arguments.get(1)?.to_str()? {
-            "run" => run::RunArgs::augment_args(named("run")),
+            "run" => RunArgs::augment_args(named("run")),
             #[cfg(target_os = "linux")]
             reexec::WATCHDOG => watchdog::WatchdogArgs::augment_args(named(reexec::WATCHDOG)),
             #[cfg(target_os = "linux")]

@@ -10,6 +10,8 @@ use clap::{Arg, ArgAction, Command};
 
 use entry::{Entry, GROUPS};
 
+use crate::service::args::keys::KEYS;
+
 /// The headings of flags that many commands have, in the order in which they follow a command's own.
 const SHARED: [&str; 4] = ["Node", "HTTP", "Connection", GENERAL];
 const GENERAL: &str = "General";
@@ -17,27 +19,9 @@ const GENERAL: &str = "General";
 /// The start of each help; `before-help` holds the groups or the examples.
 const HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}";
 
-/// The flags that `mqraft run -h` shows, each with a summary of one line. `--help` has all flags, in full.
-const RUN_SUMMARY: [(&str, &str); 15] = [
+/// The summaries of those flags in `mqraft run -h` that are no keys of a section.
+const OTHER_SUMMARIES: [(&str, &str); 8] = [
     ("name", "Name of the service, the same on all its machines"),
-    ("unit", "Runs this systemd unit instead of a command"),
-    (
-        "container",
-        "Runs this Docker or Podman container instead of a command",
-    ),
-    (
-        "priority",
-        "The machine with the highest priority is preferred",
-    ),
-    (
-        "check",
-        "Health check: a shell command, an http:// or tcp:// URL, or mqtt:TOPIC",
-    ),
-    ("address", "IP address that moves with the service"),
-    (
-        "sync-dir",
-        "Directory whose files move with the service, up to 32 MiB",
-    ),
     (
         "auto",
         "Joins the cluster, or forms it: for the first machine",
@@ -45,10 +29,6 @@ const RUN_SUMMARY: [(&str, &str); 15] = [
     (
         "join",
         "Joins the cluster, and never forms one: for the other machines",
-    ),
-    (
-        "failover",
-        "How long the service may be down after its machine fails",
     ),
     (
         "direct",
@@ -106,14 +86,18 @@ fn for_terminal(cli: Command) -> Command {
     })
 }
 
-/// Shortens `mqraft run -h` to the flags of [`RUN_SUMMARY`].
+/// The flags that `mqraft run -h` shows, each with a summary of one line. `--help` has all flags, in full.
+fn run_summary() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let of_keys = KEYS.iter().filter_map(|key| Some((key.name, key.summary?)));
+    of_keys.chain(OTHER_SUMMARIES)
+}
+
+/// Shortens `mqraft run -h` to the flags of [`run_summary`].
 fn with_run_summary(run: Command) -> Command {
     let run = run.mut_args(|flag| {
-        let row = RUN_SUMMARY
-            .iter()
-            .find(|row| flag.get_long() == Some(row.0));
+        let row = run_summary().find(|row| flag.get_long() == Some(row.0));
         match row {
-            Some(&(_, summary)) => {
+            Some((_, summary)) => {
                 let full = flag.get_long_help().or(flag.get_help()).cloned();
                 flag.long_help(full.unwrap_or_default()).help(summary)
             }

@@ -86,7 +86,7 @@ fn each_command_shows_examples_then_its_own_flags_then_the_shared_ones() {
 fn the_short_help_of_run_has_the_common_flags_and_no_rare_ones() {
     let mut cli = for_terminal(Cli::command().term_width(100));
     let [short, long] = ["run -h", "run --help"].map(|words| help(&mut cli, words));
-    for (flag, _) in RUN_SUMMARY {
+    for (flag, _) in run_summary() {
         assert!(
             short.contains(&format!("      --{flag} ")),
             "{flag}: {short}"

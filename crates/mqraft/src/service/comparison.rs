@@ -5,17 +5,14 @@ use std::time::Duration;
 
 use service::Definition;
 
-use super::args::placement::COMPARED;
+use super::args::keys;
 use super::settings::Settings;
 
 impl Settings {
     /// Adds the definition and the resources to the candidacy.
     pub(crate) fn described(mut self, may_differ: &[String]) -> Settings {
         let mut definition = Definition::default();
-        for key in COMPARED
-            .iter()
-            .filter(|key| !may_differ.iter().any(|it| it == *key))
-        {
+        for key in keys::compared().filter(|key| !may_differ.iter().any(|it| it == key)) {
             definition.set(key, &self.values_of(key), &self.node);
         }
         let resources = self.used_resources();

@@ -19,16 +19,6 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// The keys that give a service a login, and thus a session, of its own.
-    pub(crate) const LOGIN_KEYS: [&str; 5] =
-        ["username", "password-file", "cert", "key", "client-id"];
-
-    pub(crate) fn has_own_login(&self) -> bool {
-        self.entries
-            .iter()
-            .any(|entry| Section::LOGIN_KEYS.contains(&entry.key.as_str()))
-    }
-
     /// The value of a key, or its values if it is a list.
     pub(crate) fn texts(&self, key: &str) -> &[String] {
         let entry = self.entries.iter().find(|entry| entry.key == key);

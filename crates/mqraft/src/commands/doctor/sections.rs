@@ -4,6 +4,7 @@ use raft_over_mqtt::TopicWatch;
 use raft_over_mqtt::doctor::{Access, Right, Rights};
 
 use crate::exit::Failure;
+use crate::service::args::keys;
 use crate::settings::Section;
 
 /// The broker user of a section.
@@ -24,7 +25,7 @@ pub(super) fn user(section: &Section) -> User<'_> {
 
 /// A client's rights if it has a session of its own, and the topics of its `mqtt:` checks.
 pub(super) fn rights(section: &Section, cluster: &Rights) -> Result<Vec<Right>, Failure> {
-    let mut rights = match section.has_own_login() {
+    let mut rights = match keys::has_own_login(section) {
         true => cluster.client(),
         false => Vec::new(),
     };

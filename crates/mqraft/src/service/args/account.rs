@@ -6,9 +6,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// The hidden flags that are keys.
-pub(crate) const KEYS: [&str; 4] = ["user", "directory", "env", "env-file"];
-
 /// A unit or a container has its own.
 const OUTSIDE: [&str; 2] = ["unit", "container"];
 

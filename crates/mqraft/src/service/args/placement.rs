@@ -1,27 +1,12 @@
 //! The flags that make the election of `mqraft run` a service: its place, and what happens in an outage.
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
 use raft_over_mqtt::{Candidacy, DEFAULT_PRIORITY};
 
+use crate::service::args::keys;
 use crate::service::args::kind::KindArgs;
 use crate::settings::Span;
-
-/// The settings that all machines of a service should have alike.
-pub(crate) const COMPARED: [&str; 13] = [
-    "command",
-    "unit",
-    "container",
-    "on-promote",
-    "on-demote",
-    "on-demote-failure",
-    "on-outage",
-    "failover",
-    "check",
-    "requires",
-    "address",
-    "sync-dir",
-    "sync-stale",
-];
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ServiceArgs {
@@ -45,7 +30,7 @@ pub(crate) struct ServiceArgs {
     #[arg(long, value_name = "CMD")]
     pub(crate) on_event: Option<String>,
     /// A setting, such as command, in which this machine differs from the others on purpose; may be repeated.
-    #[arg(long, value_name = "KEY", value_parser = COMPARED, hide_possible_values = true)]
+    #[arg(long, value_name = "KEY", value_parser = PossibleValuesParser::new(keys::compared()), hide_possible_values = true)]
     pub(crate) may_differ: Vec<String>,
 }
 

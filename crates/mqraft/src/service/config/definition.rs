@@ -1,6 +1,6 @@
 //! From a section `[service.NAME]` to the arguments of its `mqraft run`.
 //!
-//! The keys are taken from the definition of that command, so each of its flags is a key without further work.
+//! `args/keys.rs` lists the keys, and the parser of that command checks their values.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -10,43 +10,19 @@ use std::time::{Duration, SystemTime};
 
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Arg, ArgAction, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, Args, Command};
 use raft_over_mqtt::Queue;
 use service::Reservation;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::launcher;
-use crate::commands::run::RunArgs;
 use crate::exit::plain_words;
-use crate::service::args::account;
-use crate::service::args::placement::COMPARED;
+use crate::service::args::RunArgs;
+use crate::service::args::keys::{self, COMMAND, Effect, KEYS, Key};
 use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
-
-/// The key of the program and its arguments.
-const COMMAND: &str = "command";
-
-/// The keys that a running `mqraft run` takes without a restart of its program.
-const LIVE_KEYS: [&str; 10] = [
-    "priority",
-    "failback",
-    "may-differ",
-    "check",
-    "requires",
-    "check-interval",
-    "check-timeout",
-    "check-failures",
-    "check-successes",
-    "check-start",
-];
 
 /// The program has the time limit of this check in its environment.
 const NOTIFY_CHECK: &str = "--check=notify";
-
-/// Flags of `run` that make no sense in a section.
-const NOT_KEYS: [&str; 3] = ["name", "node", "once"];
-
-/// The setting of the node in which a service may differ, beside its login.
-const OWN_SETTING: &str = "failover";
 
 /// A service that `mqraft run` would take.
 #[derive(Clone, Debug, PartialEq)]
@@ -76,7 +52,7 @@ impl Definition {
         if let Some(why) = &section.unreadable {
             return Err(at(section.line, why.clone()));
         }
-        let run = run_command();
+        let run = RunArgs::parser();
         let (mut arguments, mut command) = (Vec::new(), Vec::new());
         let has = |key| !section.texts(key).is_empty();
         // With a working directory of its own, the program is relative to that.
@@ -99,7 +75,8 @@ impl Definition {
             arguments.push("--".into());
             arguments.extend(command);
         }
-        let parsed = parse(&arguments).map_err(|why| at(section.line, why))?;
+        let parsed =
+            RunArgs::parse(&arguments).map_err(|error| at(section.line, of_section(&error)))?;
         let is_delegated = parsed.exceeds_own_rights() && launcher::serves(node);
         let changed_at =
             |file: &String| dir.join(file).metadata().and_then(|it| it.modified()).ok();
@@ -110,7 +87,7 @@ impl Definition {
         Ok(Definition {
             name: name.clone(),
             arguments,
-            has_own_login: section.has_own_login(),
+            has_own_login: keys::has_own_login(section),
             is_delegated,
             env_file: section.texts("env-file").first().map(changed_at),
             stopping_time,
@@ -122,8 +99,8 @@ impl Definition {
     /// Stands for a section with this mistake, so that the status lists it as unfit. `None` if the name is the mistake.
     pub(super) fn of_mistake(section: &Section, why: &str) -> Option<Definition> {
         check_name(&section.name).ok()?;
-        let uncompared = COMPARED.map(|key| format!("--may-differ={key}"));
-        let words = uncompared.into_iter().chain(["--".into(), "true".into()]);
+        let uncompared = keys::compared().map(|key| format!("--may-differ={key}"));
+        let words = uncompared.chain(["--".into(), "true".into()]);
         Some(Definition {
             name: section.name.clone(),
             arguments: words.map(OsString::from).collect(),
@@ -138,19 +115,20 @@ impl Definition {
 
     /// Whether the `mqraft run` of this definition can take the `new` one while its program runs.
     pub(super) fn takes_live(&self, new: &Definition) -> bool {
+        let live = [Effect::Placement, Effect::Checks, Effect::NotifyLimit];
         (&self.barred, self.is_delegated, self.env_file)
             == (&new.barred, new.is_delegated, new.env_file)
-            && self.without(&LIVE_KEYS) == new.without(&LIVE_KEYS)
+            && self.without(&live) == new.without(&live)
     }
 
     /// Whether the two need the same programs and files. An `env-file` may have changed unseen.
     pub(super) fn needs_the_same(&self, other: &Definition) -> bool {
-        let of_place = ["priority", "failback", "may-differ"];
+        let of_place = [Effect::Placement];
         self.env_file.is_none() && self.without(&of_place) == other.without(&of_place)
     }
 
-    /// The arguments without the flags of these keys, but with all that the limit of `notify` follows from.
-    fn without(&self, keys: &[&str]) -> Vec<&OsString> {
+    /// The arguments without the keys that have these effects, but with all that the limit of `notify` follows from.
+    fn without(&self, effects: &[Effect]) -> Vec<&OsString> {
         let command = self.arguments.iter().position(|word| word == "--");
         let (flags, command) = self
             .arguments
@@ -163,9 +141,9 @@ impl Definition {
                 .split('=')
                 .next()
                 .unwrap_or_default();
-            let sets_limit =
-                text == NOTIFY_CHECK || ["check-interval", "check-failures"].contains(&key);
-            !keys.contains(&key) || notifies && sets_limit
+            let effect = Key::find(key).map_or(Effect::Restart, |key| key.effect);
+            let sets_limit = text == NOTIFY_CHECK || effect == Effect::NotifyLimit;
+            !effects.contains(&effect) || notifies && sets_limit
         };
         flags.iter().filter(stays).chain(command).collect()
     }
@@ -256,17 +234,6 @@ fn in_section(section: &Section, line: usize, why: String) -> String {
     )
 }
 
-fn run_command() -> Command {
-    RunArgs::augment_args(Command::new("run").no_binary_name(true))
-}
-
-/// Reads the arguments of a [`Definition`].
-pub(crate) fn parse(arguments: &[OsString]) -> Result<RunArgs, String> {
-    let matches = run_command().try_get_matches_from(arguments);
-    let parsed = matches.and_then(|matches| RunArgs::from_arg_matches(&matches));
-    parsed.map_err(|error| of_section(&error))
-}
-
 fn has_nul(value: &Written) -> bool {
     match value {
         Written::Text(text) => text.contains('\0'),
@@ -303,23 +270,17 @@ fn of_node() -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// The flags of `run` that are keys, with their names.
-fn keys(run: &Command) -> impl Iterator<Item = (&str, &Arg)> {
-    let of_node = of_node();
-    let flags = run
-        .get_arguments()
-        .filter_map(|flag| Some((flag.get_long()?, flag)));
-    let flags = flags.filter(|(name, flag)| !flag.is_hide_set() || account::KEYS.contains(name));
-    flags.filter(move |(name, _)| {
-        let is_of_node = of_node.iter().any(|other| other == name);
-        let is_own = *name == OWN_SETTING || Section::LOGIN_KEYS.contains(name);
-        is_own || !(is_of_node || NOT_KEYS.contains(name))
-    })
+/// The flag of `run` that stands for a key.
+fn flag_of<'a>(run: &'a Command, key: &Key) -> Option<&'a Arg> {
+    run.get_arguments()
+        .find(|it| it.get_long() == Some(key.name))
 }
 
 /// The flags that stand for the keys of a section, apart from `command`.
 pub(crate) fn key_flags() -> Vec<Arg> {
-    keys(&run_command()).map(|(_, flag)| flag.clone()).collect()
+    let run = RunArgs::parser();
+    let flags = KEYS.iter().filter_map(|key| flag_of(&run, key));
+    flags.cloned().collect()
 }
 
 /// Whether the value of a flag is a path.
@@ -330,8 +291,8 @@ pub(crate) fn is_path(flag: &Arg) -> bool {
 /// The words that an entry is on a command line.
 fn flags(run: &Command, entry: &Entry, dir: &Path) -> Result<Vec<OsString>, String> {
     let key = entry.key.as_str();
-    let Some((_, flag)) = keys(run).find(|(name, _)| *name == key) else {
-        return Err(unknown(run, key));
+    let Some(flag) = Key::find(key).and_then(|key| flag_of(run, key)) else {
+        return Err(unknown(key));
     };
     let takes_value = flag.get_action().takes_values();
     let needs_value = takes_value && flag.get_num_args().is_none_or(|n| n.min_values() > 0);
@@ -363,8 +324,8 @@ fn flags(run: &Command, entry: &Entry, dir: &Path) -> Result<Vec<OsString>, Stri
     }
 }
 
-fn unknown(run: &Command, key: &str) -> String {
-    let known = || keys(run).map(|(name, _)| name).chain([COMMAND]);
+fn unknown(key: &str) -> String {
+    let known = || KEYS.iter().map(|key| key.name);
     let remedy = match nearest(key, known()) {
         _ if key == "name" => "the name of a service stands in its header".to_owned(),
         _ if of_node().iter().any(|name| name == key) => {

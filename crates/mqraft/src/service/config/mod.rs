@@ -33,7 +33,7 @@ pub(crate) use definition::{Definition, is_path, key_flags};
 pub(crate) use reading::check;
 use reload::Callers;
 #[cfg(target_os = "linux")]
-pub(crate) use {child::NODE_UNIT, definition::parse, launch::launch, notice::Notice};
+pub(crate) use {child::NODE_UNIT, launch::launch, notice::Notice};
 
 /// How much of a mistake the node's status has, in characters.
 const SHOWN: usize = 400;
