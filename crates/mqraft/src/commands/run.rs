@@ -24,7 +24,7 @@ use crate::service::args::kind::KindArgs;
 #[cfg(target_os = "linux")]
 use crate::service::check::Checks;
 #[cfg(target_os = "linux")]
-use crate::service::{self, Orphaned, ResourceArgs, Settings, Wanted};
+use crate::service::{self, Orphaned, Resolver, ResourceArgs, Settings, Wanted};
 use crate::settings::{Connection, ConnectionArgs, Layer, NodeSettings, Reader, Span, places};
 
 /// Runs a program once while holding a lock; the lock is released when all its processes have
@@ -116,18 +116,31 @@ impl RunArgs {
             }
             return Err(entry.enter(&self.resources));
         }
-        if orphaned.is_none() {
-            if self.child_of.is_some() {
-                let settings = self.clone().settings(&layer)?;
-                service::await_usable(&settings, &connection(&layer)?, async || {
-                    self.find_program().await?;
-                    service::kind::must_be_free(&self.kind).await
-                })
-                .await?;
+        let is_section = self.child_of.is_some() && orphaned.is_none();
+        let resolver = is_section.then(|| Resolver::new(&self)).transpose()?;
+        if let Some(resolver) = &resolver {
+            let settings = self.clone().settings(&layer)?;
+            let connection = connection(&layer)?;
+            let find = async || {
+                if let Some(why) = &self.barred {
+                    return Err(Failure::usage(why));
+                }
+                resolver.make_directory();
+                resolver.refresh().await?;
+                self.find_program().await?;
+                service::kind::must_be_free(&self.kind).await
+            };
+            tokio::select! {
+                usable = service::await_usable(&settings, &connection, find) => usable?,
+                // A new group may be the remedy. The node starts another process, which has it.
+                () = resolver.user_changed() => return Ok(ExitCode::SUCCESS),
             }
+        }
+        if orphaned.is_none() {
             self.resources.find_interfaces()?;
         }
         let mut settings = self.clone().settings(&layer)?;
+        settings.resolver = resolver;
         if self.child_of.is_some() {
             let layer = layer.clone();
             settings.revise = Some(Arc::new(move |arguments| {
@@ -153,6 +166,7 @@ impl RunArgs {
                 .prepare(self.kind.is_outside())?
                 .enter(&self.resources));
         }
+        Resolver::new(&self)?.refresh().await?;
         // The files of such a directory come with the service.
         if self
             .account
@@ -168,10 +182,6 @@ impl RunArgs {
 
     /// Fails if the program, unit, container or an address cannot be used on this machine.
     async fn find_program(&self) -> Result<(), Failure> {
-        if let Some(why) = &self.barred {
-            return Err(Failure::usage(why));
-        }
-        self.account.change_directory(&self.resources)?;
         crate::process::program::must_exist(&self.command)?;
         self.resources.clone().find_interfaces()?;
         service::kind::find(&self.kind).await
@@ -209,6 +219,7 @@ impl LockArgs {
             until_stdin_closes: false,
             is_child_of_node: false,
             revise: None,
+            resolver: None,
         };
         service::as_client(settings, connection).await
     }

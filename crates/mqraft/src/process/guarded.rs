@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::attachment::Attachment;
 use super::descendants;
 use super::protocol::{Instruction, RECORD, Report};
+use super::surroundings::Surroundings;
 use crate::arguments;
 use crate::process::reexec::WATCHDOG;
 use crate::systemd::VARIABLES;
@@ -58,8 +59,9 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    fn into_arguments(self, attachment: Attachment) -> Vec<OsString> {
+    fn into_arguments(self, attachment: Attachment, surroundings: &Surroundings) -> Vec<OsString> {
         let mut words = vec![OsString::from(WATCHDOG)];
+        words.extend(surroundings.directory_flag());
         if let Some(line) = self.on_demote {
             let grace_us = format!("--grace-us={}", self.grace.as_micros());
             words.extend([grace_us.into(), "--on-demote".into(), line]);
@@ -91,6 +93,8 @@ pub(crate) struct Guarded {
     is_taking_over: bool,
     /// Children of this process that were there before.
     earlier_children: Vec<Pid>,
+    /// Those with which the watchdog was started.
+    surroundings: Surroundings,
 }
 
 impl Guarded {
@@ -109,7 +113,11 @@ impl Guarded {
         ours.set_nonblocking(true)?;
         send_first_limits(&ours, limits, attachment.has_stdin)?;
         let earlier_children = descendants::children()?;
-        let mut watchdog = Command::from(arguments::hidden(&launch.into_arguments(attachment)));
+        let surroundings = Surroundings::current().clone();
+        let mut watchdog = Command::from(arguments::hidden(
+            &launch.into_arguments(attachment, &surroundings),
+        ));
+        surroundings.set_variables(watchdog.as_std_mut());
         for variable in VARIABLES {
             watchdog.env_remove(variable);
         }
@@ -123,6 +131,7 @@ impl Guarded {
             control: Some(UnixStream::from_std(ours)?),
             received: Vec::new(),
             watchdog,
+            surroundings,
             group: None,
             give_up_at: None,
             is_taking_over: false,
@@ -186,6 +195,17 @@ impl Guarded {
         if ended.is_err() {
             let _ = self.watchdog.kill().await;
         }
+    }
+
+    /// Whether a command that it starts would get outdated variables.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.surroundings != *Surroundings::current()
+    }
+
+    /// Kills an idle watchdog, so that it runs no demotion. The caller starts another in its place.
+    pub(crate) async fn discard(mut self) {
+        self.is_taking_over = true;
+        self.take_over().await;
     }
 
     fn on_report(&mut self, report: Report) -> Event {

@@ -7,7 +7,7 @@
 //! - `descendants`, `conmon`: finding and killing the processes of a command;
 //! - `signals`, `attachment`, `parent`: this process's signals, terminal and parent;
 //! - `program`: whether a command can be started;
-//! - `user`: becoming another user;
+//! - `user`, `surroundings`: the user, the directory and the variables of commands;
 //! - `reexec`: the ways in which mqraft starts itself.
 
 pub(crate) mod attachment;
@@ -19,5 +19,6 @@ pub(crate) mod program;
 pub(crate) mod protocol;
 pub(crate) mod reexec;
 pub(crate) mod signals;
+pub(crate) mod surroundings;
 pub(crate) mod user;
 pub(crate) mod watchdog;

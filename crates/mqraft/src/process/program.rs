@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
+use super::surroundings::Surroundings;
 use crate::exit::Failure;
 
 /// A machine where the program cannot start must not take the claim from one where it can.
@@ -94,7 +95,8 @@ fn candidates(program: &OsStr) -> Vec<PathBuf> {
     if program.as_encoded_bytes().contains(&b'/') {
         return vec![PathBuf::from(program)];
     }
-    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    let path = Surroundings::current().variable("PATH");
+    let path = path.unwrap_or_else(|| "/bin:/usr/bin".into());
     let candidates = std::env::split_paths(&path).map(|dir| dir.join(program));
     candidates.collect()
 }

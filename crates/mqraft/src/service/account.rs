@@ -1,6 +1,6 @@
-//! The user, the directory and the variables of a section.
+//! The user of a section.
 //!
-//! The whole `mqraft run` of the section takes them, by starting itself anew. So its program, hooks and checks, the look
+//! The whole `mqraft run` of the section becomes that user, by starting itself anew. So its program, hooks and checks, the look
 //! at their files, and the copy of `sync-dir` all have the same rights, and none of them is root's.
 
 use std::ffi::OsString;
@@ -16,7 +16,6 @@ use rustix::thread::{CapabilitySet, set_no_new_privs};
 
 use super::args::account::AccountArgs;
 use super::args::resources::ResourceArgs;
-use super::env_file;
 use crate::arguments;
 use crate::exit::Failure;
 use crate::process::user::User;
@@ -27,16 +26,15 @@ pub(crate) struct Entry {
     user: Option<User>,
     /// The user is the node's, and keeps the limits that it has there.
     is_of_node: bool,
-    variables: Vec<(String, String)>,
 }
 
 impl AccountArgs {
     /// Whether this process has yet to start anew.
     pub(crate) fn is_pending(&self) -> bool {
-        self.entered.is_none() && (self.is_set() || self.node_user.is_some())
+        self.entered.is_none() && (self.user.is_some() || self.node_user.is_some())
     }
 
-    /// Finds the user and reads the variables. A unit or container, `is_outside`, keeps root. Changes nothing.
+    /// Finds the user. A unit or container, `is_outside`, keeps root. Changes nothing.
     pub(crate) fn prepare(&self, is_outside: bool) -> Result<Entry, Failure> {
         let of_node = self
             .node_user
@@ -57,42 +55,10 @@ impl AccountArgs {
                 format!("only root may become {}: {AS_ROOT}", user.name),
             ));
         }
-        let read = self.env_file.as_deref().map(env_file::read).transpose();
-        let mut variables = read
-            .map_err(|why| wrong("env-file", why))?
-            .unwrap_or_default();
-        variables.extend(self.env.iter().cloned());
         Ok(Entry {
             user,
             is_of_node: of_node.is_some(),
-            variables,
         })
-    }
-
-    /// Enters the working directory, with the rights of the program.
-    pub(crate) fn change_directory(&self, resources: &ResourceArgs) -> Result<(), Failure> {
-        let Some(dir) = &self.directory else {
-            // A system user often has no home.
-            if self
-                .entered
-                .as_ref()
-                .is_some_and(|home| std::env::set_current_dir(home).is_err())
-            {
-                let _ = std::env::set_current_dir("/");
-            }
-            return Ok(());
-        };
-        let made = match resources.holds(dir) {
-            true => std::fs::create_dir_all(dir),
-            false => Ok(()),
-        };
-        made.and_then(|()| std::env::set_current_dir(dir))
-            .map_err(|error| {
-                Failure::usage(format!(
-                    "`directory`: cannot enter {}: {error}",
-                    dir.display()
-                ))
-            })
     }
 
     /// Refuses keys that do not go with the directory that follows the service.
@@ -158,7 +124,7 @@ impl Entry {
                 return Failure::usage(format!("`user`: cannot become {}: {error}", user.name));
             }
         }
-        let error = run.envs(self.variables).exec();
+        let error = run.exec();
         Failure::usage(format!("cannot start anew: {error}"))
     }
 

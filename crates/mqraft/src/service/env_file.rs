@@ -2,26 +2,62 @@
 //!
 //! Nothing is expanded or run. An error has the line's number but not its text, which may hold a secret.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use raft_over_mqtt::input;
+use serde::{Deserialize, Serialize};
 
 use super::args::account::variable;
 
-pub(super) fn read(path: &Path) -> Result<Vec<(String, String)>, String> {
-    // A pipe could keep the reader waiting.
-    if path.metadata().is_ok_and(|file| !file.is_file()) {
-        return Err(format!("{} is no regular file", path.display()));
-    }
-    let text = input::read_text(path).map_err(|error| error.to_string())?;
-    parse(&text).map_err(|why| format!("{}, {why}", path.display()))
+/// The `env-file` of a section.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct EnvFile {
+    pub(super) path: PathBuf,
 }
 
-fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Contents {
+    pub(super) variables: Vec<(String, String)>,
+    /// One for each line that other tools would read differently.
+    pub(super) warnings: Vec<String>,
+}
+
+impl EnvFile {
+    pub(super) fn read(&self) -> Result<Contents, String> {
+        let path = &self.path;
+        // A pipe could keep the reader waiting.
+        if path.metadata().is_ok_and(|file| !file.is_file()) {
+            return Err(format!("{} is no regular file", path.display()));
+        }
+        let text = input::read_text(path).map_err(|error| error.to_string())?;
+        let in_file = |why: &String| format!("{}, {why}", path.display());
+        let mut contents = parse(&text).map_err(|why| in_file(&why))?;
+        contents.warnings = contents.warnings.iter().map(in_file).collect();
+        Ok(contents)
+    }
+}
+
+fn parse(text: &str) -> Result<Contents, String> {
+    let mut contents = Contents::default();
     let lines = (1..).zip(text.lines().map(str::trim));
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';']));
-    let read = |(number, line)| assignment(line).map_err(|why| format!("line {number}: {why}"));
-    lines.map(read).collect()
+    for (number, line) in
+        lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';']))
+    {
+        let (name, value) = assignment(line).map_err(|why| format!("line {number}: {why}"))?;
+        if seems_to_have_comment(line) {
+            contents.warnings.push(format!(
+                "line {number}: the # and the text after it are part of the value of {name}: put the value in quotes, with or without them"
+            ));
+        }
+        contents.variables.push((name, value));
+    }
+    Ok(contents)
+}
+
+/// Shells, dotenv and Compose end an unquoted value at a `#` after a space. systemd and Docker do not, nor do we.
+fn seems_to_have_comment(line: &str) -> bool {
+    let (_, value) = line.split_once('=').unwrap_or_default();
+    !value.trim_start().starts_with(['"', '\'']) && (value.contains(" #") || value.contains("\t#"))
 }
 
 fn assignment(line: &str) -> Result<(String, String), String> {
@@ -47,10 +83,22 @@ mod tests {
         let values = Vec::from_iter(
             parse(text)
                 .unwrap()
+                .variables
                 .into_iter()
                 .map(|(name, value)| format!("{name}:{value}")),
         );
         assert_eq!(values, ["A:1 $B #c", "B:x \" y", "C:$(id)", "D:"]);
+    }
+
+    #[test]
+    fn a_comment_after_an_unquoted_value_is_warned_of() {
+        let text = "A=secret # a\nB='x' # b\nC=x#y\nD= # empty\nE=#fff\nF=\"x # y\"";
+        let warnings = parse(text).unwrap().warnings;
+        assert_eq!(
+            Vec::from_iter(warnings.iter().map(|it| &it[..7])),
+            ["line 1:", "line 4:"]
+        );
+        assert!(!warnings[0].contains("secret"));
     }
 
     #[test]

@@ -7,8 +7,8 @@
 //!                                  crates/service decides
 //! ```
 //!
-//! - `args`, `config`, `settings`, `revision`: a service's definition, from flags or from a section, and its changes;
-//! - `account`, `env_file`: the user, the directory and the variables of a section;
+//! - `args`, `config`, `settings`, `parent`, `revision`: a service's definition, from flags or from a section, and its changes;
+//! - `account`, `env_file`, `resolver`: the user, the directory and the variables of a section;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
 //! - `on_event`: the command that tells an operator;
@@ -30,7 +30,6 @@ mod comparison;
 pub(crate) mod config;
 #[cfg(target_os = "linux")]
 mod contact;
-#[cfg(target_os = "linux")]
 mod env_file;
 #[cfg(target_os = "linux")]
 mod holder;
@@ -39,11 +38,15 @@ pub(crate) mod kind;
 #[cfg(target_os = "linux")]
 mod on_event;
 #[cfg(target_os = "linux")]
+mod parent;
+#[cfg(target_os = "linux")]
 mod promotion;
 #[cfg(target_os = "linux")]
 mod readiness;
 #[cfg(target_os = "linux")]
 mod release;
+#[cfg(target_os = "linux")]
+mod resolver;
 #[cfg(target_os = "linux")]
 mod resources;
 #[cfg(target_os = "linux")]
@@ -61,6 +64,7 @@ pub(crate) use {
     args::resources::ResourceArgs,
     readiness::{await_found, await_usable, must_be_ready},
     release::Orphaned,
+    resolver::Resolver,
     runner::{as_client, as_node},
     settings::{Settings, Wanted},
 };

@@ -76,7 +76,10 @@ impl Promotion {
     }
 
     /// Starts the program. Returns an input where that fails at once.
-    pub(super) fn start(&mut self) -> Option<Input> {
+    pub(super) async fn start(&mut self) -> Option<Input> {
+        if let Some(outdated) = self.watchdog.take_if(|it| it.is_outdated()) {
+            outdated.discard().await;
+        }
         // A missing program is started all the same, and ends with 126 or 127: so a lock is released.
         if let Err(failure) = must_exist(&self.settings.command) {
             tracing::error!("{}", failure.message);
@@ -89,6 +92,12 @@ impl Promotion {
             tracing::error!("cannot start the watchdog: {error}");
             self.program_gone()
         })
+    }
+
+    /// Leaves out a start that was ordered. Returns the input that says that no process is left.
+    pub(super) fn skip_start(&mut self) -> Option<Input> {
+        self.stage = Stage::Running;
+        self.program_gone()
     }
 
     /// Runs `--on-demote`. Returns an input where that fails at once.

@@ -1,14 +1,12 @@
 //! A change of its section, as the `mqraft run` of a node takes it. `config::notice` is the node's side.
 
-use std::io;
-use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_over_mqtt::{Candidate, Kv};
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::net::unix::pipe;
 
 use super::config::Notice;
+use super::resolver::Resolver;
 use super::settings::{Reviser, Settings};
 
 /// How long the standbys wait for this machine's next `mqraft run`, on a fast link.
@@ -19,27 +17,25 @@ const RETURN_COMMITS: u32 = 15;
 
 /// The node's notices.
 pub(super) struct Revisions {
-    lines: Lines<BufReader<pipe::Receiver>>,
+    resolver: Arc<Resolver>,
     revise: Reviser,
 }
 
 impl Revisions {
     /// `None` unless a node has started this process.
     pub(super) fn listen(settings: &Settings) -> Option<Revisions> {
-        let revise = settings.revise.clone()?;
-        let stdin = io::stdin().as_fd().try_clone_to_owned().ok()?;
-        let lines = BufReader::new(pipe::Receiver::from_owned_fd(stdin).ok()?).lines();
-        Some(Revisions { lines, revise })
+        Some(Revisions {
+            resolver: settings.resolver.clone()?,
+            revise: settings.revise.clone()?,
+        })
     }
 
     /// The next settings, of which the candidate has taken its part. `None` once the node has gone. Safe to cancel.
     pub(super) async fn next(&mut self, candidate: &Candidate, kv: &Kv) -> Option<Settings> {
         loop {
-            let line = self.lines.next_line().await.ok()??;
-            match serde_json::from_str(&line).ok()? {
-                Notice::Replaced => {
-                    candidate.announce_return(RETURN.max(RETURN_COMMITS * kv.commit_time()))
-                }
+            match self.resolver.parent.next_notice().await? {
+                Notice::EnvFile(..) => {}
+                Notice::Replaced => announce_return(candidate, kv),
                 Notice::Revised(arguments) => match (self.revise)(&arguments) {
                     Ok(new) => {
                         new.candidacy
@@ -57,4 +53,9 @@ impl Revisions {
             }
         }
     }
+}
+
+/// Asks the standbys to wait for the process that takes the place of this one.
+pub(super) fn announce_return(candidate: &Candidate, kv: &Kv) {
+    candidate.announce_return(RETURN.max(RETURN_COMMITS * kv.commit_time()));
 }

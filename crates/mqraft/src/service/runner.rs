@@ -14,9 +14,9 @@ use super::contact::Contact;
 use super::kind;
 use super::on_event::OnEvent;
 use super::promotion::Promotion;
-use super::readiness::{Examiner, must_be_startable};
+use super::readiness::{Examiner, Finding, must_be_startable};
 use super::resources::{Activity, Resources};
-use super::revision::Revisions;
+use super::revision::{self, Revisions};
 use super::settings::{Settings, USUAL_DRIFT_PPM, Wanted};
 use super::steps::Steps;
 use crate::exit::{Exit, Failure};
@@ -335,8 +335,23 @@ impl Runner {
             () = self.machine.tick_due(self.stepped_at) => Input::Tick,
             verdict = self.monitor.next() => Input::Checked(verdict),
             Some(input) = async { Some(self.steps.as_ref()?.next().await) } => input,
-            Some(input) = async { self.examiner.as_mut()?.next().await } => input,
+            Some(finding) = async { self.examiner.as_mut()?.next().await } => self.on_finding(finding),
         })
+    }
+
+    fn on_finding(&mut self, finding: Finding) -> Input {
+        match finding {
+            Finding::Input(input) => input,
+            Finding::UserChanged if self.promotion.is_none() => self.end_for_new_user(),
+            Finding::UserChanged => Input::Tick,
+        }
+    }
+
+    /// Ends this process, which has given up the right to change its user. Its node starts another.
+    fn end_for_new_user(&self) -> Input {
+        tracing::info!("its user or that user's groups have changed: setting the service up anew");
+        revision::announce_return(&self.machine, &self.contact.kv());
+        Input::End
     }
 
     /// Takes the new checks of a section that has changed.
@@ -485,7 +500,7 @@ impl Runner {
 
     async fn carry_out(&mut self, output: Output) {
         match output {
-            Output::Spawn { grant, limits } => self.spawn(grant, limits),
+            Output::Spawn { grant, limits } => self.spawn(grant, limits).await,
             Output::RestartChecks => self.monitor.program_started(&self.check_environment),
             Output::Limits(limits) => self.order(Instruction::Limits(limits)),
             Output::Signal(signal) if self.delivered == Some(signal) => {}
@@ -520,13 +535,30 @@ impl Runner {
         }
     }
 
-    fn spawn(&mut self, grant: Grant, limits: Limits) {
+    /// Looks up what the section refers to. Returns the inputs that take the place of a start, if there is to be none.
+    async fn resolve(&self) -> Option<Vec<Input>> {
+        let resolver = self.settings.resolver.as_ref()?;
+        if resolver.has_user_changed() {
+            return Some(vec![self.end_for_new_user(), Input::Exited(0)]);
+        }
+        let why = resolver.refresh().await.err()?.message;
+        tracing::error!("cannot start the program: {why}");
+        Some(vec![Input::StepFailed(why), Input::Exited(1)])
+    }
+
+    async fn spawn(&mut self, grant: Grant, limits: Limits) {
         self.farewell.block = None;
+        let instead = self.resolve().await;
         let mut notify = self.monitor.variables();
         notify.extend(self.steps.as_ref().map(Steps::variable));
         let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
         let promotion = self.promotion.get_or_insert_with(new);
-        let failed = promotion.start();
+        if let Some(inputs) = instead {
+            return self
+                .pending
+                .extend(inputs.into_iter().chain(promotion.skip_start()));
+        }
+        let failed = promotion.start().await;
         let watchdog = promotion.watchdog().and_then(|it| it.watchdog_pid());
         self.activity.send_replace(Activity::Promoted(watchdog));
         self.pending.extend(failed);

@@ -11,6 +11,7 @@ use service::{GRACE, Repeat, Timing};
 use super::args::kind::KindArgs;
 use super::args::resources::ResourceArgs;
 use super::check::{Checks, Environment};
+use super::resolver::Resolver;
 use crate::exit::Failure;
 use crate::process::guarded::Launch;
 
@@ -68,6 +69,8 @@ pub(crate) struct Settings {
     pub(crate) is_child_of_node: bool,
     /// Set if that node can change the settings.
     pub(crate) revise: Option<Reviser>,
+    /// Set for a section, once this process has become its user.
+    pub(crate) resolver: Option<Arc<Resolver>>,
 }
 
 impl Settings {

@@ -1,6 +1,7 @@
 //! The hidden commands by which `run` starts its watchdog, and the watchdog starts the program.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::Args;
 
@@ -25,6 +26,9 @@ pub(crate) struct WatchdogArgs {
     /// The process group that the program joins, instead of getting its own.
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub(crate) group: Option<i32>,
+    /// The working directory of each command.
+    #[arg(long)]
+    pub(crate) directory: Option<PathBuf>,
     /// The program and its arguments.
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -34,6 +38,8 @@ pub(crate) struct WatchdogArgs {
 #[derive(Args)]
 pub(crate) struct ExecArgs {
     pub(super) parent: i32,
+    #[arg(long)]
+    pub(super) directory: Option<PathBuf>,
     #[arg(last = true, required = true)]
     pub(super) command: Vec<OsString>,
 }

@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use raft_over_mqtt::Time;
@@ -25,6 +26,7 @@ const MAX_AWAITED: usize = 16;
 pub(super) struct Setup<'a> {
     /// `None`: `/dev/null`.
     pub(super) stdin: Option<&'a OwnedFd>,
+    pub(super) directory: Option<&'a PathBuf>,
     /// A process group to join, whose other members must get no signal from here. `None`: a new group.
     pub(super) shared_group: Option<Pid>,
     /// A dead child that is not of this job, and must not be reaped.
@@ -64,7 +66,7 @@ struct Stop {
 impl Job {
     pub(super) fn start(command: &[OsString], setup: Setup<'_>) -> io::Result<Job> {
         let stdin = setup.stdin.map(OwnedFd::try_clone).transpose()?;
-        let child = exec::stage(command)
+        let child = exec::stage(command, setup.directory)
             .stdin(stdin.map_or_else(Stdio::null, Stdio::from))
             .process_group(Pid::as_raw(setup.shared_group))
             .spawn()?;

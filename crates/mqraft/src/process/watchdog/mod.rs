@@ -182,6 +182,7 @@ impl Watchdog {
         let is_in_time = !self.control.is_closed() && raft_over_mqtt::now() < self.limits.term_at;
         let setup = Setup {
             stdin: self.stdin.as_ref(),
+            directory: self.args.directory.as_ref(),
             shared_group: self.args.group.and_then(Pid::from_raw),
             foreign: None,
             follows_daemon: self.args.follow_daemon,
@@ -263,6 +264,7 @@ impl Watchdog {
     fn start_demotion(&mut self, kill_at: Time, is_first_try: bool) {
         let line = self.args.on_demote.clone().unwrap_or_default();
         let setup = Setup {
+            directory: self.args.directory.as_ref(),
             foreign: self.unreaped,
             ..Setup::default()
         };

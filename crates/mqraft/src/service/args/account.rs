@@ -26,7 +26,7 @@ pub(crate) struct AccountArgs {
     /// The user of the node for which root has started this process.
     #[arg(long, hide = true, requires = "child_of")]
     pub(crate) node_user: Option<u32>,
-    /// This process has the user and the variables. The value is its default directory.
+    /// This process has become the user. The value is its default directory.
     #[arg(long, hide = true, requires = "child_of")]
     pub(crate) entered: Option<PathBuf>,
 }

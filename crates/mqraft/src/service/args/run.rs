@@ -167,6 +167,7 @@ impl RunArgs {
             until_stdin_closes: self.until_stdin_closes,
             is_child_of_node: self.child_of.is_some(),
             revise: None,
+            resolver: None,
         };
         Ok(settings.described(&self.service.may_differ))
     }

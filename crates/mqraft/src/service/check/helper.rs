@@ -10,6 +10,7 @@
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::leftovers::{Fate, Leftovers};
 use crate::arguments;
-use crate::process::descendants;
+use crate::process::{descendants, surroundings};
 
 /// How much of the end of the output is kept, in bytes.
 const TAIL: usize = 4096;
@@ -53,6 +54,9 @@ pub(crate) struct HelperArgs {
     /// Processes that the command leaves behind may stay.
     #[arg(long)]
     keep: bool,
+    /// The working directory of each attempt.
+    #[arg(long)]
+    directory: Option<PathBuf>,
     /// The line for `sh -c`.
     #[arg(last = true, required = true)]
     line: String,
@@ -116,6 +120,7 @@ async fn attempt(
         let why = format!("{stuck} processes of earlier attempts cannot be killed");
         return Err(io::Error::other(why));
     }
+    surroundings::try_enter(args.directory.as_ref());
     let (reader, writer) = io::pipe()?;
     let mut output = Output {
         pipe: pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?,

@@ -1,6 +1,7 @@
 //! mqraft's side of a check that is a shell command: `helper.rs` runs it.
 
 use std::collections::HashMap;
+use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
@@ -16,6 +17,7 @@ use super::leftovers::{Fate, MAX_KEPT};
 use super::spec::{Spec, Subject};
 use crate::process::descendants;
 use crate::process::reexec::CHECK;
+use crate::process::surroundings::Surroundings;
 use crate::systemd::VARIABLES;
 use crate::{arguments, procfs};
 
@@ -36,6 +38,7 @@ pub(crate) struct Shell {
     logged: HashMap<Fate, Instant>,
     line: String,
     environment: Environment,
+    surroundings: Surroundings,
     helper: Option<BufReader<UnixStream>>,
 }
 
@@ -52,6 +55,7 @@ impl Shell {
             logged: HashMap::new(),
             line,
             environment,
+            surroundings: Surroundings::current().clone(),
             helper: None,
         }
     }
@@ -109,6 +113,11 @@ impl Shell {
     }
 
     async fn ask(&mut self, timeout: Duration) -> io::Result<Attempt> {
+        // A check of the program keeps the variables that the program was started with.
+        let current = Surroundings::current().clone();
+        if matches!(self.subject, Subject::Machine) && self.surroundings != current {
+            (self.surroundings, self.helper) = (current, None);
+        }
         let mut helper = match self.helper.take() {
             Some(helper) => helper,
             None => BufReader::new(self.start()?),
@@ -129,10 +138,12 @@ impl Shell {
     fn start(&self) -> io::Result<UnixStream> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let mut helper = match self.subject {
-            Subject::Machine => arguments::hidden(&[CHECK, "--keep", "--", &self.line]),
-            Subject::Program => arguments::hidden(&[CHECK, "--", &self.line]),
-        };
+        let mut words = vec![OsString::from(CHECK)];
+        words.extend(matches!(self.subject, Subject::Machine).then(|| "--keep".into()));
+        words.extend(self.surroundings.directory_flag());
+        words.extend(["--".into(), self.line.clone().into()]);
+        let mut helper = arguments::hidden(&words);
+        self.surroundings.set_variables(&mut helper);
         for variable in VARIABLES {
             helper.env_remove(variable);
         }

@@ -3,20 +3,19 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::Definition;
 use super::launcher::{self, Request};
-use super::notice::{self, Notice};
+use super::notice::{self, Channel, Notice};
 use crate::arguments;
 use crate::log::SERVICE_VARIABLE;
 use crate::node_socket::{NodeSocket, SOCKET_VARIABLE};
@@ -139,11 +138,9 @@ pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), S
         return launcher::examine(request(service, setup, None)).await;
     }
     let mut run = command(service, setup, None, Some("--examine".to_owned()));
-    let output = timeout(
-        EXAMINATION,
-        run.stdin(Stdio::null()).kill_on_drop(true).output(),
-    )
-    .await;
+    let (_channel, stdin) = Channel::open(service.env_file.clone())
+        .map_err(|error| format!("cannot examine it: {error}"))?;
+    let output = timeout(EXAMINATION, run.stdin(stdin).kill_on_drop(true).output()).await;
     let output = output
         .map_err(|_| {
             format!(
@@ -192,18 +189,7 @@ fn command(
         format!("--name={}", service.name),
         format!("--child-of={}", std::process::id()),
     ];
-    // The section's own RUST_LOG is for its program.
-    let has_variables = service.env_file.is_some()
-        || service
-            .arguments
-            .iter()
-            .any(|it| it.as_encoded_bytes().starts_with(b"--env="));
-    let of_node = has_variables.then(|| std::env::var("RUST_LOG").unwrap_or("info".to_owned()));
-    let log = setup
-        .log
-        .clone()
-        .or(of_node)
-        .map(|filter| format!("--log={filter}"));
+    let log = setup.log.as_ref().map(|filter| format!("--log={filter}"));
     let user = setup.node_user.map(|uid| format!("--node-user={uid}"));
     let own = own
         .into_iter()
@@ -231,7 +217,7 @@ fn command(
 
 /// The `mqraft run` of a service.
 enum Running {
-    Own(Child, ChildStdin),
+    Own(Child, Channel),
     /// The connection to its launcher.
     Delegated(UnixStream),
 }
@@ -248,19 +234,18 @@ impl Running {
                 .map(Running::Delegated);
         }
         let barred = service.barred.as_ref().map(|why| format!("--barred={why}"));
-        let mut child = command(service, setup, socket, barred)
-            .stdin(Stdio::piped())
+        let (channel, stdin) = Channel::open(service.env_file.clone())?;
+        let child = command(service, setup, socket, barred)
+            .stdin(stdin)
             // The node's stdout is for its status as JSON.
             .stdout(io::stderr())
             .spawn()?;
-        // Waiting would close it.
-        let stdin = child.stdin.take().expect("a pipe");
-        Ok(Running::Own(child, stdin))
+        Ok(Running::Own(child, channel))
     }
 
     async fn tell(&mut self, notice: &Notice) -> io::Result<()> {
         match self {
-            Running::Own(_, stdin) => notice::send(stdin, notice).await,
+            Running::Own(_, channel) => channel.tell(notice).await,
             Running::Delegated(launcher) => notice::send(launcher, notice).await,
         }
     }

@@ -19,6 +19,7 @@ use super::launcher;
 use crate::exit::plain_words;
 use crate::service::args::RunArgs;
 use crate::service::args::keys::{self, COMMAND, Effect, KEYS, Key};
+use crate::service::env_file::EnvFile;
 use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
 
 /// The program has the time limit of this check in its environment.
@@ -35,8 +36,9 @@ pub(crate) struct Definition {
     pub(super) has_own_login: bool,
     /// The service needs more rights than the node has, and root's launcher starts it.
     pub(super) is_delegated: bool,
-    /// `None` without `env-file`, and otherwise the time of that file's last change, if this process can see it.
-    pub(super) env_file: Option<Option<SystemTime>>,
+    pub(super) env_file: Option<EnvFile>,
+    /// The time of that file's last change, if this process can see it.
+    env_changed_at: Option<SystemTime>,
     /// Its addresses, unit, container and directory.
     pub(super) resources: Vec<String>,
     /// Why the service is only listed: its section has a mistake, or another has one of its resources.
@@ -78,8 +80,8 @@ impl Definition {
         let parsed =
             RunArgs::parse(&arguments).map_err(|error| at(section.line, of_section(&error)))?;
         let is_delegated = parsed.exceeds_own_rights() && launcher::serves(node);
-        let changed_at =
-            |file: &String| dir.join(file).metadata().and_then(|it| it.modified()).ok();
+        let env_file = parsed.account.env_file.clone().map(|path| EnvFile { path });
+        let changed_at = |file: &EnvFile| file.path.metadata().and_then(|it| it.modified()).ok();
         // Warnings are left to the child, which has the right working directory and names its service.
         let demands = with_default(NoSubscriber::new(), || parsed.demands(node));
         let (stopping_time, resources) =
@@ -89,7 +91,8 @@ impl Definition {
             arguments,
             has_own_login: keys::has_own_login(section),
             is_delegated,
-            env_file: section.texts("env-file").first().map(changed_at),
+            env_changed_at: env_file.as_ref().and_then(changed_at),
+            env_file,
             stopping_time,
             resources,
             barred: None,
@@ -108,6 +111,7 @@ impl Definition {
             has_own_login: false,
             is_delegated: false,
             env_file: None,
+            env_changed_at: None,
             resources: Vec::new(),
             barred: Some(why.to_owned()),
         })
@@ -116,8 +120,8 @@ impl Definition {
     /// Whether the `mqraft run` of this definition can take the `new` one while its program runs.
     pub(super) fn takes_live(&self, new: &Definition) -> bool {
         let live = [Effect::Placement, Effect::Checks, Effect::NotifyLimit];
-        (&self.barred, self.is_delegated, self.env_file)
-            == (&new.barred, new.is_delegated, new.env_file)
+        (&self.barred, self.is_delegated, self.env_changed_at)
+            == (&new.barred, new.is_delegated, new.env_changed_at)
             && self.without(&live) == new.without(&live)
     }
 

@@ -67,6 +67,7 @@ pub(crate) async fn launch() -> Result<(), Failure> {
                 let new = match serde_json::from_str(&next_line().await).ok()? {
                     Notice::Revised(_) => define(&request, peer),
                     Notice::Replaced => return sender.send(Change::Replaced).ok().and(None),
+                    Notice::EnvFile(..) => continue,
                 };
                 match new {
                     Ok((new, _)) if service.takes_live(&new) => {

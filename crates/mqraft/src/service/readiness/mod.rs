@@ -18,15 +18,17 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::kind;
+use super::resolver::Resolver;
 use super::settings::Settings;
 use crate::exit::Failure;
 use crate::process::program::{must_exist, shell_syntax_fault};
+use crate::process::surroundings::Surroundings;
 use needs::Need;
 
 pub(crate) use waiting::{await_found, await_usable};
 
 /// The pause between two examinations.
-const INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 
 /// systemd or the engine is asked at one of so many examinations, since that starts processes.
 const ASK_EVERY: u32 = 3;
@@ -70,9 +72,19 @@ fn shell_lines(settings: &Settings) -> Vec<(&'static str, &OsStr)> {
         .collect()
 }
 
+/// A result of the examination.
+pub(super) enum Finding {
+    /// For the rules of the service.
+    Input(Input),
+    /// This process no longer has the ids, the groups or the home of the section's user.
+    UserChanged,
+}
+
+type Sent = Result<(), mpsc::error::SendError<Finding>>;
+
 /// The task that examines the machine. Dropped, it ends.
 pub(super) struct Examiner {
-    inputs: mpsc::Receiver<Input>,
+    findings: mpsc::Receiver<Finding>,
     _task: JoinSet<()>,
 }
 
@@ -82,11 +94,11 @@ impl Examiner {
         let subject = Arc::new(Subject::of(settings));
         let first = subject.examine();
         let input = Input::Examined(first.obstacle.clone());
-        let ((sender, inputs), mut task) = (mpsc::channel(1), JoinSet::new());
+        let ((sender, findings), mut task) = (mpsc::channel(1), JoinSet::new());
         task.spawn(async move { drop(repeat(subject, first, sender).await) });
         (
             Examiner {
-                inputs,
+                findings,
                 _task: task,
             },
             input,
@@ -94,17 +106,13 @@ impl Examiner {
     }
 
     /// The next change. Safe to cancel.
-    pub(super) async fn next(&mut self) -> Option<Input> {
-        self.inputs.recv().await
+    pub(super) async fn next(&mut self) -> Option<Finding> {
+        self.findings.recv().await
     }
 }
 
-async fn repeat(
-    subject: Arc<Subject>,
-    first: Examined,
-    sender: mpsc::Sender<Input>,
-) -> Result<(), mpsc::error::SendError<Input>> {
-    let (mut reported, mut changed_at) = (None, first.changed_at);
+async fn repeat(subject: Arc<Subject>, first: Examined, sender: mpsc::Sender<Finding>) -> Sent {
+    let (mut reported, mut version) = (None, first.version);
     // The start of a unit may provide what it lacks.
     let weigh = match subject.settings.kind.unit.is_empty() {
         false => Obstacle::Likely,
@@ -119,6 +127,9 @@ async fn repeat(
         if round == 0 {
             kind::stop_unclaimed(&subject.settings.kind).await;
             outside = ask().await;
+        }
+        if let Some(resolver) = &subject.settings.resolver {
+            resolver.read_variables().await;
         }
         let shared = Arc::clone(&subject);
         let mut examining = spawn_blocking(move || shared.examine());
@@ -137,9 +148,12 @@ async fn repeat(
             &sender,
         )
         .await?;
-        if changed_at != examined.changed_at {
-            changed_at = examined.changed_at;
-            sender.send(Input::ProgramChanged).await?;
+        if version != examined.version {
+            version = examined.version;
+            sender.send(Finding::Input(Input::ProgramChanged)).await?;
+        }
+        if examined.has_user_changed {
+            sender.send(Finding::UserChanged).await?;
         }
     }
 }
@@ -148,8 +162,8 @@ async fn repeat(
 async fn report(
     last: &mut Option<Obstacle>,
     found: Option<Obstacle>,
-    sender: &mpsc::Sender<Input>,
-) -> Result<(), mpsc::error::SendError<Input>> {
+    sender: &mpsc::Sender<Finding>,
+) -> Sent {
     match &found {
         _ if *last == found => return Ok(()),
         Some(obstacle) => {
@@ -158,7 +172,7 @@ async fn report(
         None => tracing::info!("this machine is ready for a start again"),
     }
     last.clone_from(&found);
-    sender.send(Input::Examined(found)).await
+    sender.send(Finding::Input(Input::Examined(found))).await
 }
 
 /// What is examined.
@@ -171,8 +185,16 @@ struct Subject {
 
 struct Examined {
     obstacle: Option<Obstacle>,
-    /// When each needed file was last changed, in seconds and nanoseconds.
-    changed_at: Vec<(i64, i64)>,
+    version: Version,
+    has_user_changed: bool,
+}
+
+/// What a deployment changes, and thus may repair.
+#[derive(PartialEq)]
+struct Version {
+    /// The inode of each needed file, and when it was last changed, in seconds and nanoseconds.
+    files: Vec<(u64, i64, i64)>,
+    surroundings: Surroundings,
 }
 
 impl Subject {
@@ -225,7 +247,10 @@ impl Subject {
     }
 
     fn examine(&self) -> Examined {
-        let certain = must_be_startable(&self.settings)
+        let resolver = self.settings.resolver.as_deref();
+        let certain = resolver
+            .map_or(Ok(()), Resolver::enter_directory)
+            .and_then(|()| must_be_startable(&self.settings))
             .err()
             .map(|failure| Obstacle::Certain(failure.message));
         let missing = || {
@@ -243,7 +268,15 @@ impl Subject {
             .iter()
             // An upgrade of a check's `curl` repairs nothing.
             .filter(|(key, need)| *key == "command" || !need.is_in_path())
-            .filter_map(|(_, need)| need.path()?.metadata().ok());
+            .filter_map(|(_, need)| need.path()?.metadata().ok())
+            .filter(|file| file.is_file())
+            .map(|file| (file.ino(), file.mtime(), file.mtime_nsec()))
+            .collect();
+        let surroundings = Surroundings::current().clone();
+        let version = Version {
+            files,
+            surroundings,
+        };
         Examined {
             obstacle: certain.or_else(|| {
                 self.syntax_fault
@@ -251,10 +284,8 @@ impl Subject {
                     .map(Obstacle::Likely)
                     .or_else(missing)
             }),
-            changed_at: files
-                .filter(|file| file.is_file())
-                .map(|file| (file.mtime(), file.mtime_nsec()))
-                .collect(),
+            version,
+            has_user_changed: resolver.is_some_and(Resolver::has_user_changed),
         }
     }
 }

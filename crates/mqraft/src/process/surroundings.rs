@@ -1,0 +1,61 @@
+//! The working directory and the variables that this process gives to the commands of its service.
+//!
+//! They change while mqraft runs, and a process with threads cannot change its own environment safely. So they are kept
+//! here, and applied to each watchdog and check helper.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Surroundings {
+    /// Entered by its path before each command, since a deployment may replace the folder or a link to it.
+    pub(crate) directory: Option<PathBuf>,
+    /// These override the variables of this process. `None` removes one.
+    pub(crate) variables: BTreeMap<String, Option<String>>,
+}
+
+impl Surroundings {
+    pub(crate) fn current() -> MutexGuard<'static, Surroundings> {
+        static CURRENT: Mutex<Surroundings> = Mutex::new(Surroundings {
+            directory: None,
+            variables: BTreeMap::new(),
+        });
+        CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The value that a command gets.
+    pub(crate) fn variable(&self, name: &str) -> Option<OsString> {
+        match self.variables.get(name) {
+            Some(value) => value.clone().map(OsString::from),
+            None => std::env::var_os(name),
+        }
+    }
+
+    /// The flag that passes the directory to a hidden command.
+    pub(crate) fn directory_flag(&self) -> Option<OsString> {
+        self.directory.as_ref().map(directory_flag)
+    }
+
+    pub(crate) fn set_variables(&self, command: &mut Command) {
+        for (name, value) in &self.variables {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+    }
+}
+
+pub(crate) fn directory_flag(directory: &PathBuf) -> OsString {
+    let mut flag = OsString::from("--directory=");
+    flag.push(directory);
+    flag
+}
+
+/// Stays in the inherited directory if this one is gone: a demotion or a check has to run all the same.
+pub(crate) fn try_enter(directory: Option<&PathBuf>) {
+    let _ = directory.map(std::env::set_current_dir);
+}
