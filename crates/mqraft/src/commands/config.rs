@@ -1,6 +1,6 @@
 //! `mqraft config`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use rustix::process::{Pid, Signal, kill_process};
@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
 use crate::service::config::reload::{self, Target};
+use crate::service::config::{Checked, check};
 use crate::settings::{self, NodeFlags, Reader};
 
 /// Checks this machine's configuration file, or has its node read the file again.
@@ -19,6 +20,9 @@ pub(crate) enum ConfigCommand {
     Check {
         /// The file [default: --config, or the file that `mqraft init` wrote]
         file: Option<PathBuf>,
+        /// Also prints each service's user, directory, program and other values as they resolve now, without secrets.
+        #[arg(long)]
+        show: bool,
         #[command(flatten)]
         flags: Box<NodeFlags>,
     },
@@ -32,17 +36,16 @@ pub(crate) enum ConfigCommand {
 
 impl ConfigCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (key, lines, last) = match self {
-            ConfigCommand::Check { file, flags } => {
+        let (lines, last) = match self {
+            ConfigCommand::Check { file, show, flags } => {
                 let path = settings::config_path(file.or(context.config.clone()))?;
                 let layer = settings::read(flags.layer(), Some(path.clone()), Reader::Node)?;
-                let lines = crate::service::config::check(&layer, &path).await?;
-                ("services", lines, format!("{} is valid", path.display()))
+                return print_checked(context, &path, &check(&layer, &path).await?, show);
             }
             ConfigCommand::Reload { pid: Some(pid) } => {
                 match reload::request(Target::Process(pid)).await? {
-                    Some(lines) => ("changes", lines, "reloaded".to_owned()),
-                    None => ("changes", Vec::new(), hang_up(pid)?),
+                    Some(lines) => (lines, "reloaded".to_owned()),
+                    None => (Vec::new(), hang_up(pid)?),
                 }
             }
             ConfigCommand::Reload { pid: None } => {
@@ -51,13 +54,50 @@ impl ConfigCommand {
                     let why = format!("no node runs with {}: start it, or check the file with `mqraft config check`. A node of version 0.1.0 does not answer this command: restart it", path.display());
                     Failure::new(Exit::Negative, why)
                 })?;
-                ("changes", lines, "reloaded".to_owned())
+                (lines, "reloaded".to_owned())
             }
         };
         let text =
             || Vec::from_iter(lines.iter().chain([&last]).map(|line| printable(line))).join("\n");
-        output::answer(context.format, text, || json!({ key: lines }))
+        output::answer(context.format, text, || json!({ "changes": lines }))
     }
+}
+
+fn print_checked(
+    context: &Context,
+    path: &Path,
+    services: &[Checked],
+    shows_values: bool,
+) -> Result<(), Failure> {
+    let verdict = |it: &Checked| {
+        format!(
+            "service {}: {}",
+            it.name,
+            it.barred.as_deref().unwrap_or("ok")
+        )
+    };
+    let text = || {
+        let mut lines = Vec::new();
+        for service in services {
+            lines.push(verdict(service));
+            let values = service.values.iter().filter(|_| shows_values);
+            lines.extend(values.map(|(key, value)| format!("  {key:13} {value}")));
+            lines.extend(service.warning_lines());
+        }
+        lines.push(format!("{} is valid", path.display()));
+        Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+    };
+    let json = || {
+        let mut answer = json!({
+            "services": Vec::from_iter(services.iter().map(verdict)),
+            "warnings": Vec::from_iter(services.iter().flat_map(|it| &it.warnings)),
+        });
+        for service in services.iter().filter(|_| shows_values) {
+            answer["values"][&service.name] = json!(service.values);
+        }
+        answer
+    };
+    output::answer(context.format, text, json)
 }
 
 /// For a node without a file, or of an earlier release.

@@ -47,7 +47,7 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Removes a member; its process stops. A leader transfers leadership first.
+    /// Removes a member, also from its services; its process stops. A leader transfers leadership first.
     Remove {
         /// The node.
         node: String,
@@ -100,7 +100,9 @@ impl MemberCommand {
             MemberCommand::Remove { node, connection } => {
                 let client = connect(connection).await?;
                 let node = full_name(expect_member(&client.members().await?, &node)?);
-                change(&client, vec![MemberOperation::Remove(node)]).await?
+                let members = change(&client, vec![MemberOperation::Remove(node.clone())]).await?;
+                retire(&client, &node, &members).await?;
+                members
             }
             MemberCommand::Replace {
                 node,
@@ -155,13 +157,38 @@ async fn replace(client: &Client, node: String, by: Option<String>) -> Result<Me
             "{name} has a vote already: there is nothing to replace; `mqraft member remove {old}` removes the old member"
         )));
     };
-    let (promote, remove) = (MemberOperation::Promote(new), MemberOperation::Remove(old));
+    let promote = MemberOperation::Promote(new);
+    let mut operations = vec![MemberOperation::Remove(old.clone())];
     // A single voter can transfer leadership only to a node that already votes.
     if added.members.iter().filter(|member| member.voter).count() == 1 {
         change(client, vec![promote]).await?;
-        return change(client, vec![remove]).await;
+    } else {
+        operations.insert(0, promote);
     }
-    change(client, vec![promote, remove]).await
+    let members = change(client, operations).await?;
+    retire(client, &old, &members).await?;
+    Ok(members)
+}
+
+/// Takes a former member out of its services, unless a member of the same name remains.
+async fn retire(client: &Client, full_name: &str, members: &Members) -> Result<(), Failure> {
+    let name = full_name
+        .rsplit_once('#')
+        .map_or(full_name, |(name, _)| name);
+    if members
+        .members
+        .iter()
+        .any(|it| it.name == name && !it.leaving)
+    {
+        return Ok(());
+    }
+    let retired = client.kv().retire_machine(name).await;
+    retired.map(drop).map_err(|error| {
+        let why = format!(
+            "{name} is no member any more, but services may still list it ({error}): run `mqraft service remove NAME --machine {name}` for each"
+        );
+        Failure::new(Exit::OutcomeUnknown, why)
+    })
 }
 
 async fn change(client: &Client, members: Vec<MemberOperation>) -> Result<Members, Failure> {

@@ -18,11 +18,14 @@ pub(crate) mod run;
 pub(crate) mod service;
 mod service_add;
 mod service_drill;
+mod service_file;
 #[cfg(unix)]
 mod service_files;
 mod service_history;
 mod service_maintenance;
 mod service_order;
+mod service_remove;
+mod service_set;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;

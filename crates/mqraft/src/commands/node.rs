@@ -33,7 +33,7 @@ impl NodeArgs {
         let flags = self.flags.layer();
         let layer = context.settings(flags.clone(), Reader::Node)?;
         let settings = NodeSettings::resolve(layer.clone())?;
-        let mut services = Services::read(flags, &layer, context.log.clone());
+        let mut services = Services::read(flags, &layer, context.log.clone(), witness);
         let reloads = reads_files(&settings) || services.is_some();
         let mut ending = Ending::new(self.until_stdin_closes, reloads)?;
         let cluster = settings.connection.cluster.clone();
@@ -44,7 +44,7 @@ impl NodeArgs {
             tokio::spawn(report(running.node.clone()));
         }
         if let Some(services) = &mut services {
-            services.start(running.node.clone(), witness).await;
+            services.start(running.node.clone()).await;
         }
         let reload = async || {
             if let Some(services) = &mut services {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use ::service::Repeat;
 use clap::Args;
+use serde_json::json;
 
 use crate::context::Context;
 use crate::exit::Failure;
@@ -25,7 +26,7 @@ use crate::service::args::kind::KindArgs;
 use crate::service::check::Checks;
 #[cfg(target_os = "linux")]
 use crate::service::{self, Orphaned, Resolver, ResourceArgs, Settings, Wanted};
-use crate::settings::{Connection, ConnectionArgs, Layer, NodeSettings, Reader, Span, places};
+use crate::settings::{Connection, ConnectionArgs, NodeSettings, Reader, Span, places};
 
 /// Runs a program once while holding a lock; the lock is released when all its processes have
 /// ended.
@@ -78,12 +79,9 @@ impl RunArgs {
         } else {
             Reader::Client
         };
-        let layer = context.settings(flags.layer(), reader)?;
-        if self.examine {
-            let lack = self.examine(&layer).await.err().map(|it| it.message);
-            crate::output::line(&lack.unwrap_or_default())?;
-            return Ok(ExitCode::SUCCESS);
-        }
+        let flags = flags.layer();
+        self.has_own_password = flags.password_file.is_some();
+        let layer = context.settings(flags, reader)?;
         if is_node && orphaned.is_none() && !layer.services.is_empty() {
             tracing::warn!(
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
@@ -91,12 +89,17 @@ impl RunArgs {
         }
         let node = self.child_of.and_then(|_| NodeSocket::from_env());
         // The user of a section need not be able to read the node's secrets.
-        let has_only_node =
-            node.is_some() && self.account.user.is_some() && Connection::resolve(&layer).is_err();
+        let has_only_node = !self.own_session
+            && self.account.user.is_some()
+            && Connection::resolve(&layer).is_err();
         let layer = match has_only_node {
             true => layer.without_secrets()?,
             false => layer,
         };
+        if self.examine {
+            crate::output::line(&json!(service::examine(self, &layer).await).to_string())?;
+            return Ok(ExitCode::SUCCESS);
+        }
         let connection = |layer| {
             Connection::resolve(layer).map(|own| Connection {
                 node: node.clone(),
@@ -114,7 +117,7 @@ impl RunArgs {
             if let Err(error) = entry.make_directory(&self.resources) {
                 tracing::warn!("cannot make the directory of `sync-dir`: {error}");
             }
-            return Err(entry.enter(&self.resources));
+            return Err(entry.enter(&self));
         }
         let is_section = self.child_of.is_some() && orphaned.is_none();
         let resolver = is_section.then(|| Resolver::new(&self)).transpose()?;
@@ -156,28 +159,6 @@ impl RunArgs {
             true => service::as_node(settings, NodeSettings::resolve(layer)?).await,
             false => service::as_client(settings, connection(&layer)?).await,
         }
-    }
-
-    /// Fails if this machine lacks something that the section names. Changes nothing.
-    async fn examine(self, layer: &Layer) -> Result<(), Failure> {
-        if self.account.is_pending() {
-            return Err(self
-                .account
-                .prepare(self.kind.is_outside())?
-                .enter(&self.resources));
-        }
-        Resolver::new(&self)?.refresh().await?;
-        // The files of such a directory come with the service.
-        if self
-            .account
-            .directory
-            .as_ref()
-            .is_some_and(|dir| self.resources.holds(dir))
-        {
-            return self.resources.clone().find_interfaces();
-        }
-        self.find_program().await?;
-        service::must_be_ready(&self.settings(layer)?)
     }
 
     /// Fails if the program, unit, container or an address cannot be used on this machine.

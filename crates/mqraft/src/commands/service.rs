@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::service_maintenance::maintain;
 use super::service_order::{Giving, joined, line, too_late};
+use super::service_remove::remove_here;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
@@ -28,6 +29,7 @@ pub(crate) enum ServiceCommand {
         connection: ConnectionArgs,
     },
     Add(super::service_add::AddArgs),
+    Set(super::service_set::SetArgs),
     History(super::service_history::HistoryArgs),
     /// Moves a service to another machine, stopping it on the old one first. From then on, it runs on the new
     /// machine whenever that machine is able to run it.
@@ -88,10 +90,14 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Removes a service that no machine offers any more, with its history and the copy of its files.
+    /// Removes a service from this machine, or one that no machine offers any more from the cluster.
     Remove {
         /// The service.
         name: String,
+        /// Undoes `service add`: removes the section from this machine's configuration file, and the machine from the
+        /// service.
+        #[arg(long, conflicts_with = "machine")]
+        here: bool,
         /// Forgets only this machine, which no longer offers the service.
         #[arg(long, value_name = "MACHINE")]
         machine: Option<String>,
@@ -118,6 +124,13 @@ impl ServiceCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (order, giving) = match self {
             ServiceCommand::Add(add) => return add.run(context).await,
+            ServiceCommand::Set(set) => return set.run(context).await,
+            ServiceCommand::Remove {
+                name,
+                here: true,
+                connection,
+                ..
+            } => return remove_here(context, &name, connection).await,
             ServiceCommand::List { connection } => return list(context, connection).await,
             #[cfg(unix)]
             ServiceCommand::Files(files) => return files.run(context).await,
@@ -139,6 +152,7 @@ impl ServiceCommand {
                 name,
                 machine: Some(machine),
                 connection,
+                ..
             } => {
                 context
                     .kv(connection)

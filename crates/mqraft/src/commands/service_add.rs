@@ -1,24 +1,22 @@
 //! `mqraft service add`: a section at the end of this machine's configuration. The section never goes through the cluster.
 
-use std::fs::File;
-use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::LazyLock;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use serde_json::json;
 
-use super::init::paths::{cannot, for_shell};
+use super::init::paths::for_shell;
 use super::init::section::text_of;
+use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, printable};
-use crate::service::config::reload::{self, Target};
+use crate::output;
 use crate::service::config::{self, Definition};
-use crate::settings::{self, Layer, Reader};
+use crate::settings::Layer;
 
-/// The flags of `mqraft run` that are keys. Each takes a value.
-static FLAGS: LazyLock<Vec<Arg>> = LazyLock::new(config::key_flags);
+/// The flags of `mqraft run` that are keys.
+pub(super) static FLAGS: LazyLock<Vec<Arg>> = LazyLock::new(config::key_flags);
 
 /// Adds a service to this machine's configuration file, checks and reloads the file, and prints the command for the
 /// other machines.
@@ -34,17 +32,21 @@ pub(crate) struct AddArgs {
 }
 
 /// A flag for each key of a section. The values stay text, and are checked as the file's are.
-struct Keys(Vec<(String, String)>);
+/// The flag says whether `--sync-dir` was given as a relative path.
+struct Keys(Vec<(String, String)>, bool);
 
 impl Args for Keys {
     fn augment_args(command: Command) -> Command {
         command.args(FLAGS.iter().map(|flag| {
             // Only what the flag says of itself: its relations name flags that are no keys.
-            Arg::new(flag.get_id())
+            let own = Arg::new(flag.get_id())
                 .long(key_of(flag))
                 .help(flag.get_help().cloned().unwrap_or_default())
-                .value_names(flag.get_value_names().unwrap_or_default())
-                .action(flag.get_action().clone())
+                .action(flag.get_action().clone());
+            match flag.get_action().takes_values() {
+                true => own.value_names(flag.get_value_names().unwrap_or_default()),
+                false => own,
+            }
         }))
     }
 
@@ -57,27 +59,33 @@ fn key_of(flag: &'static Arg) -> &'static str {
     flag.get_long().unwrap_or_default()
 }
 
+/// A path becomes absolute, since those of the file are relative to the file.
+pub(super) fn with_full_path(flag: &Arg, value: &str) -> String {
+    let path = std::path::absolute(value)
+        .ok()
+        .filter(|_| config::is_path(flag));
+    path.map_or(value.to_owned(), |it| it.display().to_string())
+}
+
 impl FromArgMatches for Keys {
-    /// In the order of the command line. Paths become absolute, since those of the file are relative to the file.
+    /// In the order of the command line.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Keys, clap::Error> {
         let (mut flags, mut keys) = (Vec::from_iter(&*FLAGS), Vec::new());
         flags.sort_by_key(|flag| matches.index_of(flag.get_id().as_str()));
         for flag in flags {
-            for value in matches
-                .get_many::<String>(flag.get_id().as_str())
-                .into_iter()
-                .flatten()
-            {
-                let path = std::path::absolute(value)
-                    .ok()
-                    .filter(|_| config::is_path(flag));
-                keys.push((
-                    key_of(flag).to_owned(),
-                    path.map_or(value.clone(), |it| it.display().to_string()),
-                ));
+            let (id, key) = (flag.get_id().as_str(), key_of(flag).to_owned());
+            if !flag.get_action().takes_values() {
+                keys.extend(matches.get_flag(id).then(|| (key, true.to_string())));
+                continue;
             }
+            let values = matches.get_many::<String>(id).into_iter().flatten();
+            keys.extend(values.map(|value| (key.clone(), with_full_path(flag, value))));
         }
-        Ok(Keys(keys))
+        let sync_dir = matches.try_get_one::<String>("sync_dir").ok().flatten();
+        Ok(Keys(
+            keys,
+            sync_dir.is_some_and(|dir| Path::new(dir).is_relative()),
+        ))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -88,28 +96,52 @@ impl FromArgMatches for Keys {
 
 impl AddArgs {
     pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
+        self.must_be_unambiguous()?;
         self.keep_directory();
-        let path = settings::config_path(context.config.clone())?;
-        let section = text_of(&self.name, &self.keys.0, &self.command);
-        let changes = self.add(&path, &section).await?;
-        let next = self.for_other_machines();
+        let file = ConfigFile::open(context)?;
+        let (path, section) = (&file.path, text_of(&self.name, &self.keys.0, &self.command));
+        self.must_fit(&file, &section)?;
+        let line_end = if file.text.ends_with('\n') { "" } else { "\n" };
+        let text = format!("{}{line_end}\n{section}", file.text);
+        let applied = file.apply(&text, true, "the service is not added").await?;
+        let (notes, next) = (
+            [applied.lines, Vec::from_iter(self.shared_account())].concat(),
+            self.for_other_machines(),
+        );
         let text = || {
-            let file = path.display();
-            let mut lines = vec![format!("added to {file}:")];
+            let mut lines = vec![format!("added to {}:", path.display())];
             lines.extend(section.lines().map(|line| format!("  {line}")));
-            lines.extend(changes.clone().unwrap_or(vec![format!(
-                "no node runs with {file}: the service begins with the node"
-            )]));
-            lines.extend([
-                String::new(),
-                "On each other machine that may run it:".to_owned(),
-            ]);
-            // A shell would not read an escaped line break as one.
-            lines.extend(format!("  {next}").split('\n').map(str::to_owned));
-            Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+            lines.extend(notes.iter().cloned());
+            with_next(lines, "On each other machine that may run it:", &next)
         };
-        let json = || json!({ "config": path, "section": section, "reloaded": changes.is_some(), "next": next });
+        let json = || json!({ "config": path, "section": section, "reloaded": applied.is_reloaded, "notes": notes, "next": next });
         output::answer(context.format, text, json)
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        let found = self.keys.0.iter().find(|(other, _)| other == key);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// Tells the operator of a program that can read the node's secrets.
+    fn shared_account(&self) -> Option<String> {
+        let has_own = ["user", "unit", "container"]
+            .iter()
+            .any(|key| self.value(key).is_some());
+        (!has_own && !self.command.is_empty()).then(|| {
+            format!(
+                "note: without `user`, the program shares the node's account, and can read the cluster key and the broker's login; to prevent that: mqraft service set {} user=NAME",
+                for_shell(&self.name)
+            )
+        })
+    }
+
+    /// A relative `--sync-dir` could mean a folder here, or one in `--directory`.
+    fn must_be_unambiguous(&self) -> Result<(), Failure> {
+        match (self.value("directory"), self.value("sync-dir")) {
+            (Some(working), Some(synced)) if self.keys.1 => must_lie_in(working, synced),
+            _ => Ok(()),
+        }
     }
 
     /// A command that names a file of the present directory runs there, as it would at the prompt.
@@ -118,7 +150,7 @@ impl AddArgs {
             let path = Path::new(word);
             (at > 0 || word.contains('/')) && path.is_relative() && path.is_file()
         };
-        let has_directory = self.keys.0.iter().any(|(key, _)| key == "directory");
+        let has_directory = self.value("directory").is_some();
         if !has_directory
             && self.command.iter().enumerate().any(is_here)
             && let Ok(here) = std::env::current_dir()
@@ -129,59 +161,15 @@ impl AddArgs {
         }
     }
 
-    /// Returns the node's changes; `None` if no node runs. A section that is refused is taken out again.
-    async fn add(&self, path: &Path, section: &str) -> Result<Option<Vec<String>>, Failure> {
-        let mut file = File::options()
-            .read(true)
-            .append(true)
-            .open(path)
-            .map_err(cannot("write", path))?;
-        file.lock().map_err(cannot("lock", path))?;
-        let mut before = String::new();
-        file.read_to_string(&mut before)
-            .map_err(cannot("add to", path))?;
-        let addition = format!(
-            "{}\n{section}",
-            if before.ends_with('\n') { "" } else { "\n" }
-        );
-        self.must_fit(path, section)?;
-        let written = file
-            .write_all(addition.as_bytes())
-            .and_then(|()| file.sync_all());
-        let taken = async {
-            written.map_err(cannot("write", path))?;
-            let changes = reload::request(Target::File(path)).await?;
-            if changes.is_none() {
-                config::check(&read(path)?, path).await?;
-            }
-            Ok::<_, Failure>(changes)
-        };
-        match taken.await {
-            Err(failure) if failure.exit != Exit::OutcomeUnknown => {
-                let restored = file
-                    .set_len(before.len() as u64)
-                    .and_then(|()| file.sync_all());
-                restored.map_err(cannot("take the refused section out of", path))?;
-                // The node's status is to forget the mistake.
-                let _ = reload::request(Target::File(path)).await;
-                Err(Failure::new(
-                    failure.exit,
-                    format!("the service is not added: {}", failure.message),
-                ))
-            }
-            taken => taken,
-        }
-    }
-
     /// Fails for a name that is taken, and for a mistake that shows in the section alone.
-    fn must_fit(&self, path: &Path, section: &str) -> Result<(), Failure> {
-        let node = read(path)?;
+    fn must_fit(&self, file: &ConfigFile, section: &str) -> Result<(), Failure> {
+        let node = file.settings()?;
         if let Some(old) = node.services.iter().find(|it| it.name == self.name) {
-            let (name, file, line) = (&self.name, path.display(), old.line);
+            let (name, file, line) = (&self.name, file.path.display(), old.line);
             return Err(Failure::new(
                 Exit::Negative,
                 format!(
-                    "service {name:?} is in {file} already, at line {line}: change it there, and run `mqraft config reload`"
+                    "service {name:?} is in {file} already, at line {line}: change it with `mqraft service set`"
                 ),
             ));
         }
@@ -204,6 +192,7 @@ impl AddArgs {
         let mut words = Vec::from(["mqraft", "service", "add", &self.name].map(str::to_owned));
         for (key, value) in &self.keys.0 {
             match value.starts_with('-') {
+                _ if config::is_switch(key) => words.push(format!("--{key}")),
                 true => words.push(format!("--{key}={value}")),
                 false => words.extend([format!("--{key}"), value.clone()]),
             }
@@ -219,6 +208,12 @@ impl AddArgs {
     }
 }
 
-fn read(path: &Path) -> Result<Layer, Failure> {
-    settings::read(Layer::default(), Some(path.to_owned()), Reader::Node)
+/// Refuses a `sync-dir` that was given as a relative path, and does not lead into the program's directory.
+pub(super) fn must_lie_in(working: &str, synced: &str) -> Result<(), Failure> {
+    match Path::new(synced).starts_with(working) {
+        true => Ok(()),
+        false => Err(Failure::usage(format!(
+            "a relative `sync-dir` means {synced} here, and not a folder in the program's directory {working}: write the full path"
+        ))),
+    }
 }

@@ -62,15 +62,33 @@ pub(crate) fn shell_syntax_fault(line: &OsStr) -> Option<String> {
     (!parsed.status.success()).then(|| message.trim().to_owned())
 }
 
-/// Why the system does not start a script: what stands behind `#!`.
-fn interpreter_fault(script: &Path) -> Option<String> {
+/// The program that a script names behind `#!`.
+pub(crate) fn interpreter_of(script: &Path) -> Option<PathBuf> {
+    first_line(script)?
+        .split_whitespace()
+        .next()
+        .map(PathBuf::from)
+}
+
+/// What stands behind `#!`.
+fn first_line(script: &Path) -> Option<String> {
     let mut start = [0; 256];
-    let length = std::fs::File::open(script).ok()?.read(&mut start).ok()?;
+    // A pipe could keep the reader waiting.
+    let mut file = script
+        .is_file()
+        .then(|| std::fs::File::open(script))?
+        .ok()?;
+    let length = file.read(&mut start).ok()?;
     let line = start[..length]
         .strip_prefix(b"#!")?
         .split(|b| *b == b'\n')
         .next()?;
-    let line = String::from_utf8_lossy(line);
+    Some(String::from_utf8_lossy(line).into_owned())
+}
+
+/// Why the system does not start a script.
+fn interpreter_fault(script: &Path) -> Option<String> {
+    let line = first_line(script)?;
     let interpreter = line.split([' ', '\t']).find(|word| !word.is_empty())?;
     // `env` looks for the program that the rest of the line names; with `-S` a carriage return is a space to it.
     let splits = line.contains(" -S") || line.contains(" --split-string");

@@ -9,6 +9,20 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+/// A variable with one of these in its name holds a secret.
+const SECRET_WORDS: [&str; 7] = [
+    "PASS",
+    "PWD",
+    "SECRET",
+    "TOKEN",
+    "KEY",
+    "CREDENTIAL",
+    "AUTH_",
+];
+
+/// A shorter value would be found in ordinary words.
+const SHORTEST_SECRET: usize = 4;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Surroundings {
     /// Entered by its path before each command, since a deployment may replace the folder or a link to it.
@@ -32,6 +46,29 @@ impl Surroundings {
             Some(value) => value.clone().map(OsString::from),
             None => std::env::var_os(name),
         }
+    }
+
+    /// The output of a command without the secrets that it got in variables, keys, and passwords in URLs.
+    pub(crate) fn hide_secrets(&self, output: &str) -> String {
+        let text = |word: OsString| word.into_string().ok();
+        let inherited =
+            std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?)));
+        let own = self
+            .variables
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        let is_secret = |(name, value): &(String, String)| {
+            let name = name.to_uppercase();
+            SECRET_WORDS.iter().any(|word| name.contains(word))
+                && value.len() >= SHORTEST_SECRET
+                // The name of a secret's file is none.
+                && !(value.starts_with('/') && (name.ends_with("FILE") || name.ends_with("PWD") || name.ends_with("KEY")))
+        };
+        let secrets = own.chain(inherited).filter(is_secret);
+        let hidden = secrets.fold(output.to_owned(), |text, (_, value)| {
+            text.replace(&value, "<hidden>")
+        });
+        raft_over_mqtt::input::redact(&hidden).into_owned()
     }
 
     /// The flag that passes the directory to a hidden command.

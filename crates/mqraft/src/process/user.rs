@@ -1,7 +1,9 @@
 //! Users of this machine, and becoming one.
 
 use std::ffi::CString;
+use std::fs::Metadata;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use nix::unistd;
@@ -39,6 +41,16 @@ impl User {
         })
     }
 
+    /// Whether the mode of a file lets this user read it.
+    pub(crate) fn may_read(&self, file: &Metadata) -> bool {
+        let bit = match file {
+            _ if file.uid() == self.uid.as_raw() => 0o400,
+            _ if self.groups.contains(&Gid::from_raw(file.gid())) => 0o040,
+            _ => 0o004,
+        };
+        self.uid.is_root() || file.mode() & bit != 0
+    }
+
     /// Makes the calling thread of root this user for good, with these capabilities. Other threads stay root, so the
     /// caller must `exec` or end.
     pub(crate) fn assume(&self, capabilities: CapabilitySet) -> io::Result<()> {
@@ -62,4 +74,10 @@ impl User {
 /// Whether this process may change addresses.
 pub(crate) fn administers_network() -> bool {
     thread::capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::NET_ADMIN))
+}
+
+/// The name of this process's user.
+pub(crate) fn own_account() -> String {
+    let uid = rustix::process::geteuid().as_raw().to_string();
+    User::find(&uid).map_or(uid, |user| user.name)
 }

@@ -14,10 +14,13 @@ use rustix::fs::Mode;
 use rustix::process::{geteuid, umask};
 use rustix::thread::{CapabilitySet, set_no_new_privs};
 
+use super::args::RunArgs;
 use super::args::account::AccountArgs;
 use super::args::resources::ResourceArgs;
+use super::secrets;
 use crate::arguments;
 use crate::exit::Failure;
+use crate::process::surroundings::Surroundings;
 use crate::process::user::User;
 use crate::settings::places::{self, AS_ROOT};
 
@@ -26,6 +29,8 @@ pub(crate) struct Entry {
     user: Option<User>,
     /// The user is the node's, and keeps the limits that it has there.
     is_of_node: bool,
+    /// The user is neither root nor the node's.
+    is_other: bool,
 }
 
 impl AccountArgs {
@@ -55,7 +60,11 @@ impl AccountArgs {
                 format!("only root may become {}: {AS_ROOT}", user.name),
             ));
         }
+        let is_other = |user: &User| {
+            ![Some(0), Some(geteuid().as_raw()), self.node_user].contains(&Some(user.uid.as_raw()))
+        };
         Ok(Entry {
+            is_other: user.as_ref().is_some_and(is_other),
             user,
             is_of_node: of_node.is_some(),
         })
@@ -82,16 +91,19 @@ impl AccountArgs {
 }
 
 impl Entry {
-    /// Makes a missing `sync-dir` for the user, where only root could. Elsewhere a user could redirect that by a link.
-    pub(crate) fn make_directory(&self, resources: &ResourceArgs) -> io::Result<()> {
-        let (Some(user), Some(dir)) = (&self.user, resources.directory()) else {
-            return Ok(());
-        };
+    /// A missing `sync-dir` that only root could make. Elsewhere a user could redirect that by a link.
+    fn directory_to_make(&self, resources: &ResourceArgs) -> Option<PathBuf> {
+        let dir = resources.directory()?;
         let existing = dir.ancestors().find(|it| it.symlink_metadata().is_ok());
         let is_roots = existing.is_some_and(|it| it != dir && places::is_roots_alone(it));
-        if !is_roots || !geteuid().is_root() {
+        (is_roots && self.user.is_some() && geteuid().is_root()).then_some(dir)
+    }
+
+    /// Makes such a directory for the user.
+    pub(crate) fn make_directory(&self, resources: &ResourceArgs) -> io::Result<()> {
+        let (Some(user), Some(dir)) = (&self.user, self.directory_to_make(resources)) else {
             return Ok(());
-        }
+        };
         let before = umask(Mode::from_raw_mode(0o022));
         let above = DirBuilder::new()
             .recursive(true)
@@ -102,7 +114,8 @@ impl Entry {
     }
 
     /// Starts this process anew. Returns only on failure, and the process must then end.
-    pub(crate) fn enter(self, resources: &ResourceArgs) -> Failure {
+    pub(crate) fn enter(self, args: &RunArgs) -> Failure {
+        let resources = &args.resources;
         let home = self
             .user
             .as_ref()
@@ -114,7 +127,11 @@ impl Entry {
                 .unwrap_or(PathBuf::from(".")),
         );
         let mut words = arguments::own().split_off(1);
-        words.insert(1, flag);
+        let makes = self
+            .directory_to_make(resources)
+            .map(|_| "--makes-sync-dir".into());
+        let other = self.is_other.then(|| "--other-user".into());
+        words.splice(1..1, [flag].into_iter().chain(makes).chain(other));
         let mut run = arguments::hidden(&words);
         if let Some(user) = &self.user {
             run.env("HOME", &user.home)
@@ -123,6 +140,15 @@ impl Entry {
             if let Err(error) = self.assume(user, resources) {
                 return Failure::usage(format!("`user`: cannot become {}: {error}", user.name));
             }
+        }
+        if self.is_other {
+            // This thread is the user now, and so reads only what the user can.
+            let variables = secrets::withheld_from_process(args).into_iter().collect();
+            Surroundings {
+                directory: None,
+                variables,
+            }
+            .set_variables(&mut run);
         }
         let error = run.exec();
         Failure::usage(format!("cannot start anew: {error}"))

@@ -3,16 +3,26 @@
 //! Nothing is expanded or run. An error has the line's number but not its text, which may hold a secret.
 
 use std::path::PathBuf;
+#[cfg(target_os = "linux")]
+use std::{fs::File, io, os::fd::AsRawFd, path::Path};
 
 use raft_over_mqtt::input;
 use serde::{Deserialize, Serialize};
 
 use super::args::account::variable;
+#[cfg(target_os = "linux")]
+use {
+    super::ownership,
+    crate::process::user::User,
+    rustix::fs::{Mode, OFlags},
+};
 
 /// The `env-file` of a section.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct EnvFile {
     pub(super) path: PathBuf,
+    /// The user who gets the variables, unless that is the reader, or the section trusts all links.
+    pub(super) user: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,12 +39,62 @@ impl EnvFile {
         if path.metadata().is_ok_and(|file| !file.is_file()) {
             return Err(format!("{} is no regular file", path.display()));
         }
-        let text = input::read_text(path).map_err(|error| error.to_string())?;
+        let text = self.read_text()?;
         let in_file = |why: &String| format!("{}, {why}", path.display());
         let mut contents = parse(&text).map_err(|why| in_file(&why))?;
         contents.warnings = contents.warnings.iter().map(in_file).collect();
         Ok(contents)
     }
+
+    /// Root does not follow another user's link to a file that the service's user cannot read: the link could lead to the
+    /// secrets of another service.
+    fn read_text(&self) -> Result<String, String> {
+        #[cfg(target_os = "linux")]
+        if let Some(user) = self
+            .user
+            .as_ref()
+            .filter(|_| rustix::process::geteuid().is_root())
+            && let Some(open) = ownership::first_open(&ownership::steps(&self.path))
+        {
+            let unreadable = |error| format!("cannot read {}: {error}", self.path.display());
+            // Only what has been opened counts, since the path may change at any moment.
+            let flags = OFlags::PATH | OFlags::CLOEXEC;
+            let file = File::from(
+                rustix::fs::open(&self.path, flags, Mode::empty())
+                    .map_err(|it| unreadable(io::Error::from(it)))?,
+            );
+            let opened = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+            let (real, entry) = (
+                opened.read_link().map_err(unreadable)?,
+                file.metadata().map_err(unreadable)?,
+            );
+            let is_direct = real == without_roots_links(&self.path);
+            if !entry.is_file() || !is_direct && !User::find(user)?.may_read(&entry) {
+                return Err(format!(
+                    "{} leads through a link to a file that the service's user cannot read, and {open}: name the file itself",
+                    self.path.display()
+                ));
+            }
+            let text = input::read_text(&opened);
+            return text.map_err(|error| {
+                error
+                    .to_string()
+                    .replace(&*opened.to_string_lossy(), &self.path.to_string_lossy())
+            });
+        }
+        input::read_text(&self.path).map_err(|error| error.to_string())
+    }
+}
+
+/// The path with those links resolved that only root can change.
+#[cfg(target_os = "linux")]
+fn without_roots_links(path: &Path) -> PathBuf {
+    let resolve = |part: &Path| {
+        let is_closed = ownership::first_open(&ownership::steps(part)).is_none();
+        let real = part.canonicalize().ok().filter(|_| is_closed)?;
+        Some(real.join(path.strip_prefix(part).ok()?))
+    };
+    path.ancestors().find_map(resolve).unwrap_or_default()
 }
 
 fn parse(text: &str) -> Result<Contents, String> {

@@ -9,6 +9,7 @@
 //!
 //! - `args`, `config`, `settings`, `parent`, `revision`: a service's definition, from flags or from a section, and its changes;
 //! - `account`, `env_file`, `resolver`: the user, the directory and the variables of a section;
+//! - `ownership`, `secrets`: who can change a file, and what another user must not see;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
 //! - `on_event`: the command that tells an operator;
@@ -38,6 +39,8 @@ pub(crate) mod kind;
 #[cfg(target_os = "linux")]
 mod on_event;
 #[cfg(target_os = "linux")]
+mod ownership;
+#[cfg(target_os = "linux")]
 mod parent;
 #[cfg(target_os = "linux")]
 mod promotion;
@@ -54,6 +57,8 @@ mod revision;
 #[cfg(target_os = "linux")]
 mod runner;
 #[cfg(target_os = "linux")]
+mod secrets;
+#[cfg(target_os = "linux")]
 mod settings;
 #[cfg(target_os = "linux")]
 mod steps;
@@ -62,7 +67,7 @@ mod steps;
 pub(crate) use {
     address::{own_addresses, source_for},
     args::resources::ResourceArgs,
-    readiness::{await_found, await_usable, must_be_ready},
+    readiness::{await_found, await_usable, examine},
     release::Orphaned,
     resolver::Resolver,
     runner::{as_client, as_node},

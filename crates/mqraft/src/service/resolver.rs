@@ -9,6 +9,7 @@ use super::args::RunArgs;
 use super::args::account::AccountArgs;
 use super::parent::Parent;
 use super::readiness::INTERVAL;
+use super::secrets;
 use crate::exit::Failure;
 use crate::process::surroundings::{Surroundings, try_enter};
 use crate::process::user::User;
@@ -18,6 +19,8 @@ pub(crate) struct Resolver {
     pub(super) parent: Parent,
     /// The working directory lies in `sync-dir`, so its files come with the service.
     pub(super) is_in_sync_dir: bool,
+    /// The node's variables with secrets that the commands do not get, and what they get instead.
+    withheld: secrets::Replacements,
     /// The section's user, as it was when this process became that user.
     user: Option<User>,
     last_read: Mutex<LastRead>,
@@ -51,6 +54,7 @@ impl Resolver {
         Ok(Arc::new(Resolver {
             is_in_sync_dir: directory.is_some_and(|dir| args.resources.holds(dir)),
             user: account.user.as_deref().and_then(|it| User::find(it).ok()),
+            withheld: secrets::withheld_from_commands(&account),
             account,
             parent,
             last_read: Mutex::default(),
@@ -101,7 +105,8 @@ impl Resolver {
         let variables = variables
             .into_iter()
             .map(|(name, value)| (name, Some(value)));
-        Surroundings::current().variables = variables.collect();
+        Surroundings::current().variables =
+            self.withheld.iter().cloned().chain(variables).collect();
     }
 
     /// Enters the working directory. Also fails if the last read of the variables has failed. May block.
@@ -128,6 +133,22 @@ impl Resolver {
     pub(super) fn has_user_changed(&self) -> bool {
         let now = self.account.user.as_deref().map(User::find);
         matches!((&self.user, now), (Some(before), Some(Ok(now))) if *before != now)
+    }
+
+    /// The doubts about the `env-file`, as of its last read.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let last = self.last_read();
+        last.warnings
+            .iter()
+            .map(|why| format!("`env-file`: {why}"))
+            .collect()
+    }
+
+    /// The names of the section's variables.
+    pub(super) fn variable_names(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(Surroundings::current().variables.keys().cloned());
+        names.retain(|name| self.withheld.iter().all(|(other, _)| other != name));
+        names
     }
 
     /// Returns once [`Resolver::has_user_changed`].

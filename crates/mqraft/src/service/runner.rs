@@ -31,6 +31,9 @@ use crate::process::signals::{Arrival, Signals, from_rules, to_rules};
 use crate::settings::{Connection, NodeSettings};
 use crate::systemd;
 
+/// The subject of the problem that a hazard of the section is.
+const HAZARD: &str = "section";
+
 /// Runs the program under the claim, as a client of the cluster. The exit code is the program's.
 pub(crate) async fn as_client(
     settings: Settings,
@@ -344,6 +347,10 @@ impl Runner {
             Finding::Input(input) => input,
             Finding::UserChanged if self.promotion.is_none() => self.end_for_new_user(),
             Finding::UserChanged => Input::Tick,
+            Finding::Hazard(why) => {
+                self.machine.set_trouble(HAZARD, why.as_deref());
+                Input::Tick
+            }
         }
     }
 
@@ -360,6 +367,8 @@ impl Runner {
         let (checks, of_machine) = (self.settings.checks.clone(), self.settings.environment());
         self.monitor
             .change(checks, &of_machine, &self.check_environment);
+        // The new examiner reports it again if it still applies.
+        self.machine.set_trouble(HAZARD, None);
         let (examiner, first) = Examiner::start(&self.settings);
         self.examiner = Some(examiner);
         first

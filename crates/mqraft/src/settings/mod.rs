@@ -5,6 +5,7 @@
 
 mod broker;
 mod duration;
+pub(crate) mod editing;
 mod environment;
 mod file;
 mod flags;

@@ -29,6 +29,7 @@
 // - `reserver`: the keys by which it reserves its address, unit, container or directory;
 // - `files`: the directory that follows a service;
 // - `operator`: reading, moving, stopping and draining;
+// - `departure`: taking a machine out of services;
 // - `order`: waiting until such an order has been carried out;
 // - `maintenance`: restarting, pausing and resuming;
 // - `drill`: trying each standby;
@@ -36,6 +37,7 @@
 
 pub(crate) mod candidate;
 mod candidate_task;
+pub(crate) mod departure;
 pub(crate) mod drill;
 mod feed;
 #[cfg(all(unix, feature = "sync-dir"))]
@@ -60,6 +62,7 @@ use bytes::Bytes;
 use replica::{Action, Condition, Target};
 
 pub use self::candidate::Candidate;
+pub use self::departure::Departure;
 pub use self::drill::GivenDrill;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use self::files::{

@@ -159,7 +159,7 @@ impl Kv {
             .chain(online.map(|standby| &standby.machine));
         if let Some(machine) = online.next() {
             return Err(Error::Refused(format!(
-                "machine {machine:?} still offers service {name:?}: end it there first"
+                "machine {machine:?} still offers service {name:?}: end it there first, as with `mqraft service remove --here`"
             )));
         }
         self.remove_files(name).await?;

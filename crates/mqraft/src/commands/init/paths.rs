@@ -3,16 +3,8 @@
 use std::io;
 use std::path::Path;
 
+pub(crate) use crate::escape::for_shell;
 use crate::exit::{Exit, Failure};
-
-/// Quotes a word for a shell, if it needs quotes.
-pub(crate) fn for_shell(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
-}
 
 pub(crate) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure {
     let message = format!("cannot {what} {}", path.display());

@@ -7,6 +7,8 @@ use clap::Args;
 use super::config_file::quoted;
 use super::paths::{cannot, for_shell};
 use crate::exit::Failure;
+use crate::service::config::is_switch;
+use crate::settings::editing::key;
 
 const ABOUT: &str = "
 # A service runs on one of the machines that have its section. Its keys are the flags of `mqraft run`.
@@ -113,14 +115,19 @@ pub(crate) fn text_of(name: &str, set: &[(String, String)], command: &[String]) 
         written.push(name);
         let same = set.iter().filter(|(other, _)| other == name);
         let values: Vec<String> = same.map(|(_, value)| value.clone()).collect();
-        let value = match &values[..] {
-            [one] if is_bare(one) && name != "command" => one.clone(),
-            [one] => quoted(one),
-            all => list(all),
-        };
-        text += &format!("{} = {value}\n", key(name));
+        text += &format!("{} = {}\n", key(name), value_of(name, &values));
     }
     text
+}
+
+/// The value of a key in TOML.
+pub(crate) fn value_of(key: &str, values: &[String]) -> String {
+    match values {
+        [one] if is_bare(one) && key != "command" => one.clone(),
+        [one] if is_switch(key) && one.parse::<bool>().is_ok() => one.clone(),
+        [one] => quoted(one),
+        all => list(all),
+    }
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {
@@ -134,16 +141,7 @@ fn is_bare(value: &str) -> bool {
     number.is_ok_and(|number| number.to_string() == value)
 }
 
-/// A key of TOML, in quotes if it needs them.
-fn key(name: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-    match !name.is_empty() && name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => quoted(name),
-    }
-}
-
-fn list(texts: &[String]) -> String {
+pub(crate) fn list(texts: &[String]) -> String {
     let all: Vec<String> = texts.iter().map(|text| quoted(text)).collect();
     format!("[{}]", all.join(", "))
 }

@@ -23,6 +23,21 @@ pub(crate) struct AccountArgs {
     /// A file with a line NAME=VALUE for each variable; --env overrides it.
     #[arg(long, hide = true, value_name = "FILE", conflicts_with_all = OUTSIDE)]
     pub(crate) env_file: Option<PathBuf>,
+    /// Lets root run files that another user, or a holder of the cluster key, can change.
+    #[arg(long, hide = true)]
+    pub(crate) allow_unsafe_root: bool,
+    /// The configuration file with the section.
+    #[arg(long, hide = true, requires = "child_of")]
+    pub(crate) section_in: Option<PathBuf>,
+    /// `sync-dir` as it was written, if that may have been meant relative to the working directory.
+    #[arg(long, hide = true)]
+    pub(crate) relative_sync_dir: Option<PathBuf>,
+    /// Root makes the missing `sync-dir` for the user, before a start.
+    #[arg(long, hide = true, requires = "entered")]
+    pub(crate) makes_sync_dir: bool,
+    /// The user is neither root nor the node's.
+    #[arg(long, hide = true, requires = "entered")]
+    pub(crate) other_user: bool,
     /// The user of the node for which root has started this process.
     #[arg(long, hide = true, requires = "child_of")]
     pub(crate) node_user: Option<u32>,

@@ -58,6 +58,7 @@ pub(crate) const KEYS: &[Key] = &[
     key("directory", Restart),
     key("env", Restart),
     key("env-file", Restart),
+    key("allow-unsafe-root", Restart),
     key("priority", Placement).summary("The machine with the highest priority is preferred"),
     key("failback", Placement),
     key("may-differ", Placement),
@@ -139,8 +140,8 @@ mod tests {
     use crate::settings::NodeFlags;
 
     /// The flags of `run` that make no sense in a section, and those that mqraft passes to itself.
-    const NOT_KEYS: &str =
-        "name node once until-stdin-closes child-of barred examine node-user entered";
+    const NOT_KEYS: &str = "name node once until-stdin-closes child-of barred examine node-user entered \
+        own-session section-in relative-sync-dir makes-sync-dir other-user";
 
     #[test]
     fn each_flag_of_run_has_a_row_and_each_row_a_flag() {

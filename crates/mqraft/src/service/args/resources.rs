@@ -148,7 +148,7 @@ impl ResourceArgs {
 }
 
 /// A path without links, as far as it exists.
-fn resolved(path: &Path) -> PathBuf {
+pub(crate) fn resolved(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let below = |part: &Path| {
         Some(

@@ -79,9 +79,15 @@ pub(crate) struct RunArgs {
     /// Why that node does not let the section run. It is only listed.
     #[arg(long, hide = true, requires = "child_of")]
     pub(crate) barred: Option<String>,
-    /// Starts nothing, and prints what this machine lacks for the section.
+    /// Starts nothing, and prints a report on the section.
     #[arg(long, hide = true, requires = "child_of")]
     pub(crate) examine: bool,
+    /// The section does not go through its node.
+    #[arg(long, hide = true, requires = "child_of")]
+    pub(crate) own_session: bool,
+    /// Whether `flags` named a password file, before they were merged with the other settings.
+    #[arg(skip)]
+    pub(crate) has_own_password: bool,
 }
 
 impl RunArgs {

@@ -75,6 +75,15 @@ pub(super) struct Check {
     pub(super) brokers: Option<Mqtt>,
 }
 
+impl Check {
+    fn shell_line(&self) -> Option<&String> {
+        match &self.spec {
+            Spec::Shell(line) => Some(line),
+            _ => None,
+        }
+    }
+}
+
 /// The brokers are the same for all checks of a process.
 impl PartialEq for Check {
     fn eq(&self, other: &Check) -> bool {
@@ -94,12 +103,22 @@ pub(crate) struct Checks {
 impl Checks {
     /// The checks of the program that are shell lines.
     pub(crate) fn shell_lines(&self) -> impl Iterator<Item = &String> {
-        self.of_program
-            .iter()
-            .filter_map(|check| match &check.spec {
-                Spec::Shell(line) => Some(line),
-                _ => None,
-            })
+        self.of_program.iter().filter_map(Check::shell_line)
+    }
+
+    /// The requirements that are shell lines.
+    pub(crate) fn required_lines(&self) -> impl Iterator<Item = &String> {
+        self.of_machine.iter().filter_map(Check::shell_line)
+    }
+
+    /// Each check with its key, as messages name it.
+    pub(crate) fn in_words(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let of_program = self.of_program.iter().map(|it| ("check", &it.spec));
+        let of_machine = self.of_machine.iter().map(|it| ("requires", &it.spec));
+        let all = of_program
+            .chain(of_machine)
+            .filter(|(_, spec)| !matches!(spec, Spec::Link(_)));
+        all.map(|(key, spec)| (key, spec.to_string()))
     }
 
     /// How long the program may be silent, if a check waits for its messages.
@@ -163,6 +182,12 @@ impl CheckArgs {
             }
             warn_of_ancestors(spec, line);
         }
+    }
+
+    /// Whether a check opens a session at the broker.
+    pub(crate) fn listens_to_broker(&self) -> bool {
+        let mut all = self.check.iter().chain(&self.requires);
+        all.any(|spec| matches!(spec, Spec::Mqtt(_)))
     }
 
     /// Whether the program counts as starting until it has passed a check.

@@ -29,6 +29,7 @@ pub(crate) use helper::HelperArgs;
 pub(super) use notify::NotifySocket;
 use repeat::Repeated;
 pub(super) use shell::{Environment, Shell};
+pub(super) use spec::without_arguments;
 use spec::{Spec, Subject};
 
 fn log_verdict(verdict: &Verdict) {

@@ -14,6 +14,7 @@ use super::args::Check;
 use super::network;
 use super::shell::{Environment, Shell};
 use super::spec::{Server, Spec, Subject};
+use crate::process::surroundings::Surroundings;
 use crate::service::address::{Address, check_link};
 
 /// How much of a reason is logged, in characters.
@@ -45,8 +46,17 @@ impl Repeated {
                     Tally::of_requirement(check.rules).with_successes(check.successes),
                 ),
             };
+            let shown = check.spec.to_string();
+            let is_alone = checks
+                .iter()
+                .filter(|it| it.spec.to_string() == shown)
+                .count()
+                == 1;
             let counter = Counter {
-                name: format!("{flag} {}", check.spec),
+                name: match is_alone {
+                    true => format!("{flag} {shown}"),
+                    false => format!("{flag} {} {shown}", place + 1),
+                },
                 rules: check.rules,
                 tally,
                 place,
@@ -168,6 +178,7 @@ impl Counter {
 
     /// Of the failures that do not decide yet, one is logged: the verdict is logged by its receiver.
     async fn failed(&mut self, why: &str) {
+        let why = &Surroundings::current().hide_secrets(why);
         self.tally.failed(&format!("{}: {why}", self.name), now());
         let (name, why) = (&self.name, short_line(why, LOGGED));
         let (count, limit) = (self.tally.failures(), self.rules.failures);

@@ -115,11 +115,34 @@ fn url(text: &str, usual_port: Option<u16>, example: &str) -> Result<(Server, St
     Ok((server, uri.path().to_owned() + &query.unwrap_or_default()))
 }
 
-/// As messages name it: short, and without a query, which may hold a token.
+/// A shell line as its first program alone, since arguments and assignments may hold a password.
+pub(crate) fn without_arguments(line: &str) -> String {
+    let is_assignment = |word: &String| word.contains('=');
+    let mut words = shlex::Shlex::new(line)
+        .skip_while(|word| word == "!" || word == "exec" || is_assignment(word));
+    // The rest of an assignment such as `A=$(cat secret)` is no program.
+    let program = words.next().filter(|_| {
+        !line
+            .split_whitespace()
+            .next()
+            .is_some_and(|it| it.contains(['(', '`']))
+    });
+    let program = program.unwrap_or_default();
+    let program = program
+        .split([';', '|', '&', '<', '>', ' '])
+        .next()
+        .unwrap_or_default();
+    match program == line.trim() {
+        true => short_line(program, SHOWN),
+        false => short_line(&format!("{program} …"), SHOWN),
+    }
+}
+
+/// As messages name it, which are published: short, and without arguments or a query, which may hold a secret.
 impl fmt::Display for Spec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
-            Spec::Shell(line) => return write!(f, "`{}`", short_line(line, SHOWN)),
+            Spec::Shell(line) => return write!(f, "`{}`", without_arguments(line)),
             Spec::Http { server, target } => {
                 let path = target.split('?').next().unwrap_or_default();
                 format!("http://{server}{path}")
@@ -140,10 +163,12 @@ mod tests {
     #[test]
     fn each_kind_is_recognised() {
         for (text, shown) in [
-            ("test -e /dev/ttyUSB0", "`test -e /dev/ttyUSB0`"),
-            ("curl -f http://a/b", "`curl -f http://a/b`"),
-            (": nothing", "`: nothing`"),
-            ("PATH=/a:/b probe", "`PATH=/a:/b probe`"),
+            ("test -e /dev/ttyUSB0", "`test …`"),
+            ("curl -u me:secret http://a/b", "`curl …`"),
+            ("./probe", "`./probe`"),
+            ("A=$(echo secret) probe", "`…`"),
+            (": nothing", "`: …`"),
+            ("PATH=/a:/b probe", "`probe …`"),
             ("HTTP://localhost", "http://localhost:80/"),
             ("http://[::1]:1880/up?token=secret", "http://[::1]:1880/up"),
             ("tcp://127.0.0.1:502", "tcp://127.0.0.1:502"),

@@ -16,9 +16,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::definition::Definition;
 use super::launcher::{self, Request};
 use super::notice::{self, Channel, Notice};
+use super::report::Report;
 use crate::arguments;
 use crate::log::SERVICE_VARIABLE;
 use crate::node_socket::{NodeSocket, SOCKET_VARIABLE};
+use crate::service::env_file::EnvFile;
 use crate::settings::{Layer, client_variables, setting_variables};
 use crate::systemd;
 
@@ -36,6 +38,8 @@ const RELEASE: Duration = Duration::from_secs(15);
 /// How long an examination may take. systemd, a container engine or a disk may hang.
 const EXAMINATION: Duration = Duration::from_secs(15);
 
+const OWN_SESSION: &str = "--own-session";
+
 /// The variable with the node's unit, for a child that runs in another.
 pub(crate) const NODE_UNIT: &str = "_MQRAFT_NODE_UNIT";
 
@@ -51,11 +55,15 @@ pub(super) enum Change {
 pub(super) struct Setup {
     /// The directory of the configuration file, to which its paths are relative.
     pub(super) dir: PathBuf,
+    /// The configuration file, by its full path.
+    pub(super) file: PathBuf,
+    /// A witness has no state for services to watch, so they do not go through it.
+    pub(super) is_witness: bool,
     /// The node's settings. They go into the environment, since every user can read a command line.
     pub(super) node: Layer,
     /// The filter of `--log`.
     pub(super) log: Option<String>,
-    /// The node's user, if this process is its launcher.
+    /// The node's user, if this process is root and stands in for it, as its launcher does.
     pub(super) node_user: Option<u32>,
     /// The node's unit, likewise.
     pub(super) node_unit: Option<String>,
@@ -132,14 +140,23 @@ async fn follow(
     how
 }
 
-/// Fails if this machine lacks what the service needs. A process of its own sees that as the child would.
-pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), String> {
-    if service.is_delegated {
-        return launcher::examine(request(service, setup, None)).await;
-    }
-    let mut run = command(service, setup, None, Some("--examine".to_owned()));
-    let (_channel, stdin) = Channel::open(service.env_file.clone())
-        .map_err(|error| format!("cannot examine it: {error}"))?;
+/// Examines a service in a process of its own, which sees the machine as the child would.
+pub(super) async fn examine(service: &Definition, setup: &Setup) -> Report {
+    let report = match service.is_delegated {
+        true => launcher::examine(request(service, setup, None)).await,
+        false => examine_here(service, setup).await,
+    };
+    report.unwrap_or_else(Report::of_lack)
+}
+
+async fn examine_here(service: &Definition, setup: &Setup) -> Result<Report, String> {
+    let failed = |error| format!("cannot examine it: {error}");
+    let own_session = service.has_own_login || setup.is_witness;
+    let flags = ["--examine".to_owned()]
+        .into_iter()
+        .chain(own_session.then(|| OWN_SESSION.to_owned()));
+    let mut run = command(service, setup, None, flags.collect());
+    let (_channel, stdin) = Channel::open(env_file(service, setup)).map_err(failed)?;
     let output = timeout(EXAMINATION, run.stdin(stdin).kill_on_drop(true).output()).await;
     let output = output
         .map_err(|_| {
@@ -147,17 +164,22 @@ pub(super) async fn examine(service: &Definition, setup: &Setup) -> Result<(), S
                 "systemd, the container engine or a disk has not answered within {EXAMINATION:?}"
             )
         })?
-        .map_err(|error| format!("cannot examine it: {error}"))?;
-    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-    match (output.status.success(), text(&output.stdout)) {
-        (true, why) if why.is_empty() => Ok(()),
-        (true, why) => Err(why),
-        (false, _) => Err(format!(
-            "cannot examine it ({}): {}",
-            output.status,
-            text(&output.stderr)
-        )),
-    }
+        .map_err(failed)?;
+    serde_json::from_slice(&output.stdout).map_err(|_| {
+        let said = String::from_utf8_lossy(&output.stderr);
+        format!("cannot examine it ({}): {}", output.status, said.trim())
+    })
+}
+
+fn env_file(service: &Definition, setup: &Setup) -> Option<EnvFile> {
+    let user = service
+        .user
+        .clone()
+        .or(setup.node_user.map(|uid| uid.to_string()));
+    Some(EnvFile {
+        path: service.env_file.clone()?,
+        user: user.filter(|_| !service.allows_unsafe_root),
+    })
 }
 
 /// Starting a process holds up the node's thread, so the node gets time for its own work between two starts.
@@ -171,6 +193,7 @@ fn request(service: &Definition, setup: &Setup, socket: Option<&NodeSocket>) -> 
     Request {
         service: service.name.clone(),
         examines: false,
+        is_witness: setup.is_witness,
         id: setup.node.id.clone(),
         failover: setup.node.failover.map(|span| span.to_string()),
         log: setup.log.clone().or(std::env::var("RUST_LOG").ok()),
@@ -182,7 +205,7 @@ fn command(
     service: &Definition,
     setup: &Setup,
     socket: Option<&NodeSocket>,
-    flag: Option<String>,
+    flags: Vec<String>,
 ) -> Command {
     let own = [
         "run".to_owned(),
@@ -190,13 +213,16 @@ fn command(
         format!("--child-of={}", std::process::id()),
     ];
     let log = setup.log.as_ref().map(|filter| format!("--log={filter}"));
+    let mut section_in = OsString::from("--section-in=");
+    section_in.push(&setup.file);
     let user = setup.node_user.map(|uid| format!("--node-user={uid}"));
     let own = own
         .into_iter()
         .chain(log)
         .chain(user)
-        .chain(flag)
-        .map(OsString::from);
+        .chain(flags)
+        .map(OsString::from)
+        .chain([section_in]);
     let words: Vec<_> = own.chain(service.arguments.iter().cloned()).collect();
     let mut run = Command::from(arguments::hidden(&words));
     let of_systemd = systemd::VARIABLES.map(OsString::from);
@@ -234,8 +260,11 @@ impl Running {
                 .map(Running::Delegated);
         }
         let barred = service.barred.as_ref().map(|why| format!("--barred={why}"));
-        let (channel, stdin) = Channel::open(service.env_file.clone())?;
-        let child = command(service, setup, socket, barred)
+        let (channel, stdin) = Channel::open(env_file(service, setup))?;
+        let flags = barred
+            .into_iter()
+            .chain(socket.is_none().then(|| OWN_SESSION.to_owned()));
+        let child = command(service, setup, socket, flags.collect())
             .stdin(stdin)
             // The node's stdout is for its status as JSON.
             .stdout(io::stderr())

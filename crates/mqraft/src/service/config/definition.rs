@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::builder::ValueParser;
@@ -19,7 +19,6 @@ use super::launcher;
 use crate::exit::plain_words;
 use crate::service::args::RunArgs;
 use crate::service::args::keys::{self, COMMAND, Effect, KEYS, Key};
-use crate::service::env_file::EnvFile;
 use crate::settings::{Entry, Layer, NodeFlags, Section, Written, nearest};
 
 /// The program has the time limit of this check in its environment.
@@ -36,9 +35,14 @@ pub(crate) struct Definition {
     pub(super) has_own_login: bool,
     /// The service needs more rights than the node has, and root's launcher starts it.
     pub(super) is_delegated: bool,
-    pub(super) env_file: Option<EnvFile>,
+    pub(super) env_file: Option<PathBuf>,
     /// The time of that file's last change, if this process can see it.
     env_changed_at: Option<SystemTime>,
+    /// Its `user`, as it is written.
+    pub(super) user: Option<String>,
+    /// It is a unit or a container.
+    pub(super) is_outside: bool,
+    pub(super) allows_unsafe_root: bool,
     /// Its addresses, unit, container and directory.
     pub(super) resources: Vec<String>,
     /// Why the service is only listed: its section has a mistake, or another has one of its resources.
@@ -73,6 +77,12 @@ impl Definition {
                 _ => arguments.extend(flags(&run, entry, dir).map_err(wrong)?),
             }
         }
+        let sync_dir = section.texts("sync-dir").first();
+        if let Some(relative) =
+            sync_dir.filter(|it| of_program != dir && Path::new(it).is_relative())
+        {
+            arguments.push(format!("--relative-sync-dir={relative}").into());
+        }
         if !command.is_empty() {
             arguments.push("--".into());
             arguments.extend(command);
@@ -80,8 +90,12 @@ impl Definition {
         let parsed =
             RunArgs::parse(&arguments).map_err(|error| at(section.line, of_section(&error)))?;
         let is_delegated = parsed.exceeds_own_rights() && launcher::serves(node);
-        let env_file = parsed.account.env_file.clone().map(|path| EnvFile { path });
-        let changed_at = |file: &EnvFile| file.path.metadata().and_then(|it| it.modified()).ok();
+        let (user, allows_unsafe_root) = (
+            parsed.account.user.clone(),
+            parsed.account.allow_unsafe_root,
+        );
+        let env_file = parsed.account.env_file.clone();
+        let changed_at = |file: &PathBuf| file.metadata().and_then(|it| it.modified()).ok();
         // Warnings are left to the child, which has the right working directory and names its service.
         let demands = with_default(NoSubscriber::new(), || parsed.demands(node));
         let (stopping_time, resources) =
@@ -93,6 +107,9 @@ impl Definition {
             is_delegated,
             env_changed_at: env_file.as_ref().and_then(changed_at),
             env_file,
+            user,
+            is_outside: has("unit") || has("container"),
+            allows_unsafe_root,
             stopping_time,
             resources,
             barred: None,
@@ -112,6 +129,9 @@ impl Definition {
             is_delegated: false,
             env_file: None,
             env_changed_at: None,
+            user: None,
+            is_outside: false,
+            allows_unsafe_root: false,
             resources: Vec::new(),
             barred: Some(why.to_owned()),
         })
@@ -125,10 +145,11 @@ impl Definition {
             && self.without(&live) == new.without(&live)
     }
 
-    /// Whether the two need the same programs and files. An `env-file` may have changed unseen.
-    pub(super) fn needs_the_same(&self, other: &Definition) -> bool {
+    /// Whether the two run the same, as far as this process can see.
+    pub(super) fn runs_the_same(&self, other: &Definition) -> bool {
         let of_place = [Effect::Placement];
-        self.env_file.is_none() && self.without(&of_place) == other.without(&of_place)
+        self.env_changed_at == other.env_changed_at
+            && self.without(&of_place) == other.without(&of_place)
     }
 
     /// The arguments without the keys that have these effects, but with all that the limit of `notify` follows from.
@@ -285,6 +306,13 @@ pub(crate) fn key_flags() -> Vec<Arg> {
     let run = RunArgs::parser();
     let flags = KEYS.iter().filter_map(|key| flag_of(&run, key));
     flags.cloned().collect()
+}
+
+/// Whether the value of a key is `true` or `false`.
+pub(crate) fn is_switch(key: &str) -> bool {
+    let run = RunArgs::parser();
+    let flag = Key::find(key).and_then(|key| flag_of(&run, key));
+    flag.is_some_and(|flag| !flag.get_action().takes_values())
 }
 
 /// Whether the value of a flag is a path.

@@ -14,6 +14,7 @@ use super::child::{self, Change, Setup};
 use super::definition::Definition;
 use super::launcher::Request;
 use super::notice::{self, Notice};
+use super::report::Report;
 use crate::exit::Failure;
 use crate::node_socket::NodeSocket;
 use crate::procfs;
@@ -40,11 +41,11 @@ pub(crate) async fn launch() -> Result<(), Failure> {
     let request: Request =
         serde_json::from_str(&next_line().await).map_err(|error| broken(error.into()))?;
     if request.examines {
-        let lack = match define(&request, peer) {
-            Ok((service, setup)) => child::examine(&service, &setup).await.err(),
-            Err(failure) => Some(failure.message),
+        let report = match define(&request, peer) {
+            Ok((service, setup)) => child::examine(&service, &setup).await,
+            Err(failure) => Report::of_lack(failure.message),
         };
-        return notice::send(&mut writer, &lack).await.map_err(broken);
+        return notice::send(&mut writer, &report).await.map_err(broken);
     }
     crate::log::name_service(&request.service);
     crate::systemd::status(&format!("service {}", request.service));
@@ -113,6 +114,7 @@ fn define(request: &Request, node: UCred) -> Result<(Definition, Setup), Failure
     let section = layer.services.iter().find(|it| it.name == request.service);
     let section = section.ok_or_else(|| in_file("it has no such service"))?;
     let setup = Setup {
+        is_witness: request.is_witness,
         node_user: Some(node.uid()),
         node_unit: node
             .pid()

@@ -21,6 +21,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use super::notice;
+use super::report::Report;
 use crate::settings::{Layer, places};
 
 /// Only the node's user may connect.
@@ -33,8 +34,10 @@ const EXAMINATION: Duration = Duration::from_secs(25);
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) service: String,
-    /// The launcher only answers with a line: what the machine lacks, or `null`.
+    /// The launcher only answers with a line that has its report.
     pub(super) examines: bool,
+    #[serde(default)]
+    pub(super) is_witness: bool,
     /// The node's settings that its flags may have changed.
     pub(super) id: Option<String>,
     pub(super) failover: Option<String>,
@@ -58,8 +61,8 @@ pub(super) async fn connect(request: &Request) -> io::Result<UnixStream> {
     Ok(launcher)
 }
 
-/// Fails if this machine lacks what the service needs.
-pub(super) async fn examine(request: Request) -> Result<(), String> {
+/// Has the service examined.
+pub(super) async fn examine(request: Request) -> Result<Report, String> {
     let ask = async {
         let mut answer = Vec::new();
         let mut launcher = connect(&Request {
@@ -68,10 +71,9 @@ pub(super) async fn examine(request: Request) -> Result<(), String> {
         })
         .await?;
         tokio::time::timeout(EXAMINATION, launcher.read_to_end(&mut answer)).await??;
-        io::Result::Ok(serde_json::from_slice::<Option<String>>(&answer)?)
+        io::Result::Ok(serde_json::from_slice(&answer)?)
     };
-    let lack = ask.await.map_err(|error| {
+    ask.await.map_err(|error| {
         format!("mqraft-service.socket has not answered ({error}): see `journalctl -u 'mqraft-service*'`")
-    })?;
-    lack.map_or(Ok(()), Err)
+    })
 }

@@ -3,17 +3,21 @@
 //! A supervisor adopts and kills all processes below it, so each service needs a process of its own: the node starts
 //! one `mqraft run` for each section, as a client that goes through the node (`crate::node_socket`).
 //! `reading.rs` checks the file, `definition.rs` makes a section's arguments, `child.rs` keeps its process running and
-//! sends it the changes of `notice.rs`, and `reload.rs` answers callers. `launcher.rs` has root start a
+//! sends it the changes of `notice.rs`, and `reload.rs` and `query.rs` answer callers on the sockets of `control.rs`.
+//! `launcher.rs` has root start a
 //! service that needs more rights. This file keeps the children in step with the file.
 
 mod child;
+mod control;
 mod definition;
 #[cfg(target_os = "linux")]
 mod launch;
 mod launcher;
 mod notice;
+pub(crate) mod query;
 mod reading;
 pub(crate) mod reload;
+mod report;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -29,11 +33,16 @@ use crate::exit::{Exit, Failure};
 use crate::node_socket::NodeSocket;
 use crate::settings::{self, Layer, Reader, read_file};
 use child::{Change, Setup};
-pub(crate) use definition::{Definition, is_path, key_flags};
-pub(crate) use reading::check;
+pub(crate) use definition::{Definition, is_path, is_switch, key_flags};
+pub(crate) use reading::{Checked, check};
 use reload::Callers;
 #[cfg(target_os = "linux")]
-pub(crate) use {child::NODE_UNIT, launch::launch, notice::Notice};
+pub(crate) use {
+    child::NODE_UNIT,
+    launch::launch,
+    notice::Notice,
+    report::{Hazard, HazardKind, Report},
+};
 
 /// How much of a mistake the node's status has, in characters.
 const SHOWN: usize = 400;
@@ -52,8 +61,6 @@ pub(crate) struct Services {
     mistakes: Vec<String>,
     children: BTreeMap<String, Kept>,
     node: Option<RaftNode>,
-    /// A witness has no state for services to watch, so they do not go through it.
-    is_witness: bool,
     /// Opened for the first service that needs it.
     socket: OnceCell<Option<NodeSocket>>,
     callers: Option<Callers>,
@@ -68,9 +75,17 @@ struct Kept {
 
 impl Services {
     /// Reads the sections of the node's file; `None` without a file. Nothing is started yet.
-    pub(crate) fn read(flags: Layer, node: &Layer, log: Option<String>) -> Option<Services> {
+    pub(crate) fn read(
+        flags: Layer,
+        node: &Layer,
+        log: Option<String>,
+        is_witness: bool,
+    ) -> Option<Services> {
         let path = node.file.clone()?;
-        let setup = Setup::of(node, &path, log);
+        let setup = Setup {
+            is_witness,
+            ..Setup::of(node, &path, log)
+        };
         let (wanted, mistakes) = setup.define_leniently();
         // A pipe cannot be read twice.
         let file = path.is_file().then(|| read_file(&path).ok()).flatten();
@@ -85,21 +100,26 @@ impl Services {
             mistakes,
             children: BTreeMap::new(),
             node: None,
-            is_witness: false,
             socket: OnceCell::new(),
             callers: None,
         })
     }
 
     /// Starts the services. SIGHUP must be caught by now.
-    pub(crate) async fn start(&mut self, node: RaftNode, is_witness: bool) {
-        (self.node, self.is_witness) = (Some(node), is_witness);
+    pub(crate) async fn start(&mut self, node: RaftNode) {
+        self.node = Some(node);
         self.callers = Callers::listen(&self.path).ok();
+        // Without it, commands examine the file by themselves.
+        let _ = query::serve(Arc::clone(&self.setup));
         self.adjust();
         let mistakes = std::mem::take(&mut self.mistakes).join("; ");
         if !mistakes.is_empty() {
             self.report(Some(format!("a section is not used: {mistakes}")))
                 .await;
+        } else if let Some(hazard) = self.wanted.iter().find_map(|it| self.setup.unsafe_file(it)) {
+            let why = format!("{}: {}", self.path.display(), hazard.why);
+            tracing::warn!("{why}");
+            self.report(Some(why)).await;
         }
     }
 
@@ -107,7 +127,8 @@ impl Services {
     pub(crate) async fn reload(&mut self) {
         let callers = self.callers.as_mut().map(Callers::take).unwrap_or_default();
         let outcome = self.take_file().await.map_err(|failure| failure.message);
-        let refusal = outcome.as_ref().err();
+        // Further lines are for the caller alone, since they may repeat secrets of a section.
+        let refusal = outcome.as_ref().err().and_then(|why| why.lines().next());
         let refusal =
             refusal.map(|why| format!("configuration not reloaded, nothing has changed: {why}"));
         refusal.iter().for_each(|why| tracing::error!("{why}"));
@@ -147,7 +168,7 @@ impl Services {
         if is_pipe(&self.path) {
             return Ok(Vec::new());
         }
-        let (wanted, has_other_changes) = self.read_aside().await?;
+        let (wanted, checked, has_other_changes) = self.read_aside().await?;
         tracing::info!(
             "services of {} reloaded: {}",
             self.path.display(),
@@ -155,6 +176,7 @@ impl Services {
         );
         self.wanted = wanted;
         let mut changes = self.adjust();
+        changes.extend(checked.iter().flat_map(Checked::warning_lines));
         if has_other_changes {
             let path = self.path.display();
             let line = format!(
@@ -168,7 +190,7 @@ impl Services {
 
     /// The services of the file, and whether its other settings have changed. Those settings must be fit for the next start.
     /// The file is read on another thread: the claims of the running services are renewed on this one.
-    async fn read_aside(&self) -> Result<(Vec<Definition>, bool), Failure> {
+    async fn read_aside(&self) -> Result<(Vec<Definition>, Vec<Checked>, bool), Failure> {
         let (setup, running) = (Arc::clone(&self.setup), self.wanted.clone());
         let (path, flags, started_with) = (
             self.path.clone(),
@@ -177,7 +199,8 @@ impl Services {
         );
         let read = move || {
             let mut file = read_file(&path)?;
-            let wanted = Handle::current().block_on(setup.define_strictly(&file, &running))?;
+            let (wanted, checked) =
+                Handle::current().block_on(setup.define_strictly(&file, &running))?;
             file.services.clear();
             if file != started_with {
                 reading::must_start(
@@ -185,7 +208,7 @@ impl Services {
                     &path,
                 )?;
             }
-            Ok((wanted, file != started_with))
+            Ok((wanted, checked, file != started_with))
         };
         let read = tokio::task::spawn_blocking(read).await;
         read.map_err(|error| Failure::new(Exit::Stopped, error.to_string()))?
@@ -238,7 +261,7 @@ impl Services {
         let node = self
             .node
             .as_ref()
-            .filter(|_| !self.is_witness && !service.has_own_login)?;
+            .filter(|_| !self.setup.is_witness && !service.has_own_login)?;
         let warn = |error: &std::io::Error| {
             tracing::warn!(
                 "cannot open a Unix socket ({error}), so each service has its own session at the broker: allow this process abstract Unix sockets"

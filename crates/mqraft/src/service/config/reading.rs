@@ -3,10 +3,59 @@
 
 use std::path::Path;
 
+use serde::{Deserialize, Serialize};
+
 use super::child::{self, Setup};
 use super::definition::{self, Definition};
+use super::query::{self, Query};
+use super::report::{Hazard, HazardKind, Report};
 use crate::exit::Failure;
-use crate::settings::{Layer, NodeSettings, Section};
+#[cfg(target_os = "linux")]
+use crate::service::ownership;
+use crate::settings::{Layer, NodeSettings, Section, places};
+
+/// A section that has passed its examination.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Checked {
+    pub(crate) name: String,
+    /// Why it would have to wait for another service.
+    pub(crate) barred: Option<String>,
+    /// Each begins with the file and the line.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) values: Vec<(String, String)>,
+}
+
+impl Checked {
+    pub(crate) fn warning_lines(&self) -> impl Iterator<Item = String> {
+        self.warnings.iter().map(|why| format!("warning: {why}"))
+    }
+}
+
+/// The services before and after a reload.
+struct Change<'a> {
+    running: &'a [Definition],
+    wanted: &'a [Definition],
+}
+
+impl Change<'_> {
+    /// Whether it adds, removes or changes what this service runs.
+    fn alters(&self, name: &str) -> bool {
+        let [old, new] =
+            [self.running, self.wanted].map(|all| all.iter().find(|it| it.name == name));
+        !old.zip(new)
+            .is_some_and(|(old, new)| old.runs_the_same(new))
+    }
+
+    /// Whether a hazard of a service that stays as it is refuses the change. It does not while other services are changed
+    /// or removed, so that they can be repaired one at a time.
+    fn is_refused_by(&self, hazard: &Hazard) -> bool {
+        let HazardKind::UnsafeRoot { sync_dir_of } = &hazard.kind else {
+            return false;
+        };
+        sync_dir_of.as_ref().is_some_and(|name| self.alters(name))
+            || !self.running.iter().any(|it| self.alters(&it.name))
+    }
+}
 
 impl Setup {
     /// For a node with these settings, which name its file.
@@ -14,6 +63,8 @@ impl Setup {
         let file = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Setup {
             dir: file.parent().unwrap_or(Path::new("/")).to_owned(),
+            file,
+            is_witness: false,
             node: node.clone(),
             log,
             node_user: None,
@@ -39,36 +90,92 @@ impl Setup {
         (wanted, mistakes)
     }
 
-    /// The services of `file`, or the first mistake of each section. All that a new or changed service needs must be there,
-    /// so that a misspelt program stops nothing.
+    /// The services of `file` with a report on each new or changed one, or the first mistake of each section. All that
+    /// such a service needs must be there, so that a misspelt program stops nothing.
     pub(super) async fn define_strictly(
         &self,
         file: &Layer,
         running: &[Definition],
-    ) -> Result<Vec<Definition>, Failure> {
-        let (mut wanted, mut mistakes) = (Vec::new(), Vec::new());
-        for section in &file.services {
-            let checked = async {
-                let service = self.define(section, &file.services)?;
-                let is_known =
-                    |old: &Definition| old.name == service.name && old.needs_the_same(&service);
-                if !running.iter().any(is_known) {
-                    let examined = child::examine(&service, self).await;
-                    examined
-                        .map_err(|why| definition::at_its_key(section, with_hint(section, why)))?;
+    ) -> Result<(Vec<Definition>, Vec<Checked>), Failure> {
+        let defined = Vec::from_iter(
+            file.services
+                .iter()
+                .map(|it| self.define(it, &file.services)),
+        );
+        let mut wanted = Vec::from_iter(defined.iter().flatten().cloned());
+        let change = Change {
+            running,
+            wanted: &wanted,
+        };
+        let (mut checked, mut mistakes, mut examples) = (Vec::new(), Vec::new(), String::new());
+        for (section, service) in file.services.iter().zip(&defined) {
+            let at_its_key = |why| self.in_file(&definition::at_its_key(section, why));
+            let service = match service {
+                Ok(service) => service,
+                Err(why) => {
+                    mistakes.push(self.in_file(why));
+                    continue;
                 }
-                Ok::<_, String>(service)
             };
-            match checked.await {
-                Ok(service) => wanted.push(service),
-                Err(why) => mistakes.push(self.in_file(&why)),
+            let report = self.examine(service, &change).await;
+            if let Some(hazard) = report.hazards.first() {
+                mistakes.push(at_its_key(hazard.why.clone()));
+                examples.extend(hazard.example.iter().map(|lines| format!("\n{lines}")));
+            } else if let Some(why) = report.lack {
+                mistakes.push(at_its_key(with_hint(section, why)));
             }
+            checked.push(Checked {
+                name: service.name.clone(),
+                barred: None,
+                warnings: report.warnings.into_iter().map(at_its_key).collect(),
+                values: report.values,
+            });
         }
         if !mistakes.is_empty() {
-            return Err(Failure::usage(mistakes.join("; ")));
+            return Err(Failure::usage(
+                mistakes.join("; ").replace('\n', " ") + &examples,
+            ));
         }
         definition::bar_rivals(&mut wanted, running);
-        Ok(wanted)
+        for (checked, service) in checked.iter_mut().zip(&wanted) {
+            checked.barred.clone_from(&service.barred);
+        }
+        Ok((wanted, checked))
+    }
+
+    /// The report on a service, with only those lacks and hazards that refuse this change.
+    async fn examine(&self, service: &Definition, change: &Change<'_>) -> Report {
+        let is_new = change.alters(&service.name);
+        // The file may have changed unseen.
+        let may_be_new = is_new || service.env_file.is_some();
+        let is_root = service.is_outside || matches!(service.user.as_deref(), Some("root" | "0"));
+        if !(may_be_new || is_root || self.is_root_node()) {
+            return Report::default();
+        }
+        let mut report = child::examine(service, self).await;
+        report.hazards.extend(self.unsafe_file(service));
+        if !is_new {
+            report.lack.take_if(|_| !may_be_new);
+            report.hazards.retain(|hazard| change.is_refused_by(hazard));
+            report.warnings.retain(|why| why.starts_with("`env-file`"));
+        }
+        report
+    }
+
+    fn is_root_node(&self) -> bool {
+        rustix::process::geteuid().is_root() && self.node_user.is_none()
+    }
+
+    /// Whoever can change the file of a node that runs as root can give any section the user root.
+    pub(super) fn unsafe_file(&self, service: &Definition) -> Option<Hazard> {
+        #[cfg(target_os = "linux")]
+        if self.is_root_node() && !service.allows_unsafe_root && self.file.is_file() {
+            let open = ownership::first_open(&ownership::steps(&self.file))?;
+            let why = format!("root reads this file, but {open}");
+            let remedy = "let only root write there, run mqraft as that user";
+            return Some(Hazard::unsafe_root(&why, remedy, None));
+        }
+        None
     }
 
     /// Checks one of the sections `all` of a file.
@@ -99,14 +206,30 @@ pub(super) fn must_start(node: &Layer, path: &Path) -> Result<(), Failure> {
     verified.map_err(|why| Failure::usage(format!("{}: {}", path.display(), why.message)))
 }
 
-/// Checks the settings that were read from `path` and all its services, and starts nothing. Returns a line for each service.
-pub(crate) async fn check(node: &Layer, path: &Path) -> Result<Vec<String>, Failure> {
+/// Checks the settings that were read from `path` and all its services, and starts nothing.
+///
+/// A node that runs with the file examines the services itself, since only it has its user, sandbox and variables.
+pub(crate) async fn check(node: &Layer, path: &Path) -> Result<Vec<Checked>, Failure> {
     must_start(node, path)?;
-    let services = Setup::of(node, path, None)
-        .define_strictly(node, &[])
-        .await?;
-    let line = |Definition { name, barred, .. }| {
-        format!("service {name}: {}", barred.as_deref().unwrap_or("ok"))
-    };
-    Ok(services.into_iter().map(line).collect())
+    let mut setup = Setup::of(node, path, None);
+    if setup.define_leniently().1.is_empty()
+        && let Some(answer) = query::ask::<Result<_, String>>(path, &Query::Check).await
+    {
+        return answer.map_err(Failure::usage);
+    }
+    setup.node_user = packaged_user(&setup.file).await;
+    Ok(setup.define_strictly(node, &[]).await?.1)
+}
+
+/// The user as whom the packaged unit would run a node with this file, if root can stand in for that user.
+async fn packaged_user(file: &Path) -> Option<u32> {
+    #[cfg(target_os = "linux")]
+    if rustix::process::geteuid().is_root() && file == places::machines_config() {
+        let mut systemctl = tokio::process::Command::new("systemctl");
+        let shown = systemctl.args(["show", "--value", "--property=User", "mqraft.service"]);
+        let name = String::from_utf8(shown.output().await.ok()?.stdout).ok()?;
+        let user = crate::process::user::User::find(name.trim()).ok()?;
+        return Some(user.uid.as_raw()).filter(|uid| *uid != 0);
+    }
+    None
 }

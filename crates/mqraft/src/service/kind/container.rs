@@ -84,14 +84,20 @@ impl Container {
         }
     }
 
-    /// Stops a container that runs without a claim, and names what would start it again.
-    pub(super) async fn take_over(&self, grace_s: u64) -> Result<(), String> {
+    /// A warning if the engine starts the container by itself.
+    pub(super) async fn other_starter(&self) -> Result<Option<String>, String> {
         let Container { engine, name } = self;
         let policy = self.inspect("{{.HostConfig.RestartPolicy.Name}}").await?;
-        if !matches!(policy.as_str(), "" | "no" | "never") {
-            tracing::warn!(
-                "container {name} has the restart policy {policy:?}, so {engine} may start it while another machine runs it: give it the policy \"no\" (`{engine} update --restart=no {name}`)"
-            );
+        Ok((!matches!(policy.as_str(), "" | "no" | "never")).then(|| format!(
+            "container {name} has the restart policy {policy:?}, so {engine} may start it while another machine runs it: give it the policy \"no\" (`{engine} update --restart=no {name}`)"
+        )))
+    }
+
+    /// Stops a container that runs without a claim, and names what would start it again.
+    pub(super) async fn take_over(&self, grace_s: u64) -> Result<(), String> {
+        let name = &self.name;
+        if let Some(warning) = self.other_starter().await? {
+            tracing::warn!("{warning}");
         }
         if self.is_running().await? {
             tracing::warn!("container {name} runs without a claim: stopping it");

@@ -37,6 +37,7 @@ use unit::{Control, Sequence};
 
 pub(super) use cgroup::unit_of_process;
 pub(super) use members::Members;
+pub(super) use selector::instead_of_docker;
 pub(crate) use stages::{StageArgs, start, stop};
 
 /// How long systemd or an engine may take to show that a start is possible.
@@ -123,6 +124,30 @@ pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
             "systemd or the container engine has not answered within {OBSTACLE_LIMIT:?}: see whether it hangs"
         )),
     }
+}
+
+/// Warnings of what starts the unit or container without mqraft.
+pub(super) async fn other_starters(kind: &KindArgs) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for unit in Sequence::named(&kind.unit).0 {
+        warnings.extend(unit.other_starters().await);
+    }
+    if let Some(name) = &kind.container
+        && let Ok(container) = Container::find(name).await
+    {
+        warnings.extend(container.other_starter().await.unwrap_or_default());
+    }
+    warnings
+}
+
+/// The shell lines for the commands that the service's units run as root.
+pub(super) async fn lines_of_root(kind: &KindArgs) -> Vec<String> {
+    let mut lines = Vec::new();
+    for unit in Sequence::named(&kind.unit).0 {
+        let of_unit = tokio::time::timeout(OBSTACLE_LIMIT, unit.lines_of_root()).await;
+        lines.extend(of_unit.unwrap_or_default());
+    }
+    lines
 }
 
 /// Fails with the remedy if the unit or container cannot be used. Changes nothing.

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::escape::for_shell;
+
 /// The files that Compose looks for.
 const COMPOSE_FILES: [&str; 4] = [
     "compose.yaml",
@@ -212,6 +214,71 @@ pub(super) fn of_line(line: &str, dir: &Path, variables: &Variables) -> Vec<Sele
     selectors
 }
 
+/// If these words have Docker's daemon start a container for the service `name`: the remedy, and the lines to use.
+pub(crate) fn instead_of_docker(words: &[String], name: &str) -> Option<(&'static str, String)> {
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+    let (program, rest) = words.split_first()?;
+    let (_, verb) = split_options(rest, |name| !is_listed(RUN_SWITCHES, name));
+    let as_container = |first: String, container: &str| {
+        let (name, container) = (for_shell(name), for_shell(container));
+        let lines = format!("{first}mqraft service add {name} --container {container}");
+        Some((
+            "create the container once, and name it in `container`",
+            lines,
+        ))
+    };
+    match (
+        base_name(program),
+        verb.strip_prefix(&["container"]).unwrap_or(verb),
+        rest,
+    ) {
+        ("docker", ["run", rest @ ..], _) => {
+            let (options, image) = split_options(rest, |name| !is_listed(RUN_SWITCHES, name));
+            let own_name = options.values("--name").next();
+            let mut create = vec!["docker", "create"];
+            create.extend(
+                own_name
+                    .is_none()
+                    .then_some(["--name", name])
+                    .into_iter()
+                    .flatten(),
+            );
+            create.extend(without_run_options(&rest[..rest.len() - image.len()]));
+            let create = Vec::from_iter(create.iter().chain(image).map(|word| for_shell(word)));
+            as_container(create.join(" ") + "\n", own_name.unwrap_or(name))
+        }
+        ("docker", ["start" | "restart", rest @ ..], _) => {
+            as_container(String::new(), operands(rest).first()?)
+        }
+        ("docker", ["compose", rest @ ..], _) | ("docker-compose", _, rest) => {
+            let verb = split_options(rest, |name| is_listed(COMPOSE_OPTIONS, name))
+                .1
+                .first()?;
+            let line = format!("mqraft service add {0} --unit {0}", for_shell(name));
+            is_listed("up start restart run", verb).then_some((
+                "run Compose from a systemd unit, and name that in `unit`",
+                line,
+            ))
+        }
+        _ => None,
+    }
+}
+
+/// The options of `docker run` without those that `docker create` lacks, or that go against mqraft.
+fn without_run_options<'a>(options: &[&'a str]) -> Vec<&'a str> {
+    let mut kept = Vec::new();
+    let mut options = options.iter().copied();
+    while let Some(option) = options.next() {
+        match option.split('=').next().unwrap_or_default() {
+            "--restart" if option == "--restart" => drop(options.next()),
+            "--rm" | "-d" | "--detach" | "--sig-proxy" | "--restart" => {}
+            "-dit" | "-itd" | "-dt" | "-td" => kept.push("-it"),
+            _ => kept.push(option),
+        }
+    }
+    kept
+}
+
 /// Reads assignments such as `NAME=value`.
 pub(super) fn parse_variables<'a>(lines: impl Iterator<Item = &'a str>) -> Variables {
     let plain = |text: &str| text.trim().trim_matches(['"', '\'']).to_owned();
@@ -378,6 +445,41 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_docker_client_is_answered_with_the_lines_to_use() {
+        for (line, expected) in [
+            (
+                "/usr/bin/docker run --rm --restart always -v /srv:/srv app work --rm",
+                Some(
+                    "docker create --name door -v /srv:/srv app work --rm\nmqraft service add door --container door",
+                ),
+            ),
+            (
+                "docker container run -d --name=db app",
+                Some("docker create --name=db app\nmqraft service add door --container db"),
+            ),
+            (
+                "docker start -a db",
+                Some("mqraft service add door --container db"),
+            ),
+            (
+                "docker compose -f a.yml up",
+                Some("mqraft service add door --unit door"),
+            ),
+            (
+                "docker-compose up -d",
+                Some("mqraft service add door --unit door"),
+            ),
+            ("docker compose logs -f", None),
+            ("docker exec db true", None),
+            ("podman run app", None),
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            let lines = instead_of_docker(&words, "door").map(|(_, lines)| lines);
+            assert_eq!(lines.as_deref(), expected, "{line}");
+        }
+    }
 
     #[test]
     fn a_command_selects_the_containers_that_it_starts_or_stops_and_no_others() {

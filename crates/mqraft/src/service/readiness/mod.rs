@@ -2,9 +2,15 @@
 //!
 //! - this file examines the program, unit or container, the hooks and the checks again and again;
 //! - `needs`: the files that a command or a shell line needs;
+//! - `examination`, `sync_dir`: the same once, before a section is accepted;
+//! - `hazards`, `invocations`: what is wrong with a service although it would start;
 //! - `waiting`: a section that cannot even be set up is listed with its reason until it can.
 
+mod examination;
+mod hazards;
+mod invocations;
 mod needs;
+mod sync_dir;
 mod waiting;
 
 use std::ffi::{OsStr, OsString};
@@ -25,6 +31,7 @@ use crate::process::program::{must_exist, shell_syntax_fault};
 use crate::process::surroundings::Surroundings;
 use needs::Need;
 
+pub(crate) use examination::examine;
 pub(crate) use waiting::{await_found, await_usable};
 
 /// The pause between two examinations.
@@ -45,12 +52,6 @@ pub(super) fn must_be_startable(settings: &Settings) -> Result<(), Failure> {
         ))),
         _ => Ok(()),
     }
-}
-
-/// Fails if a file is missing that the program, a hook or a check names.
-pub(crate) fn must_be_ready(settings: &Settings) -> Result<(), Failure> {
-    let obstacle = Subject::of(settings).examine().obstacle;
-    obstacle.map_or(Ok(()), |it| Err(Failure::usage(it.why())))
 }
 
 /// The hooks and checks that are shell lines, with their keys.
@@ -78,6 +79,8 @@ pub(super) enum Finding {
     Input(Input),
     /// This process no longer has the ids, the groups or the home of the section's user.
     UserChanged,
+    /// The first hazard of the service, or that it has none any more.
+    Hazard(Option<String>),
 }
 
 type Sent = Result<(), mpsc::error::SendError<Finding>>;
@@ -121,7 +124,11 @@ async fn repeat(subject: Arc<Subject>, first: Examined, sender: mpsc::Sender<Fin
     let ask = || async { kind::obstacle(&subject.settings).await.map(weigh) };
     let (mut outside, mut round) = (ask().await, 0);
     report(&mut reported, first.obstacle.or(outside.clone()), &sender).await?;
+    let mut hazard = None;
     loop {
+        if round == 0 {
+            report_hazard(&mut hazard, &subject, &sender).await?;
+        }
         sleep(INTERVAL).await;
         round = (round + 1) % ASK_EVERY;
         if round == 0 {
@@ -156,6 +163,29 @@ async fn repeat(subject: Arc<Subject>, first: Examined, sender: mpsc::Sender<Fin
             sender.send(Finding::UserChanged).await?;
         }
     }
+}
+
+async fn report_hazard(
+    last: &mut Option<String>,
+    subject: &Arc<Subject>,
+    sender: &mpsc::Sender<Finding>,
+) -> Sent {
+    let (subject, of_units) = (
+        Arc::clone(subject),
+        kind::lines_of_root(&subject.settings.kind).await,
+    );
+    let finding = spawn_blocking(move || hazards::find(&subject.settings, &of_units));
+    // A disk that hangs is reported as an obstacle.
+    let Ok(Ok(hazards)) = timeout(DISK_LIMIT, finding).await else {
+        return Ok(());
+    };
+    let found = hazards.into_iter().next().map(|it| it.why);
+    if *last == found {
+        return Ok(());
+    }
+    found.iter().for_each(|why| tracing::warn!("{why}"));
+    last.clone_from(&found);
+    sender.send(Finding::Hazard(found)).await
 }
 
 /// Logs and passes on a result that differs from the last one.

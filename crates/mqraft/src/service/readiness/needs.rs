@@ -10,17 +10,17 @@ use rustix::fs::Access;
 use crate::process::program::{locate, may, must_exist};
 
 /// The words that a shell does not look for as files.
-const OF_SHELL: &str = ". : alias bg break case cd command continue declare echo eval exit export false fg for function \
+pub(super) const OF_SHELL: &str = ". : alias bg break case cd command continue declare echo eval exit export false fg for function \
     getopts hash if jobs kill let local printf pwd read readonly return set shift source test time times trap true type \
     ulimit umask unalias unset until wait while";
 
 /// The programs whose first argument is a script, without their version.
-const INTERPRETERS: [&str; 8] = [
+pub(super) const INTERPRETERS: [&str; 8] = [
     "sh", "bash", "dash", "python", "perl", "ruby", "php", "node",
 ];
 
 /// The extensions of configuration files.
-const CONFIGURATIONS: [&str; 6] = [".conf", ".cfg", ".ini", ".toml", ".yaml", ".yml"];
+pub(super) const CONFIGURATIONS: [&str; 6] = [".conf", ".cfg", ".ini", ".toml", ".yaml", ".yml"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Need {
@@ -145,7 +145,7 @@ fn of_words(words: &[String], dir: &Path) -> Vec<Need> {
         return of_words(arguments, dir);
     }
     let name = program.rsplit('/').next().unwrap_or_default();
-    let name = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    let name = without_version(name);
     let script = match arguments {
         [flag, script, ..] if [("java", "-jar"), ("python", "-u")].contains(&(name, flag)) => {
             Some(script)
@@ -165,6 +165,10 @@ fn of_words(words: &[String], dir: &Path) -> Vec<Need> {
         .chain(script.map(|script| Need::Script(dir.join(script))))
         .chain(configuration(arguments))
         .collect()
+}
+
+pub(super) fn without_version(program: &str) -> &str {
+    program.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
 }
 
 /// Only an absolute path counts, since a program may look for another anywhere. The file of a program that runs

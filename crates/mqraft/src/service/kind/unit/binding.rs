@@ -53,7 +53,9 @@ impl Unit {
         let owner = self.own()?;
         let units = show_with_parts(name).await?;
         let bound = started_together(&units);
-        bound.iter().copied().for_each(Unit::warn_of_others);
+        for warning in bound.iter().flat_map(|unit| unit.other_starters()) {
+            tracing::warn!("{warning}");
+        }
         for unit in units.iter().filter(|unit| !unit.has_ended()) {
             tracing::warn!("{} runs without a claim: stopping it", unit.name());
         }
@@ -111,19 +113,17 @@ impl Unit {
         )
     }
 
-    fn warn_of_others(shown: &Properties) {
-        let name = shown.name();
-        if shown.get("UnitFileState") == "enabled" {
-            tracing::warn!(
-                "{name} is enabled, so after a boot it runs here until mqraft has started, whichever machine has the claim: `systemctl disable {name}`"
-            );
-        }
-        let triggers = shown.get("TriggeredBy");
-        if !triggers.is_empty() {
-            tracing::warn!(
-                "{triggers} can start {name} while mqraft does not run: `systemctl disable --now {triggers}`"
-            );
-        }
+    /// Warnings of what else starts the unit or its parts.
+    pub(crate) async fn other_starters(&self) -> Vec<String> {
+        let units = show_with_parts(&self.name).await.unwrap_or_default();
+        let bound = started_together(&units).into_iter();
+        bound.flat_map(Properties::other_starters).collect()
+    }
+
+    /// The shell lines for the commands that the unit runs as root.
+    pub(crate) async fn lines_of_root(&self) -> Vec<String> {
+        let units = show(&[&self.name]).await.unwrap_or_default();
+        units.iter().flat_map(Properties::lines_of_root).collect()
     }
 
     /// Stops containers of the unit while it has no claim. After a boot the engine may come up later than mqraft, and

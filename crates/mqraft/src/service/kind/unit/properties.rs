@@ -5,13 +5,14 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::escape::for_shell;
 use crate::service::kind::cgroup;
 use crate::service::kind::selector::{self, Selector, parse_variables};
 use crate::service::kind::stopping::LONGEST_STOP;
 use crate::service::kind::tool::call;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,Job,Result,MainPID,ControlPID,ExecMainStatus,CanStart,CanStop,\
-    UnitFileState,TriggeredBy,KillMode,Type,RemainAfterExit,TimeoutStopUSec,ExecStartPre,ExecStart,ExecStop,ExecStopPost,\
+    UnitFileState,WantedBy,TriggeredBy,KillMode,Type,RemainAfterExit,TimeoutStopUSec,ExecStartPre,ExecStart,ExecStop,ExecStopPost,\
     WorkingDirectory,Environment,EnvironmentFiles,RootDirectory,RootImage,BindPaths,BindReadOnlyPaths,User,DynamicUser,\
     StateDirectory,RuntimeDirectory,CacheDirectory,LogsDirectory,ConsistsOf,BoundBy,RequiredBy,PropagatesStopTo,Wants,\
     Requires,BindsTo,Upholds,Before";
@@ -194,6 +195,55 @@ impl Properties {
             .collect()
     }
 
+    /// Warnings of what starts the unit whichever machine has the claim, each with its remedy.
+    pub(super) fn other_starters(&self) -> Vec<String> {
+        let (name, mut warnings) = (self.name(), Vec::new());
+        let mut targets = self.units(&["WantedBy", "RequiredBy"]);
+        targets.retain(|unit| unit.ends_with(".target"));
+        let at_boot = "so after a boot it runs here until mqraft has started, whichever machine has the claim";
+        match (self.get("UnitFileState"), targets.first()) {
+            ("enabled", _) => warnings.push(format!("{name} is enabled, {at_boot}: `systemctl disable {name}`")),
+            ("generated", Some(target)) => warnings.push(format!(
+                "{name} is wanted by {target}, {at_boot}: `systemctl disable` has no effect on a generated unit, so remove [Install] from its Quadlet or other source, and run `systemctl daemon-reload`"
+            )),
+            (_, Some(target)) => warnings.push(format!(
+                "{name} is wanted by {target}, {at_boot} if that target is started: remove that dependency"
+            )),
+            (_, None) => {}
+        }
+        let triggers = self.get("TriggeredBy");
+        if !triggers.is_empty() {
+            warnings.push(format!(
+                "{triggers} can start {name} while mqraft does not run: `systemctl disable --now {triggers}`"
+            ));
+        }
+        warnings
+    }
+
+    /// The shell lines for the commands that the unit runs as root.
+    pub(super) fn lines_of_root(&self) -> Vec<String> {
+        let has_own_root =
+            !self.get("RootDirectory").is_empty() || !self.get("RootImage").is_empty();
+        if !matches!(self.get("User"), "" | "root" | "0")
+            || self.get("DynamicUser") == "yes"
+            || has_own_root
+        {
+            return Vec::new();
+        }
+        let dir = Path::new("/").join(self.get("WorkingDirectory").trim_start_matches('!'));
+        let names = ["ExecStartPre", "ExecStart", "ExecStop", "ExecStopPost"];
+        let commands = names.into_iter().flat_map(|name| self.commands(name));
+        // systemd shows the argument of `sh -c` without its quotes.
+        let line = |command: Exec<'_>| {
+            format!(
+                "cd {}; {}",
+                for_shell(&dir.to_string_lossy()),
+                command.line().replacen("sh -c ", "sh; ", 1)
+            )
+        };
+        commands.map(line).collect()
+    }
+
     /// Whether its own lines leave a container running in root's engine.
     pub(super) fn detaches_container(&self) -> bool {
         let detaches = |command: Exec<'_>| {
@@ -259,6 +309,15 @@ fn parse_time(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_generated_unit_that_a_target_wants_starts_at_boot() {
+        let warnings =
+            |lines: &str| Properties(format!("Id=app.service\n{lines}")).other_starters();
+        let of_quadlet = warnings("UnitFileState=generated\nWantedBy=multi-user.target");
+        assert!(of_quadlet[0].contains("remove [Install]"), "{of_quadlet:?}");
+        assert!(warnings("UnitFileState=generated\nWantedBy=app-pod.service").is_empty());
+    }
 
     fn stopped(may_fail: &str, result: &str) -> Properties {
         Properties(format!(

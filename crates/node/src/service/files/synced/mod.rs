@@ -57,6 +57,15 @@ impl SyncSettings {
             is_warm: false,
         }
     }
+
+    /// For `mqraft`: whether an entry with this relative path is left out of the copy, given that its folder is not.
+    #[doc(hidden)]
+    pub fn leaves_out(&self, path: &std::path::Path, is_folder: bool) -> bool {
+        let path = path.as_os_str().as_encoded_bytes();
+        path == service::files::OWN_FOLDER.as_bytes()
+            || path == b"lost+found"
+            || super::exclude::is_excluded(&self.exclude, path, is_folder)
+    }
 }
 
 /// A directory that moves with its service. The holder of the claim keeps a copy of it in the replicated state.

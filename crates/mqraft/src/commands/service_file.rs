@@ -1,0 +1,149 @@
+//! A change of this machine's configuration file by `mqraft service add`, `set` or `remove`. It never goes through the
+//! cluster.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use super::init::paths::cannot;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::printable;
+use crate::service::config::reload::{self, Target};
+use crate::service::config::{self, Checked};
+use crate::settings::{self, Layer, Reader};
+
+/// The file, which no other such command changes while this lives.
+pub(super) struct ConfigFile {
+    pub(super) path: PathBuf,
+    pub(super) text: String,
+    /// The file without links, so that a link stays one.
+    real: PathBuf,
+    /// Its directory, since the file itself is replaced.
+    _lock: File,
+}
+
+/// The result of a change.
+pub(super) struct Applied {
+    pub(super) is_reloaded: bool,
+    /// What has changed, and warnings.
+    pub(super) lines: Vec<String>,
+}
+
+impl ConfigFile {
+    pub(super) fn open(context: &Context) -> Result<ConfigFile, Failure> {
+        let path = settings::config_path(context.config.clone())?;
+        let open = || {
+            let real = path.canonicalize()?;
+            let lock = File::open(real.parent().unwrap_or(&real))?;
+            lock.lock()?;
+            let text = io::read_to_string(File::options().read(true).write(true).open(&real)?)?;
+            io::Result::Ok((real, lock, text))
+        };
+        let (real, _lock, text) = open().map_err(cannot("write", &path))?;
+        Ok(ConfigFile {
+            path,
+            text,
+            real,
+            _lock,
+        })
+    }
+
+    /// The node's settings as they are on the disk.
+    pub(super) fn settings(&self) -> Result<Layer, Failure> {
+        settings::read(Layer::default(), Some(self.path.clone()), Reader::Node)
+    }
+
+    /// A message about the file's text.
+    pub(super) fn wrong(&self, why: &str) -> Failure {
+        Failure::usage(format!("{}: {why}", self.path.display()))
+    }
+
+    /// Writes the text and reloads the node. If none runs, the file is checked if `must_pass`. A file that is refused
+    /// gets its old text back, and the failure begins with `refusal`.
+    pub(super) async fn apply(
+        &self,
+        text: &str,
+        must_pass: bool,
+        refusal: &str,
+    ) -> Result<Applied, Failure> {
+        let taken = async {
+            self.write(text).map_err(cannot("write", &self.path))?;
+            if let Some(lines) = reload::request(Target::File(&self.path)).await? {
+                return Ok(Applied {
+                    is_reloaded: true,
+                    lines,
+                });
+            }
+            let mut lines = vec![format!(
+                "no node runs with {}: the change applies when one starts",
+                self.path.display()
+            )];
+            if must_pass {
+                let checked = config::check(&self.settings()?, &self.path).await?;
+                lines.extend(checked.iter().flat_map(Checked::warning_lines));
+            }
+            Ok::<_, Failure>(Applied {
+                is_reloaded: false,
+                lines,
+            })
+        };
+        match taken.await {
+            Err(failure) if failure.exit != Exit::OutcomeUnknown => {
+                self.write(&self.text)
+                    .map_err(cannot("take the refused change out of", &self.path))?;
+                // The node's status is to forget the mistake.
+                let _ = reload::request(Target::File(&self.path)).await;
+                Err(Failure::new(
+                    failure.exit,
+                    format!("{refusal}: {}", failure.message),
+                ))
+            }
+            taken => taken,
+        }
+    }
+
+    /// Replaces the file at once, so that a power cut leaves a whole one. Where that is not possible, as with a file
+    /// that is mounted into a container, it is overwritten.
+    fn write(&self, text: &str) -> io::Result<()> {
+        let new = self
+            .real
+            .with_extension(format!("{}.new", std::process::id()));
+        let replaced =
+            write_like(&self.real, &new, text).and_then(|()| fs::rename(&new, &self.real));
+        let Err(error) = replaced else {
+            return self._lock.sync_all();
+        };
+        let _ = fs::remove_file(&new);
+        if error.kind() == io::ErrorKind::StorageFull {
+            return Err(error);
+        }
+        let mut file = File::options().write(true).open(&self.real)?;
+        file.write_all(text.as_bytes())?;
+        file.set_len(text.len() as u64)?;
+        file.sync_all()
+    }
+}
+
+/// Writes a new file with the owner and the mode of the old one.
+fn write_like(old: &Path, new: &Path, text: &str) -> io::Result<()> {
+    let old = old.metadata()?;
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(new)?;
+    fchown(&file, Some(old.uid()), Some(old.gid()))?;
+    file.set_permissions(old.permissions())?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}
+
+/// The answer of a command: these lines, and the command for the other machines below its heading.
+pub(super) fn with_next(mut lines: Vec<String>, heading: &str, next: &str) -> String {
+    lines.extend([String::new(), heading.to_owned()]);
+    // A shell would not read an escaped line break as one.
+    lines.extend(format!("  {next}").split('\n').map(str::to_owned));
+    Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+}

@@ -1,0 +1,153 @@
+//! `mqraft run --examine`: all that a start would look at, as the service's user and without changing anything.
+//!
+//! `config check`, `config reload`, `service add` and `service set` all rest on it.
+
+use std::path::Path;
+
+use raft_over_mqtt::input::redact;
+
+use super::needs::Need;
+use super::{Subject, hazards, sync_dir};
+use crate::exit::Failure;
+use crate::process::program::must_exist;
+use crate::process::surroundings::Surroundings;
+use crate::process::user::own_account;
+use crate::service::args::RunArgs;
+use crate::service::args::resources::resolved;
+use crate::service::check::without_arguments;
+use crate::service::config::Report;
+use crate::service::resolver::Resolver;
+use crate::service::settings::{Settings, USUAL_DRIFT_PPM};
+use crate::service::{kind, secrets};
+use crate::settings::{Connection, Layer};
+
+pub(crate) async fn examine(args: RunArgs, layer: &Layer) -> Report {
+    let mut report = Report::default();
+    report.lack = fill(&mut report, args, layer)
+        .await
+        .err()
+        .map(|it| it.message);
+    report
+}
+
+async fn fill(report: &mut Report, args: RunArgs, layer: &Layer) -> Result<(), Failure> {
+    if args.account.is_pending() {
+        return Err(args.account.prepare(args.kind.is_outside())?.enter(&args));
+    }
+    let resolver = Resolver::new(&args)?;
+    resolver.refresh().await?;
+    report.warnings = resolver.warnings();
+    report.warnings.extend(secrets::warning(&args));
+    let mut settings = args.clone().settings(layer)?;
+    settings.resolver = Some(resolver.clone());
+    report.hazards = hazards::find(&settings, &kind::lines_of_root(&settings.kind).await);
+    Connection::resolve(layer)?;
+    if let Some(files) = settings.resources.sync_settings()
+        && let Some(why) = sync_dir::fault(&files, args.account.makes_sync_dir)
+    {
+        return Err(Failure::usage(format!("`sync-dir`: {why}")));
+    }
+    settings.resources.find_interfaces()?;
+    kind::find(&settings.kind).await?;
+    let subject = Subject::of(&settings);
+    // The files of such a directory come with the service.
+    if !resolver.is_in_sync_dir {
+        must_exist(&settings.command)?;
+        if let Some(obstacle) = subject.examine().obstacle {
+            return Err(Failure::usage(obstacle.why()));
+        }
+    }
+    // The start of a unit may provide what it lacks.
+    report.warnings.extend(kind::obstacle(&settings).await);
+    report
+        .warnings
+        .extend(kind::other_starters(&settings.kind).await);
+    report.values = values(&settings, &subject, &resolver)?;
+    Ok(())
+}
+
+/// Arguments and the values of variables are left out, since any of them may be a secret.
+fn values(
+    settings: &Settings,
+    subject: &Subject,
+    resolver: &Resolver,
+) -> Result<Vec<(String, String)>, Failure> {
+    let shown = |path: &Path| resolved(path).display().to_string();
+    let surroundings = Surroundings::current().clone();
+    let mut values = vec![("user", own_account())];
+    values.extend(
+        surroundings
+            .directory
+            .iter()
+            .map(|dir| ("directory", shown(dir))),
+    );
+    for (_, need) in subject.needs.iter().filter(|(key, _)| *key == "command") {
+        let what = match need {
+            Need::Program(_) => "program",
+            Need::Script(_) => "script",
+            Need::Configuration(_) => "configuration",
+            Need::Directory(_) => continue,
+        };
+        values.extend(need.path().map(|path| (what, shown(&path))));
+    }
+    values.extend(settings.kind.unit.iter().map(|unit| ("unit", unit.clone())));
+    values.extend(
+        settings
+            .kind
+            .container
+            .clone()
+            .map(|name| ("container", name)),
+    );
+    values.extend(
+        resolver
+            .account
+            .env_file
+            .iter()
+            .map(|file| ("env-file", shown(file))),
+    );
+    let names = Vec::from_iter(resolver.variable_names());
+    values.extend((!names.is_empty()).then(|| ("variables", names.join(" "))));
+    let hooks = [
+        ("on-promote", settings.kind.on_promote.clone()),
+        (
+            "on-demote",
+            settings.on_demote.clone().filter(|it| !it.is_empty()),
+        ),
+        ("on-event", settings.on_event.clone().map(Into::into)),
+    ];
+    for (key, line) in hooks {
+        values.extend(line.map(|line| {
+            (
+                key,
+                format!("`{}`", without_arguments(&line.to_string_lossy())),
+            )
+        }));
+    }
+    values.extend(settings.checks.in_words());
+    values.extend(
+        settings
+            .resources
+            .addresses()
+            .iter()
+            .map(|it| ("address", it.to_string())),
+    );
+    values.extend(
+        settings
+            .resources
+            .directory()
+            .map(|dir| ("sync-dir", shown(&dir))),
+    );
+    values.extend(
+        settings
+            .candidacy
+            .iter()
+            .map(|it| ("priority", it.priority.to_string())),
+    );
+    let timing = settings.timing(USUAL_DRIFT_PPM)?;
+    values.extend([
+        ("grace", format!("{:?}", timing.grace)),
+        ("ttl", format!("{:?}", timing.ttl)),
+    ]);
+    let owned = |(key, value): (&str, String)| (key.to_owned(), redact(&value).into_owned());
+    Ok(values.into_iter().map(owned).collect())
+}
