@@ -68,7 +68,8 @@ function drawEvent(event) {
   if (count > 1) facts.push(`${count} times, last at ${clock(last)}`);
   if (down !== undefined) facts.push(`${event.down_is_bound ? "up to " : ""}${duration(down)} without work`);
   return make("li", { "data-level": level(event) },
-    make("span", { class: "what" }, text[0].toUpperCase() + text.slice(1)), make("span", { class: "when" }, facts.join(" · ")));
+    make("span", { class: "what" }, text[0].toUpperCase() + text.slice(1)), make("span", { class: "when" }, facts.join(" · ")),
+    event.output ? make("pre", { class: "output" }, event.output.join("\n")) : null);
 }
 
 export function duration(ms) {

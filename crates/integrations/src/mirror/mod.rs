@@ -21,6 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use percent_encoding::percent_encode_byte;
 use raft::Time;
+use replica::reserved::HISTORY;
 use replica::{FILES, KeyEvent, KeyRange, KeyValue, RESERVED};
 
 use crate::rate_limit::{Allowance, Bucket};
@@ -118,7 +119,7 @@ pub struct Retain {
 
 impl Mirror {
     /// A mirror of the keys below these prefixes, as topics below `root`; an empty prefix is all keys
-    /// but the cluster's own. The files of services are never mirrored.
+    /// but the cluster's own. The files and the histories of services are never mirrored.
     pub fn new(root: &str, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Mirror {
         // Texts, since what begins with half a character has another topic than it seems to.
         let prefixes: BTreeSet<String> = prefixes.into_iter().map(Into::into).collect();
@@ -194,9 +195,7 @@ impl Mirror {
             return;
         };
         let topic = |key: &Bytes| -> Arc<str> { topic_of(&self.root, key).into() };
-        let shown = pairs
-            .into_iter()
-            .filter(|pair| !pair.key.starts_with(FILES));
+        let shown = pairs.into_iter().filter(|pair| !is_private(&pair.key));
         let listed = shown.map(|pair| (topic(&pair.key), pair.value));
         let mut listed: BTreeMap<Arc<str>, Bytes> = listed.collect();
         // Escaped or not, what begins alike has topics that begin alike.
@@ -240,7 +239,7 @@ impl Mirror {
 
     /// A key has changed.
     pub fn on_change(&mut self, event: &KeyEvent, now: Time) {
-        if event.key().starts_with(FILES) {
+        if is_private(event.key()) {
             return;
         }
         let topic = topic_of(&self.root, event.key()).into();
@@ -470,6 +469,11 @@ fn is_plain(c: char) -> bool {
 
 fn escape(bytes: &[u8], topic: &mut String) {
     topic.extend(bytes.iter().copied().map(percent_encode_byte));
+}
+
+/// Whether a key holds a service's files, or its history, which has lines of the program's output.
+fn is_private(key: &[u8]) -> bool {
+    key.starts_with(FILES) || key.starts_with(HISTORY.as_bytes())
 }
 
 #[cfg(test)]
@@ -741,10 +745,14 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_services_are_never_mirrored() {
+    fn the_files_and_histories_of_services_are_never_mirrored() {
         let mut bench = Bench::new(&["_/"]);
         bench.connect();
-        let listed = vec![pair("_/files/a/c/1", "secret"), pair("_/node/gw-1", "here")];
+        let listed = vec![
+            pair("_/files/a/c/1", "secret"),
+            pair("_/history/a/1", "secret"),
+            pair("_/node/gw-1", "here"),
+        ];
         bench.mirror.on_listed(0, listed, bench.now);
         bench
             .mirror

@@ -22,6 +22,7 @@ mod service_file;
 #[cfg(unix)]
 mod service_files;
 mod service_history;
+mod service_logs;
 mod service_maintenance;
 mod service_order;
 mod service_remove;

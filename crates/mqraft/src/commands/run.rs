@@ -69,6 +69,7 @@ impl RunArgs {
             crate::log::name_service(&self.name);
             if orphaned.is_none() {
                 crate::process::parent::end_with(node)?;
+                self.log_buffer.then(crate::log::program::keep_in_stdout);
             }
         }
         let mut flags = std::mem::take(&mut self.flags);
@@ -185,6 +186,7 @@ impl LockArgs {
             command: self.command,
             on_demote: None,
             on_event: None,
+            private_output: true,
             kind: KindArgs::default(),
             resources: ResourceArgs::default(),
             stop_time: None,

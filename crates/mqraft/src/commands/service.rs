@@ -30,6 +30,7 @@ pub(crate) enum ServiceCommand {
     },
     Add(super::service_add::AddArgs),
     Set(super::service_set::SetArgs),
+    Logs(super::service_logs::LogsArgs),
     History(super::service_history::HistoryArgs),
     /// Moves a service to another machine, stopping it on the old one first. From then on, it runs on the new
     /// machine whenever that machine is able to run it.
@@ -124,6 +125,7 @@ impl ServiceCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (order, giving) = match self {
             ServiceCommand::Add(add) => return add.run(context).await,
+            ServiceCommand::Logs(logs) => return logs.run(context).await,
             ServiceCommand::Set(set) => return set.run(context).await,
             ServiceCommand::Remove {
                 name,

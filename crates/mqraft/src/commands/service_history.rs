@@ -9,7 +9,8 @@ use crate::exit::Failure;
 use crate::output::{self, Format, printable};
 use crate::settings::ConnectionArgs;
 
-/// Shows the last hundred starts, moves and failures of a service, each with its cause and downtime.
+/// Shows the last hundred starts, moves and failures of a service, each with its cause and downtime, and a failure
+/// with the last lines of the program's stderr.
 #[derive(Args)]
 pub(crate) struct HistoryArgs {
     /// The service.
@@ -35,7 +36,19 @@ impl HistoryArgs {
                     .to_vec(),
             ];
             rows.extend(history.iter().map(row));
-            output::table(&rows)
+            let table = output::table(&rows);
+            let mut lines = table.lines().map(str::to_owned);
+            let mut page = Vec::from_iter(lines.next());
+            for (row, event) in lines.zip(&history) {
+                page.push(row);
+                page.extend(
+                    event
+                        .output
+                        .iter()
+                        .map(|line| format!("    | {}", printable(line))),
+                );
+            }
+            page.join("\n")
         };
         output::answer(context.format, text, || json!({ "history": history }))
     }

@@ -4,6 +4,10 @@
 //! collect logs. Printed, each value stands there once. The journal knows the time by itself, and is told the
 //! level by a number in front.
 
+pub(crate) mod buffer;
+pub(crate) mod journal;
+#[cfg(target_os = "linux")]
+pub(crate) mod program;
 mod queue;
 
 use std::fmt::{self, Write};
@@ -76,6 +80,8 @@ impl io::Write for Stderr {
         let text = String::from_utf8_lossy(lines);
         let text = raft_over_mqtt::input::redact(&text);
         let text = escape::lines(&text);
+        #[cfg(target_os = "linux")]
+        program::keep_own_lines(&text);
         match QUEUE.get() {
             Some(queue) => queue.push(text.as_bytes()),
             None => io::stderr().write_all(text.as_bytes())?,
@@ -214,18 +220,16 @@ pub(crate) fn is_json() -> bool {
 }
 
 /// Whether stderr is the journal: systemd names the device and the inode of the stream that it gave us.
-fn is_journal() -> bool {
+pub(crate) fn is_journal() -> bool {
     static IS_JOURNAL: OnceLock<bool> = OnceLock::new();
     *IS_JOURNAL.get_or_init(|| {
-        let stream = std::env::var("JOURNAL_STREAM").ok();
+        let stream = std::env::var(journal::VARIABLE).ok();
         stream.is_some() && stream == stderr_stream()
     })
 }
 
 fn stderr_stream() -> Option<String> {
-    use std::os::unix::fs::MetadataExt;
-    let stderr = stderr_file().ok()?.metadata().ok()?;
-    Some(format!("{}:{}", stderr.dev(), stderr.ino()))
+    journal::name_of(&stderr_file().ok()?)
 }
 
 fn stderr_file() -> io::Result<File> {

@@ -111,7 +111,7 @@ impl State {
 }
 
 /// A line that the stream refuses is lost: there is no other place to say so.
-fn write_line(stream: &mut impl Write, mut line: &[u8]) {
+pub(super) fn write_line(stream: &mut impl Write, mut line: &[u8]) {
     while !line.is_empty() {
         match stream.write(line) {
             Ok(count @ 1..) => line = &line[count..],

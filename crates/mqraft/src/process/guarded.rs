@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -56,6 +57,8 @@ pub(crate) struct Launch {
     pub(crate) grace: Duration,
     /// The fencing token of the claim to release if mqraft dies.
     pub(crate) release: Option<u64>,
+    /// The command's stderr, and then its stdout. It shares ours for each that is missing, as the demotion always does.
+    pub(crate) outputs: Arc<Vec<OwnedFd>>,
 }
 
 impl Launch {
@@ -69,6 +72,7 @@ impl Launch {
             words.extend(before.map(|word| format!("--before-demotion={word}").into()));
         }
         let flags = [
+            Some(format!("--outputs={}", self.outputs.len())),
             self.release.map(|token| format!("--release={token}")),
             self.follows_daemon.then(|| "--follow-daemon".to_owned()),
             attachment
@@ -111,13 +115,16 @@ impl Guarded {
     ) -> io::Result<Guarded> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        send_first_limits(&ours, limits, attachment.has_stdin)?;
+        send_first_limits(&ours, limits, &launch.outputs, attachment.has_stdin)?;
         let earlier_children = descendants::children()?;
         let surroundings = Surroundings::current().clone();
         let mut watchdog = Command::from(arguments::hidden(
             &launch.into_arguments(attachment, &surroundings),
         ));
         surroundings.set_variables(watchdog.as_std_mut());
+        if crate::log::program::has_buffer() {
+            watchdog.stdout(io::stderr());
+        }
         for variable in VARIABLES {
             watchdog.env_remove(variable);
         }
@@ -312,15 +319,25 @@ impl Guarded {
     }
 }
 
-/// The watchdog's own stdin is the socket, so ours travels with the first record.
-fn send_first_limits(control: impl AsFd, limits: Limits, with_stdin: bool) -> io::Result<()> {
+/// The watchdog's own stdin is the socket, so ours travels with the first record, after the command's outputs.
+fn send_first_limits(
+    control: impl AsFd,
+    limits: Limits,
+    outputs: &[OwnedFd],
+    with_stdin: bool,
+) -> io::Result<()> {
     let stdin = io::stdin();
-    let descriptors = [stdin.as_fd()];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let descriptors = Vec::from_iter(
+        outputs
+            .iter()
+            .map(AsFd::as_fd)
+            .chain(with_stdin.then(|| stdin.as_fd())),
+    );
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut attached = SendAncillaryBuffer::new(&mut space);
-    if with_stdin {
+    if !descriptors.is_empty() {
         let fits = attached.push(SendAncillaryMessage::ScmRights(&descriptors));
-        assert!(fits, "the buffer was made for one descriptor");
+        assert!(fits, "the buffer was made for three descriptors");
     }
     let record = Instruction::Limits(limits).to_record();
     sendmsg(

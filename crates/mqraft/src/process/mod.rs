@@ -6,11 +6,13 @@
 //! - `guarded`, `protocol`: mqraft's side of a watchdog, and the records that they exchange;
 //! - `descendants`, `conmon`: finding and killing the processes of a command;
 //! - `signals`, `attachment`, `parent`: this process's signals, terminal and parent;
+//! - `capture`: the pipes for a command's output;
 //! - `program`: whether a command can be started;
 //! - `user`, `surroundings`: the user, the directory and the variables of commands;
 //! - `reexec`: the ways in which mqraft starts itself.
 
 pub(crate) mod attachment;
+pub(crate) mod capture;
 pub(crate) mod conmon;
 pub(crate) mod descendants;
 pub(crate) mod guarded;

@@ -15,7 +15,7 @@
 //!    │── Dismiss, closes ───────────▶│  ends
 //! ```
 //!
-//! The first record can carry a descriptor (`SCM_RIGHTS`): the command's stdin.
+//! The first record can carry descriptors (`SCM_RIGHTS`): the command's stderr, stdout and stdin.
 //!
 //! Whichever side closes first has died: the watchdog then kills and demotes, mqraft then takes over.
 //! The command's own pid stays taken from `Started` until the next `Start` or the end of the watchdog, which

@@ -12,7 +12,7 @@
 //! - `ownership`, `secrets`: who can change a file, and what another user must not see;
 //! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
 //! - `check`: the probes of the program and of the machine;
-//! - `on_event`: the command that tells an operator;
+//! - `on_event`, `output`: the command that tells an operator, and what the program writes;
 //! - `readiness`, `comparison`: whether a start would work here, and whether the other machines would start the same;
 //! - `kind`, `steps`: units, containers and `--on-promote`;
 //! - `resources`, `address`: the directory and the addresses that follow the service.
@@ -38,6 +38,8 @@ mod holder;
 pub(crate) mod kind;
 #[cfg(target_os = "linux")]
 mod on_event;
+#[cfg(target_os = "linux")]
+mod output;
 #[cfg(target_os = "linux")]
 mod ownership;
 #[cfg(target_os = "linux")]

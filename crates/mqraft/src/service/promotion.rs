@@ -5,11 +5,14 @@
 //! if mqraft died: between two runs of the program, and in place of a watchdog that was killed.
 
 use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 use raft_over_mqtt::Time;
 use service::{Grant, Input, Limits, Repeat};
 
 use super::check::Environment;
+use super::output;
 use super::settings::Settings;
 use crate::process::attachment::Attachment;
 use crate::process::guarded::{Event, Guarded};
@@ -24,6 +27,8 @@ pub(super) struct Promotion {
     limits: Limits,
     /// The variables for the program's `sd_notify`, and for the reports of its steps.
     notify: Environment,
+    /// The pipes for the program's output.
+    outputs: Arc<Vec<OwnedFd>>,
     watchdog: Option<Guarded>,
     stage: Stage,
     /// Whether a lost watchdog gets a successor at once. One for each start of the program, so that
@@ -52,6 +57,7 @@ impl Promotion {
         grant: Grant,
         limits: Limits,
         notify: Environment,
+        outputs: Arc<Vec<OwnedFd>>,
     ) -> Promotion {
         Promotion {
             settings: settings.clone(),
@@ -59,6 +65,7 @@ impl Promotion {
             grant,
             limits,
             notify,
+            outputs,
             watchdog: None,
             stage: Stage::Idle,
             may_replace: false,
@@ -270,9 +277,15 @@ impl Promotion {
     fn ensure_watchdog(&mut self) -> io::Result<()> {
         if self.watchdog.is_none() {
             let watchdog = Guarded::spawn(
-                self.settings.launch(self.grant.token),
+                self.settings
+                    .launch(self.grant.token, Arc::clone(&self.outputs)),
                 self.attachment,
-                &[self.environment(), self.notify.clone()].concat(),
+                &[
+                    self.environment(),
+                    self.notify.clone(),
+                    output::variables(&self.settings),
+                ]
+                .concat(),
                 self.limits,
             )?;
             self.watchdog = Some(watchdog);

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use raft_over_mqtt::{Candidacy, Candidate, Cluster, SyncedDir, Time, watch};
 use rustix::process::{Signal, kill_current_process_group};
-use service::{DEMOTION, Grant, Input, Limits, Machine, Output, Repeat, Rules};
+use service::{DEMOTION, Grant, Input, Limits, Machine, Output, Repeat, Rules, Verdict};
 
 use super::check::{Environment, Monitor};
 use super::claim::{ClaimHandle, Farewell};
 use super::contact::Contact;
 use super::kind;
 use super::on_event::OnEvent;
+use super::output::ProgramOutput;
 use super::promotion::Promotion;
 use super::readiness::{Examiner, Finding, must_be_startable};
 use super::resources::{Activity, Resources};
@@ -195,6 +196,7 @@ async fn run_in_cluster(
         check_environment: Environment::new(),
         farewell: Farewell::default(),
         promotion: None,
+        output: ProgramOutput::default(),
         activity,
         awaits_new_checks: false,
         is_stranded: false,
@@ -232,6 +234,7 @@ struct Runner {
     steps: Option<Steps>,
     farewell: Farewell,
     promotion: Option<Promotion>,
+    output: ProgramOutput,
     activity: watch::Sender<Activity>,
     /// The status says that a changed check has yet to pass.
     awaits_new_checks: bool,
@@ -255,6 +258,13 @@ impl Runner {
             if let Some(promotion) = self.promotion.take_if(|promotion| promotion.is_over()) {
                 promotion.close().await;
                 self.activity.send_replace(Activity::Over);
+            }
+            if matches!(
+                input,
+                Input::Exited(_) | Input::Checked(Verdict::Unhealthy(_))
+            ) {
+                let words = self.output.last_words(&self.settings);
+                self.machine.state().placement_mut().set_output(&words);
             }
             self.stepped_at = raft_over_mqtt::now();
             let outputs = self.machine.step(input);
@@ -560,7 +570,18 @@ impl Runner {
         let instead = self.resolve().await;
         let mut notify = self.monitor.variables();
         notify.extend(self.steps.as_ref().map(Steps::variable));
-        let new = || Promotion::new(&self.settings, self.attachment, grant, limits, notify);
+        self.machine.state().placement_mut().set_output("");
+        let outputs = self.output.begin_run(&self.settings);
+        let new = || {
+            Promotion::new(
+                &self.settings,
+                self.attachment,
+                grant,
+                limits,
+                notify,
+                outputs,
+            )
+        };
         let promotion = self.promotion.get_or_insert_with(new);
         if let Some(inputs) = instead {
             return self

@@ -1,6 +1,7 @@
 //! The settings of `mqraft run` and `mqraft lock`.
 
 use std::ffi::OsString;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +50,8 @@ pub(crate) struct Settings {
     /// Empty where the demotion only ends a unit or a container.
     pub(crate) on_demote: Option<OsString>,
     pub(crate) on_event: Option<String>,
+    /// The history gets nothing of the program's output.
+    pub(crate) private_output: bool,
     /// A failed demotion stops the service on all machines.
     pub(crate) blocks_on_failed_demotion: bool,
     /// So does a unit that may still be at work.
@@ -98,7 +101,7 @@ impl Settings {
     }
 
     /// The commands for the watchdog of the claim with this token.
-    pub(super) fn launch(&self, token: u64) -> Launch {
+    pub(super) fn launch(&self, token: u64, outputs: Arc<Vec<OwnedFd>>) -> Launch {
         Launch {
             command: self.kind.command(&self.command, self.grace()),
             // A single run must come to an end, even if it leaves something like ssh's control master behind.
@@ -107,6 +110,7 @@ impl Settings {
             before_demotion: self.before_demotion(),
             grace: self.demotion_limit(),
             release: self.candidacy.as_ref().map(|_| token),
+            outputs,
         }
     }
 

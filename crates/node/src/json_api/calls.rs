@@ -16,6 +16,16 @@ use crate::state::kv::Kv;
 /// How many leases an answer lists.
 const MAX_LEASES: usize = 200;
 
+/// As [`call`], for an answer that is published unencrypted: the history comes without the programs' output.
+pub(crate) async fn call_in_public(kv: &Kv, asked: &Call) -> Result<ApiAnswer> {
+    let Call::History(service) = asked else {
+        return call(kv, asked).await;
+    };
+    let mut history = kv.history(service).await?;
+    history.iter_mut().for_each(|event| event.output.clear());
+    Ok(ApiAnswer::default().with("history", json!(history)))
+}
+
 pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
     let answer = ApiAnswer::default();
     Ok(match call {

@@ -19,7 +19,7 @@ use crate::handle::node::RaftNode;
 use crate::state::kv::Kv;
 use writes::Writes;
 
-pub(crate) use calls::{api_error, call};
+pub(crate) use calls::{api_error, call, call_in_public};
 pub use changes::JsonChanges;
 
 /// Answers JSON requests.

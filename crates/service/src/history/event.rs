@@ -25,6 +25,9 @@ pub struct ServiceEvent {
     /// A description of the cause, which may include the output of a check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
+    /// For a failure, the last lines of the program's stderr, as plain text. They are those of the latest repetition.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub output: Vec<String>,
     /// When, in milliseconds since 1970 by the holder's clock.
     pub at_ms: u64,
     /// How often the event has repeated. Only failures and changes of a standby are counted.
@@ -161,6 +164,13 @@ impl ServiceEvent {
     /// Whether repetitions are counted, so that they do not push older events out.
     pub(super) fn may_repeat(&self) -> bool {
         self.is_of_failure() || matches!(self.kind, EventKind::StandbyLost | EventKind::StandbyBack)
+    }
+
+    /// Whether the programs' last words differ only in numbers.
+    pub(crate) fn has_like_output(&self, other: &ServiceEvent) -> bool {
+        let letters =
+            |it: &ServiceEvent| Some(it.output.last()?.replace(|c: char| c.is_ascii_digit(), ""));
+        letters(self) == letters(other)
     }
 
     /// Whether the two differ only in their times, and in numbers of their causes: output often has a time or a pid.

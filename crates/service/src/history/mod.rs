@@ -21,8 +21,10 @@ use crate::back_off::{LEAST_PROOF, STABLE};
 use crate::record::{MoveReason, ServiceKey};
 pub use event::{EventKind, ServiceEvent};
 pub(crate) use event::{down_in_words, millis};
+pub(crate) use output::last_lines;
 
 mod event;
+mod output;
 #[cfg(test)]
 mod tests;
 
@@ -279,6 +281,7 @@ impl Draft {
         if let Some((number, first)) = episode.find(|(_, it)| it.is_like(&event) && is_recent(it)) {
             first.count = first.count.saturating_add(1);
             (first.last_ms, first.cause) = (event.at_ms, event.cause);
+            first.output = event.output;
             return *number;
         }
         let number = self.head.next;

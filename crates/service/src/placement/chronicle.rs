@@ -13,7 +13,7 @@ use super::news::News;
 use super::standbys::StandbyWatch;
 use crate::back_off::STABLE;
 use crate::health::short_line;
-use crate::history::{EventKind, Note, ServiceEvent, millis};
+use crate::history::{EventKind, Note, ServiceEvent, last_lines, millis};
 use crate::record::{MoveReason, StartRecord};
 use crate::view::ServiceView;
 
@@ -51,6 +51,8 @@ pub(super) struct Chronicle {
     lost_for: Option<String>,
     /// Why the program is down, and will be started again without a failure.
     interruption: Option<&'static str>,
+    /// The end of the program's stderr, for the next failure.
+    output: Vec<String>,
     /// The claim under which the program was last seen to work, if it still does.
     works_under: Option<u64>,
     down: Option<Down>,
@@ -99,6 +101,11 @@ impl Placement {
     /// Sets for how long a holder may have vanished when its claim ends: the failover time.
     pub fn set_vanishing(&mut self, time: Duration) {
         self.chronicle.vanishing = time;
+    }
+
+    /// Sets the end of the program's stderr, which the event of the next failure carries.
+    pub fn set_output(&mut self, output: &str) {
+        self.chronicle.output = last_lines(output);
     }
 
     /// When to store [`Placement::notes`].
@@ -177,7 +184,13 @@ impl Placement {
     pub(super) fn note_failure(&mut self, why: &str, now: Time) {
         // A crash may cross the decision to give way, and is no cause of it.
         if !self.chronicle.has_ended {
-            self.note_own(EventKind::Failed, Some(why.to_owned()), now);
+            let event = ServiceEvent::new(
+                EventKind::Failed,
+                &self.candidacy.machine,
+                Some(why.to_owned()),
+            );
+            let output = std::mem::take(&mut self.chronicle.output);
+            self.note(ServiceEvent { output, ..event }, now);
         }
         self.follow_own_work(now);
     }
@@ -392,7 +405,10 @@ impl Chronicle {
             return event.kind == EventKind::Recovered && std::mem::take(&mut self.is_repeating);
         }
         self.known.retain(|(_, at)| now < *at + STABLE);
-        self.is_repeating = self.known.iter().any(|(known, _)| known.is_like(event))
+        self.is_repeating = self
+            .known
+            .iter()
+            .any(|(known, _)| known.is_like(event) && known.has_like_output(event))
             || self.known.len() == MAX_KNOWN;
         if !self.is_repeating {
             self.known.push_back((event.clone(), now));

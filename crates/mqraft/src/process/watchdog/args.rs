@@ -26,6 +26,9 @@ pub(crate) struct WatchdogArgs {
     /// The process group that the program joins, instead of getting its own.
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub(crate) group: Option<i32>,
+    /// How many of the descriptors in the first record are for the program's stderr and stdout.
+    #[arg(long, default_value_t = 0)]
+    pub(crate) outputs: usize,
     /// The working directory of each command.
     #[arg(long)]
     pub(crate) directory: Option<PathBuf>,

@@ -19,19 +19,19 @@ pub(super) struct Control {
 }
 
 impl Control {
-    /// Takes stdin for the socket, and waits for the first limits, which may come with the program's stdin.
-    pub(super) fn accept() -> io::Result<(Control, Limits, Option<OwnedFd>)> {
+    /// Takes stdin for the socket, and waits for the first limits, which may come with the program's streams.
+    pub(super) fn accept() -> io::Result<(Control, Limits, Vec<OwnedFd>)> {
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let mut record = [0; RECORD];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
         let mut attached = RecvAncillaryBuffer::new(&mut space);
         let first = retry_on_intr(|| {
             let parts = &mut [IoSliceMut::new(&mut record)];
             recvmsg(&socket, parts, &mut attached, RecvFlags::CMSG_CLOEXEC)
         })?;
         (&socket).read_exact(&mut record[first.bytes..])?;
-        let stdin = attached.drain().find_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+        let streams = attached.drain().find_map(|message| match message {
+            RecvAncillaryMessage::ScmRights(descriptors) => Some(descriptors.collect()),
             _ => None,
         });
         let Some(Instruction::Limits(limits)) = Instruction::from_record(&record) else {
@@ -43,7 +43,7 @@ impl Control {
             received: Vec::new(),
             closed: false,
         };
-        Ok((control, limits, stdin))
+        Ok((control, limits, streams.unwrap_or_default()))
     }
 
     /// Whether mqraft has died, or needs this watchdog no longer.

@@ -26,6 +26,9 @@ const MAX_AWAITED: usize = 16;
 pub(super) struct Setup<'a> {
     /// `None`: `/dev/null`.
     pub(super) stdin: Option<&'a OwnedFd>,
+    /// `None`: that of the watchdog.
+    pub(super) stderr: Option<&'a OwnedFd>,
+    pub(super) stdout: Option<&'a OwnedFd>,
     pub(super) directory: Option<&'a PathBuf>,
     /// A process group to join, whose other members must get no signal from here. `None`: a new group.
     pub(super) shared_group: Option<Pid>,
@@ -66,8 +69,13 @@ struct Stop {
 impl Job {
     pub(super) fn start(command: &[OsString], setup: Setup<'_>) -> io::Result<Job> {
         let stdin = setup.stdin.map(OwnedFd::try_clone).transpose()?;
+        let output = |pipe: Option<&OwnedFd>| {
+            pipe.map_or(Ok(Stdio::inherit()), |it| it.try_clone().map(Stdio::from))
+        };
         let child = exec::stage(command, setup.directory)
             .stdin(stdin.map_or_else(Stdio::null, Stdio::from))
+            .stdout(output(setup.stdout)?)
+            .stderr(output(setup.stderr)?)
             .process_group(Pid::as_raw(setup.shared_group))
             .spawn()?;
         let leader = Pid::from_child(&child);

@@ -77,6 +77,8 @@ struct Watchdog {
     alarm: Alarm,
     /// For every run of the program; `None`: `/dev/null`.
     stdin: Option<OwnedFd>,
+    /// Likewise its stderr and its stdout, if they are not ours.
+    outputs: Vec<OwnedFd>,
     limits: Limits,
     phase: Phase,
     /// The first process of the last run. mqraft may signal its group until it has read `Gone`, so the
@@ -107,7 +109,8 @@ impl Watchdog {
     fn new(args: WatchdogArgs) -> io::Result<Watchdog> {
         let alarm = Alarm::new()?;
         descendants::adopt_orphans()?;
-        let (control, limits, stdin) = Control::accept()?;
+        let (control, limits, mut outputs) = Control::accept()?;
+        let stdin = outputs.split_off(args.outputs.min(outputs.len())).pop();
         Ok(Watchdog {
             releaser: args.release.and_then(Releaser::of_parent),
             demotion_code: 0,
@@ -115,6 +118,7 @@ impl Watchdog {
             control,
             alarm,
             stdin,
+            outputs,
             limits,
             phase: Phase::Idle,
             unreaped: None,
@@ -182,6 +186,8 @@ impl Watchdog {
         let is_in_time = !self.control.is_closed() && raft_over_mqtt::now() < self.limits.term_at;
         let setup = Setup {
             stdin: self.stdin.as_ref(),
+            stderr: self.outputs.first(),
+            stdout: self.outputs.get(1),
             directory: self.args.directory.as_ref(),
             shared_group: self.args.group.and_then(Pid::from_raw),
             foreign: None,

@@ -49,6 +49,7 @@ pub(crate) const KEYS: &[Key] = &[
     key("on-demote-failure", Restart).compared(),
     key("on-outage", Restart).compared(),
     key("on-event", Restart),
+    key("private-output", Restart),
     key("grace", Restart),
     key("ttl", Restart),
     key("failover", Restart)
@@ -141,7 +142,7 @@ mod tests {
 
     /// The flags of `run` that make no sense in a section, and those that mqraft passes to itself.
     const NOT_KEYS: &str = "name node once until-stdin-closes child-of barred examine node-user entered \
-        own-session section-in relative-sync-dir makes-sync-dir other-user";
+        own-session log-buffer section-in relative-sync-dir makes-sync-dir other-user";
 
     #[test]
     fn each_flag_of_run_has_a_row_and_each_row_a_flag() {

@@ -29,6 +29,9 @@ pub(crate) struct ServiceArgs {
     /// lost or back. It gets MQRAFT_EVENT, MQRAFT_EVENT_TEXT and MQRAFT_EVENT_JSON, and never affects the service.
     #[arg(long, value_name = "CMD")]
     pub(crate) on_event: Option<String>,
+    /// Keeps the program's stderr on this machine. Without this flag, its last lines go into the history when it fails.
+    #[arg(long)]
+    pub(crate) private_output: bool,
     /// A setting, such as command, in which this machine differs from the others on purpose; may be repeated.
     #[arg(long, value_name = "KEY", value_parser = PossibleValuesParser::new(keys::compared()), hide_possible_values = true)]
     pub(crate) may_differ: Vec<String>,

@@ -85,6 +85,9 @@ pub(crate) struct RunArgs {
     /// The section does not go through its node.
     #[arg(long, hide = true, requires = "child_of")]
     pub(crate) own_session: bool,
+    /// Stdout is the buffer for the service's recent output.
+    #[arg(long, hide = true, requires = "child_of")]
+    pub(crate) log_buffer: bool,
     /// Whether `flags` named a password file, before they were merged with the other settings.
     #[arg(skip)]
     pub(crate) has_own_password: bool,
@@ -154,6 +157,7 @@ impl RunArgs {
                 .on_demote
                 .or(self.kind.is_outside().then(OsString::new)),
             on_event: self.service.on_event.clone(),
+            private_output: self.service.private_output,
             blocks_on_failed_demotion: self.service.blocks_on_failed_demotion(&self.kind),
             kind: self.kind,
             resources: self.resources,

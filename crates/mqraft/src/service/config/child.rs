@@ -1,9 +1,11 @@
 //! The `mqraft run` of one service: examined, started, told of changes, started again when it dies, and stopped in order.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,7 +20,8 @@ use super::launcher::{self, Request};
 use super::notice::{self, Channel, Notice};
 use super::report::Report;
 use crate::arguments;
-use crate::log::SERVICE_VARIABLE;
+use crate::log::buffer::Buffer;
+use crate::log::{self, SERVICE_VARIABLE, journal};
 use crate::node_socket::{NodeSocket, SOCKET_VARIABLE};
 use crate::service::env_file::EnvFile;
 use crate::settings::{Layer, client_variables, setting_variables};
@@ -67,8 +70,24 @@ pub(super) struct Setup {
     pub(super) node_user: Option<u32>,
     /// The node's unit, likewise.
     pub(super) node_unit: Option<String>,
+    /// The recent output of each service, unless the journal has it. It outlasts the service's processes.
+    pub(super) buffers: std::sync::Mutex<BTreeMap<String, Buffer>>,
     /// Held by the child that is started next.
     pub(super) starting: Mutex<()>,
+}
+
+impl Setup {
+    pub(super) fn buffers(&self) -> MutexGuard<'_, BTreeMap<String, Buffer>> {
+        self.buffers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn buffer_for(&self, service: &str) -> io::Result<File> {
+        let mut buffers = self.buffers();
+        if !buffers.contains_key(service) {
+            buffers.insert(service.to_owned(), Buffer::create()?);
+        }
+        buffers[service].0.try_clone()
+    }
 }
 
 /// Keeps a child running until it is replaced or the sender of `changes` is dropped, and returns when it has ended.
@@ -264,11 +283,26 @@ impl Running {
         let flags = barred
             .into_iter()
             .chain(socket.is_none().then(|| OWN_SESSION.to_owned()));
-        let child = command(service, setup, socket, flags.collect())
-            .stdin(stdin)
+        let stream = match log::is_journal() {
+            true => journal::open(&service.name).await.ok(),
+            false => None,
+        };
+        let buffer = stream
+            .is_none()
+            .then(|| setup.buffer_for(&service.name).ok())
+            .flatten();
+        let flags = flags.chain(buffer.is_some().then(|| "--log-buffer".to_owned()));
+        let mut run = command(service, setup, socket, flags.collect());
+        match (stream, buffer) {
+            (Some(stream), _) => run
+                .envs(journal::name_of(&stream).map(|name| (journal::VARIABLE, name)))
+                .stdout(stream.try_clone()?)
+                .stderr(stream),
+            (None, Some(buffer)) => run.stdout(buffer),
             // The node's stdout is for its status as JSON.
-            .stdout(io::stderr())
-            .spawn()?;
+            (None, None) => run.stdout(io::stderr()),
+        };
+        let child = run.stdin(stdin).spawn()?;
         Ok(Running::Own(child, channel))
     }
 

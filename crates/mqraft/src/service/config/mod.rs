@@ -218,6 +218,9 @@ impl Services {
     fn adjust(&mut self) -> Vec<String> {
         let mut changes = Vec::new();
         self.children.retain(|_, kept| !kept.task.is_finished());
+        self.setup
+            .buffers()
+            .retain(|name, _| self.children.contains_key(name));
         for (name, kept) in &mut self.children {
             if let Some(what) = kept.change(self.wanted.iter().find(|it| it.name == *name)) {
                 tracing::info!(service = name, "{what}");

@@ -21,6 +21,8 @@ const PURPOSE: &str = "mqraft-query";
 pub(crate) enum Query {
     /// Examines all sections of the file. The answer is a `Result<Vec<Checked>, String>`.
     Check,
+    /// Reads a service's output from this position on. The answer is a `Piece`, or `null` if the node keeps none.
+    Output { service: String, from: u64 },
 }
 
 /// `None` if no node runs with this file, or if it does not answer this user.
@@ -45,6 +47,13 @@ pub(super) fn serve(setup: Arc<Setup>) -> io::Result<()> {
 
 async fn answer(mut caller: UnixStream, setup: Arc<Setup>) -> Option<()> {
     match control::receive(&mut caller).await? {
+        Query::Output { service, from } => {
+            let piece = setup
+                .buffers()
+                .get(&service)
+                .and_then(|it| it.read(from).ok());
+            notice::send(&mut caller, &piece).await.ok()
+        }
         Query::Check => {
             // On another thread: the claims of the running services are renewed on this one.
             let check = move || {

@@ -69,6 +69,7 @@ impl Setup {
             log,
             node_user: None,
             node_unit: None,
+            buffers: std::sync::Mutex::default(),
             starting: tokio::sync::Mutex::new(()),
         }
     }

@@ -84,6 +84,16 @@ impl Container {
         }
     }
 
+    /// The command that prints its output, with these options.
+    pub(super) fn logs(&self, options: &[String]) -> Vec<String> {
+        [
+            &[self.engine.clone(), "logs".to_owned()],
+            options,
+            std::slice::from_ref(&self.name),
+        ]
+        .concat()
+    }
+
     /// A warning if the engine starts the container by itself.
     pub(super) async fn other_starter(&self) -> Result<Option<String>, String> {
         let Container { engine, name } = self;

@@ -126,6 +126,14 @@ pub(super) async fn obstacle(settings: &Settings) -> Option<String> {
     }
 }
 
+/// The command that prints the output of the container that `container` names, with these options.
+pub(crate) async fn container_logs(name: &str, options: &[String]) -> Result<Vec<String>, Failure> {
+    Ok(Container::find(name)
+        .await
+        .map_err(Failure::usage)?
+        .logs(options))
+}
+
 /// Warnings of what starts the unit or container without mqraft.
 pub(super) async fn other_starters(kind: &KindArgs) -> Vec<String> {
     let mut warnings = Vec::new();

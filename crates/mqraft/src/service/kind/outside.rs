@@ -1,11 +1,18 @@
 //! What runs outside the watchdog's processes: a unit or a container, behind one interface.
 
-use std::time::Duration;
+use std::io;
+use std::process::Stdio;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::process::Command;
 
 use super::container::Container;
 use super::stopping::StopFault;
 use super::unit::Sequence;
 use crate::service::args::kind::KindArgs;
+
+/// How long the report of a failure waits for the output.
+const LOG_LIMIT: Duration = Duration::from_millis(500);
 
 pub(super) enum Outside {
     Unit(Sequence),
@@ -25,6 +32,42 @@ impl Outside {
             Outside::Unit(unit) => unit.run(started).await.map(|()| 0),
             Outside::Container(container) => container.run(started).await,
         }
+    }
+
+    /// Writes the end of its output since this time to stderr, where a program's would be, so that the history gets it.
+    pub(super) async fn repeat_last_output(&self, since: SystemTime) {
+        let since = since
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs();
+        let words = match self {
+            Outside::Unit(units) => {
+                let own = ["journalctl", "--quiet", "--output=cat", "--lines=8"].map(str::to_owned);
+                let units = units
+                    .0
+                    .iter()
+                    .map(|unit| format!("_SYSTEMD_UNIT={}", unit.name));
+                own.into_iter()
+                    .chain([format!("--since=@{since}")])
+                    .chain(units)
+                    .collect()
+            }
+            Outside::Container(container) => {
+                container.logs(&["--tail=8".to_owned(), format!("--since={since}")])
+            }
+        };
+        let mut tool = Command::new(&words[0]);
+        // A container's stdout is left out, as a program's is.
+        let stdout = match self {
+            Outside::Unit(_) => Stdio::from(io::stderr()),
+            Outside::Container(_) => Stdio::null(),
+        };
+        let tool = tool
+            .args(&words[1..])
+            .stdin(Stdio::null())
+            .stdout(stdout)
+            .kill_on_drop(true);
+        let _ = tokio::time::timeout(LOG_LIMIT, tool.status()).await;
     }
 
     /// Ends it in order.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{ExitCode, ExitStatus, Stdio};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use service::GRACE;
@@ -149,6 +149,7 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
     let mut hang_up = signal(SignalKind::hangup())?;
     let mut first = signal(SignalKind::user_defined1())?;
     let mut second = signal(SignalKind::user_defined2())?;
+    let begun = SystemTime::now();
     let mut run = std::pin::pin!(async {
         match &outside {
             Some(outside) => outside.run(steps::report_done).await,
@@ -175,6 +176,9 @@ async fn hold(outside: Option<Outside>, grace_s: u64) -> io::Result<Result<u8, S
                             () = sleep(GRACE), if ended.is_err() => {}
                             _ = terminate.recv() => return Ok(unit.stop(false).await.and(ended)),
                         }
+                    }
+                    if let Some(outside) = outside.as_ref().filter(|_| ended != Ok(0)) {
+                        outside.repeat_last_output(begun).await;
                     }
                     return Ok(ended);
                 }

@@ -22,7 +22,7 @@ use super::own_session::lock;
 use super::speaker::Speaker;
 use crate::clock;
 use crate::handle::shared::Shared;
-use crate::json_api::{JsonChanges, api_error, call};
+use crate::json_api::{JsonChanges, api_error, call_in_public};
 use crate::state::command::TaskEnds;
 use crate::state::kv::Kv;
 
@@ -212,7 +212,7 @@ impl Requests {
         let has_room = self.calls.len() < MAX_CALLS;
         self.calls.spawn(async move {
             let answer = match has_room {
-                true => call(&kv, &asked.call).await.map_err(api_error),
+                true => call_in_public(&kv, &asked.call).await.map_err(api_error),
                 false => Err(ApiError::too_many()),
             };
             let answer = ApiAnswer::of(answer).to(asked.id.as_deref());
