@@ -120,7 +120,7 @@ impl RunArgs {
             }
             return Err(entry.enter(&self));
         }
-        let is_section = self.child_of.is_some() && orphaned.is_none();
+        let is_section = self.account.section_in.is_some() && orphaned.is_none();
         let resolver = is_section.then(|| Resolver::new(&self)).transpose()?;
         if let Some(resolver) = &resolver {
             let settings = self.clone().settings(&layer)?;

@@ -320,7 +320,10 @@ impl Visit for Line {
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
             "node" => write!(self.node, "{value:?}: "),
-            "service" if !self.in_words => write!(self.service, "service {value:?}: "),
+            "service" if !self.in_words && self.service.is_empty() => {
+                write!(self.service, "service {value:?}: ")
+            }
+            "service" => Ok(()),
             _ if self.in_words => Ok(()),
             name => write!(self.fields, " {name}={value:?}"),
         };

@@ -9,6 +9,7 @@ use service::Repeat;
 use super::check::Environment;
 use super::settings::Settings;
 use crate::log;
+use crate::process::attachment::Attachment;
 use crate::process::capture::Capture;
 use crate::process::surroundings::Surroundings;
 
@@ -25,9 +26,14 @@ pub(super) struct ProgramOutput {
 
 impl ProgramOutput {
     /// Prepares a run. Returns the pipes for its stderr and stdout, as far as those are captured.
-    pub(super) fn begin_run(&mut self, settings: &Settings) -> Arc<Vec<OwnedFd>> {
+    pub(super) fn begin_run(
+        &mut self,
+        settings: &Settings,
+        attachment: Attachment,
+    ) -> Arc<Vec<OwnedFd>> {
         // A program that was started in a terminal keeps it.
-        let is_in_background = settings.is_child_of_node || !io::stderr().is_terminal();
+        let is_in_background = settings.is_child_of_node
+            || attachment.shared_group.is_none() && !io::stderr().is_terminal();
         let is_for_history =
             settings.repeat == Repeat::Always && !settings.private_output && is_in_background;
         let has_buffer = log::program::has_buffer();

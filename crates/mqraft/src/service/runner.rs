@@ -571,7 +571,7 @@ impl Runner {
         let mut notify = self.monitor.variables();
         notify.extend(self.steps.as_ref().map(Steps::variable));
         self.machine.state().placement_mut().set_output("");
-        let outputs = self.output.begin_run(&self.settings);
+        let outputs = self.output.begin_run(&self.settings, self.attachment);
         let new = || {
             Promotion::new(
                 &self.settings,

@@ -21,13 +21,18 @@ impl Case {
             return failure;
         }
         let holder = self.view.queue.first();
-        let Some(holder) = holder.filter(|it| Some(it.token) == meant.map(|it| it.token)) else {
-            return Verdict::new(Failed, format!("has left {machine} meanwhile"));
+        // A machine that sets the service up anew, as for a user with new groups, comes back with a new claim.
+        let Some(holder) = holder.filter(|it| it.record.machine == machine) else {
+            return match self.view.is_returning(machine) {
+                true => Verdict::new(Pending, format!("has not yet started again on {machine}")),
+                false => Verdict::new(Failed, format!("has left {machine} meanwhile")),
+            };
         };
+        let is_same_claim = Some(holder.token) == meant.map(|it| it.token);
         let restarted = holder.record.maintenance.and_then(|it| it.restarted);
         let done = Verdict::new(Done, format!("was restarted on {machine}"));
         match self.status.state {
-            _ if restarted < Some(revision) => {
+            _ if is_same_claim && restarted < Some(revision) => {
                 Verdict::new(Pending, format!("has not yet ended on {machine}"))
             }
             ServiceState::Healthy => done,

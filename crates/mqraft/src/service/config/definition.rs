@@ -79,7 +79,7 @@ impl Definition {
         }
         let sync_dir = section.texts("sync-dir").first();
         if let Some(relative) =
-            sync_dir.filter(|it| of_program != dir && Path::new(it).is_relative())
+            sync_dir.filter(|it| has("directory") && Path::new(it).is_relative())
         {
             arguments.push(format!("--relative-sync-dir={relative}").into());
         }

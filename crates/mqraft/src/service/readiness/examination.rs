@@ -7,7 +7,7 @@ use std::path::Path;
 use raft_over_mqtt::input::redact;
 
 use super::needs::Need;
-use super::{Subject, hazards, sync_dir};
+use super::{Subject, all_shell_lines, hazards, sync_dir};
 use crate::exit::Failure;
 use crate::process::program::must_exist;
 use crate::process::surroundings::Surroundings;
@@ -49,7 +49,7 @@ async fn fill(report: &mut Report, args: RunArgs, layer: &Layer) -> Result<(), F
     }
     settings.resources.find_interfaces()?;
     kind::find(&settings.kind).await?;
-    let subject = Subject::of(&settings);
+    let subject = Subject::with_lines(&settings, all_shell_lines(&settings));
     // The files of such a directory come with the service.
     if !resolver.is_in_sync_dir {
         must_exist(&settings.command)?;

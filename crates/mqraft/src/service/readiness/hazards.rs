@@ -3,15 +3,17 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use raft_over_mqtt::input;
 use rustix::process::geteuid;
 
+use super::all_shell_lines;
 use super::invocations::{self, Invocation};
-use super::shell_lines;
 use crate::process::surroundings::Surroundings;
 use crate::service::args::resources::resolved;
 use crate::service::config::{Hazard, HazardKind};
 use crate::service::settings::Settings;
 use crate::service::{kind, ownership};
+use crate::settings::Layer;
 
 /// The variables that tell a program where to load code from.
 const CODE_PATHS: [&str; 8] = [
@@ -111,19 +113,7 @@ fn unsafe_root(settings: &Settings, of_units: &[String]) -> Option<Hazard> {
 
 /// The files that the service's commands run or load, each with its key.
 fn code(settings: &Settings, of_units: &[String]) -> Vec<(&'static str, PathBuf)> {
-    let mut lines = shell_lines(settings);
-    lines.extend(
-        settings
-            .on_event
-            .iter()
-            .map(|line| ("on-event", OsStr::new(line))),
-    );
-    lines.extend(
-        settings
-            .checks
-            .required_lines()
-            .map(|line| ("requires", OsStr::new(line))),
-    );
+    let mut lines = all_shell_lines(settings);
     lines.extend(of_units.iter().map(|line| ("unit", OsStr::new(line))));
     let of_lines = lines
         .into_iter()
@@ -183,7 +173,10 @@ fn sync_dirs(settings: &Settings, file: Option<&Path>) -> Vec<(String, PathBuf)>
     let mut dirs = Vec::from_iter(own.map(|dir| (settings.name.clone(), dir)));
     // A pipe cannot be read twice.
     if let Some(file) = file.filter(|file| file.is_file())
-        && let Ok(layer) = crate::settings::read_file(file)
+        && let Ok(text) = input::read_text(file)
+        // Parsing costs each service memory.
+        && text.contains("sync-dir")
+        && let Ok(layer) = Layer::from_toml(&text)
     {
         for section in &layer.services {
             let of_section = section.texts("sync-dir").iter();

@@ -73,6 +73,18 @@ fn shell_lines(settings: &Settings) -> Vec<(&'static str, &OsStr)> {
         .collect()
 }
 
+/// As [`shell_lines`], with those that no start depends on.
+fn all_shell_lines(settings: &Settings) -> Vec<(&'static str, &OsStr)> {
+    let required = settings
+        .checks
+        .required_lines()
+        .map(|line| ("requires", line));
+    let others = required.chain(settings.on_event.iter().map(|line| ("on-event", line)));
+    let mut lines = shell_lines(settings);
+    lines.extend(others.map(|(key, line)| (key, OsStr::new(line))));
+    lines
+}
+
 /// A result of the examination.
 pub(super) enum Finding {
     /// For the rules of the service.
@@ -229,7 +241,13 @@ struct Version {
 
 impl Subject {
     fn of(settings: &Settings) -> Subject {
-        let mut lines = shell_lines(settings);
+        Subject::with_lines(settings, shell_lines(settings))
+    }
+
+    fn with_lines<'a>(
+        settings: &'a Settings,
+        mut lines: Vec<(&'static str, &'a OsStr)>,
+    ) -> Subject {
         let mut needs = Vec::new();
         match &settings.command[..] {
             [shell, flag, line, ..] if shell == "sh" && flag == "-c" => {

@@ -5,9 +5,9 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use testkit::Bench;
+use testkit::{Bench, Text};
 
-use super::node_services::{expect_notes, node};
+use super::node_services::{expect_notes, node, section};
 
 /// A folder with a program that notes its version and two variables, and with a script for a requirement.
 fn release(bench: &Bench, folder: &str, version: &str) {
@@ -56,4 +56,64 @@ fn each_start_has_the_folder_and_the_variables_as_they_are_now() {
     fs::remove_file(bench.path("door.env")).expect("a file");
     node.expect_log("not ready for a start: `env-file`: ");
     node.assert_not_logged("program ended by itself");
+}
+
+#[test]
+fn set_changes_a_section_and_remove_undoes_add() {
+    let bench = Bench::start();
+    let door = section("door", "1") + "# Preferred.\npriority = 100 # for now\n";
+    let first = node(&bench, "gw-1", &door);
+    expect_notes(&bench, &first, "door", &["start 1 on gw-1"]);
+    let second = node(&bench, "gw-2", &door);
+    second.expect_log("is held by \"gw-1\"");
+    let file = || fs::read_to_string(bench.path("gw-1.toml")).expect("a file");
+    let set = |words: &str| bench.run(&format!("service set door --config gw-1.toml {words}"));
+
+    let before = file();
+    set("priorty=1").expect_failure(2, "write `priority`");
+    set("grace=5").expect_failure(2, "5 has no unit");
+    set("-- ./none").expect_failure(2, "no such program");
+    assert_eq!(file(), before);
+    let said = set("priority=150").expect_exit(0);
+    said.assert_stdout_has("without a restart");
+    said.assert_stdout_has("  mqraft service set door priority=150");
+    assert_eq!(file(), before.replace("100 # for", "150 # for"));
+    set("env.A=1 env=B=2 check=true check=pwd -- sh program 2").expect_exit(0);
+    file().assert_contains("env = { A = \"1\", B = \"2\" }\ncheck = [\"true\", \"pwd\"]\n");
+    expect_notes(
+        &bench,
+        &first,
+        "door",
+        &["start 1 on gw-1", "end 1", "start 2 on gw-1"],
+    );
+    set("env.A= check=").expect_exit(0);
+    assert!(
+        file().ends_with("# for now\nenv = { B = \"2\" }\n"),
+        "{}",
+        file()
+    );
+
+    let remove = |id| bench.run(&format!("service remove door --here --config {id}.toml"));
+    remove("gw-2").expect_exit(0).assert_stdout_has("on each:");
+    bench.ask_ok("service list").stdout.assert_lacks("gw-2");
+    remove("gw-1")
+        .expect_exit(0)
+        .assert_stdout_has("no other machine has it");
+    bench
+        .ask_ok("service list")
+        .assert_stdout_has("no services");
+    assert!(file().ends_with("client-id = \"gw-1\"\n"), "{}", file());
+    remove("gw-1").expect_failure(1, "has no service");
+}
+
+#[test]
+fn a_removed_member_leaves_its_services() {
+    let bench = Bench::start();
+    let first = node(&bench, "gw-1", &section("door", "1"));
+    expect_notes(&bench, &first, "door", &["start 1 on gw-1"]);
+    let second = node(&bench, "gw-2", &section("door", "1").replace("10m", "15s"));
+    second.expect_log("is held by \"gw-1\"");
+    bench.ask_ok("member add gw-2 --learner");
+    bench.ask_ok("member remove gw-2");
+    first.expect_soon(|| !bench.ask_ok("service list").stdout.contains("gw-2"));
 }

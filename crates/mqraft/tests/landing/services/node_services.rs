@@ -46,8 +46,12 @@ pub(super) fn expect_notes(bench: &Bench, node: &Process, service: &str, expecte
 }
 
 pub(super) fn only_child(node: &Process) -> Pid {
-    let children = children_of(node.child.id());
-    assert_eq!(children.len(), 1, "{}", node.log());
+    let mut children = Vec::new();
+    // A reload examines sections in processes of their own.
+    node.expect_soon(|| {
+        children = children_of(node.child.id());
+        children.len() == 1
+    });
     children[0]
 }
 
