@@ -2,7 +2,7 @@ dbs:
   # with_litestream.py sets both variables.
   - path: ${DATABASE}
     meta-path: ${DATABASE_META}
-    # Few checkpoints: in Litestream 0.5.10, one that overlaps a snapshot or a write can damage the replica.
+    # Few checkpoints, since each can hold up the program's writes.
     checkpoint-interval: 6h
     min-checkpoint-page-count: 10000
     replica:

@@ -12,6 +12,7 @@ in the working directory says. `check`, for `requires`, fails on a machine that 
 import fcntl
 import json
 import os
+import re
 import shutil
 import signal
 import sqlite3
@@ -25,6 +26,10 @@ from typing import TypedDict
 
 # Litestream has one interval to upload a stamp, so a takeover loses two at most.
 INTERVAL_S = 10
+# Earlier versions can damage the replica, or the database itself when the program writes during a checkpoint.
+SAFE_LITESTREAM = (0, 5, 17)
+# The exit code with which Home Assistant asks to be started again.
+RESTART = 100
 SERVICE = os.environ.get("MQRAFT_NAME", "")
 KEY = f"litestream/{SERVICE}"
 # Outside the program's directory, whose backups would otherwise hold the database several times.
@@ -52,6 +57,21 @@ class Refused(Exception):
 
 def log(message: str) -> None:
     print(f"with_litestream: {message}", file=sys.stderr, flush=True)
+
+
+def check_litestream() -> None:
+    """A build without a version number is trusted."""
+    said = subprocess.run(["litestream", "version"], capture_output=True, text=True, check=False).stdout
+    if (found := re.search(r"(\d+)\.(\d+)\.(\d+)", said)) and tuple(map(int, found.groups())) < SAFE_LITESTREAM:
+        safe = ".".join(map(str, SAFE_LITESTREAM))
+        raise Refused(f"Litestream {found[0]} can damage the database; install {safe} or later")
+
+
+def make_work_directory() -> None:
+    try:
+        WORK.mkdir(exist_ok=True)
+    except OSError as error:
+        raise Refused(f"{error.strerror}; make the work folder: install -d -o mqraft -m 700 {WORK}") from error
 
 
 def read_record() -> Record | None:
@@ -229,7 +249,7 @@ class Run:
     """The program and Litestream, from their start to the last upload."""
 
     def __init__(self, database: Path, command: list[str]) -> None:
-        self.database, self.id = database, uuid.uuid4().hex
+        self.database, self.command, self.id = database, command, uuid.uuid4().hex
         self.readers, self.is_stopping = ExitStack(), False
         reset_litestream(database)
         self.litestream = subprocess.Popen(REPLICATE)
@@ -245,10 +265,19 @@ class Run:
             db = self.readers.enter_context(connect(self.database, "ro"))
             db.executescript("BEGIN; SELECT count(*) FROM sqlite_master")
 
+    def restart_if_asked(self) -> None:
+        if self.program.poll() == RESTART and not self.is_stopping:
+            log("the program has asked to be started again")
+            self.program = subprocess.Popen(self.command)
+            # The signal may have come before there was a process.
+            if self.is_stopping:
+                self.program.terminate()
+
     def stops_within_interval(self) -> bool:
         end = time.monotonic() + INTERVAL_S
         while time.monotonic() < end:
-            if self.is_stopping or self.program.poll() is not None:
+            self.restart_if_asked()
+            if self.is_stopping or self.program.poll() not in (None, RESTART):
                 return True
             time.sleep(0.2)
         return False
@@ -330,7 +359,8 @@ def main() -> int | str:
             return __doc__
     if not SERVICE:
         raise Refused("MQRAFT_NAME is not set; run this script in a service of mqraft")
-    WORK.mkdir(exist_ok=True)
+    check_litestream()
+    make_work_directory()
     os.environ.update(DATABASE=str(database), DATABASE_META=str(META))
     if not command:
         check(database)
