@@ -10,17 +10,10 @@ package=$2 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=packages/deb/machines.sh
 . "$here/machines.sh"
 
-fails() { if "$@"; then return 1; fi; }
-says() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
-is_ok() { on gw-2 'mqraft status --check | grep "^survives: the loss of gw-1 or gw-2"'; }
-runs_on() { on gw-2 "mqraft service list | grep -E '^$1 +(running|healthy) +$2 '"; }
 # The owner of a process on gw-1, and its unit.
 owner_of() { on gw-1 "ps -o user=,unit:40= -p \$(pgrep -of '$1')" | xargs; }
 fetch() { python3 -c 'import http.client as h; c = h.HTTPConnection("192.0.2.6", timeout=2); c.request("GET", "/"); assert c.getresponse().status == 200'; }
 publish() { timeout 5 mosquitto_pub -h 192.0.2.7 -u device -P "$1" -q 1 -t door -m open; }
-
-# The block of a page that has these words.
-block() { awk -v words="$2" '/^```/ { if (index(text, words)) { printf "%s", text; exit } text = ""; next } { text = text $0 "\n" }' "$here/../../docs/$1"; }
 
 # Runs the block that adds a service, on both machines. The packages are there already, so `apt install` only starts their
 # units, as Debian does.
@@ -33,13 +26,7 @@ follow() {
   on gw-2 "apt() { systemctl enable --now \"\$2\"; }; $lines" >>"$site/added.log"
 }
 
-tutorial="mqraft init --broker mqtt://$broker --tiebreaker broker --failover 15s --service hello --set 'command=exec sleep 1001'"
-for id in gw-1 gw-2; do cp "$package" "$site/$id/root/mqraft.deb"; done
-on_both 'dpkg -i mqraft.deb' &>"$site/dpkg.log"
-on gw-1 "$tutorial; systemctl enable --now mqraft" &>"$site/init.log"
-cp "$site/gw-1/etc/mqraft/cluster.key" "$site/gw-2/root"
-on gw-2 "$tutorial --cluster-key-file cluster.key --join; systemctl enable --now mqraft" &>>"$site/init.log"
-await is_ok
+install_cluster "$package"
 
 # The user's own script. It reports to a stand-in for a serial port.
 on_both 'useradd --create-home --groups dialout pi; chmod 700 /home/pi

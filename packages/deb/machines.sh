@@ -1,5 +1,5 @@
-# shellcheck shell=bash
-# A part of day-two.sh: the machines gw-1 and gw-2, which are copies of this one, on a bridge with a broker.
+# shellcheck shell=bash disable=SC2154  # The including script sets `here`.
+# A part of day-two.sh, deploy.sh and recipes.sh: the machines gw-1 and gw-2, which are copies of this one, on a bridge with a broker.
 
 broker=192.0.2.100
 site=$(mktemp -d)
@@ -20,6 +20,24 @@ await() {
 }
 on() { nsenter --all --target "${init[$1]}" env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin sh -ec "cd; $2"; }
 on_both() { for id in gw-1 gw-2; do on $id "$1"; done; }
+fails() { if "$@"; then return 1; fi; }
+says() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
+is_ok() { on gw-2 'mqraft status --check | grep "^survives: the loss of gw-1 or gw-2"'; }
+runs_on() { on gw-2 "mqraft service list | grep -E '^$1 +(running|healthy) +$2 '"; }
+
+# The block of a page that has these words.
+block() { awk -v words="$2" '/^```/ { if (index(text, words)) { printf "%s", text; exit } text = ""; next } { text = text $0 "\n" }' "$here/../../docs/$1"; }
+
+# Follows the tutorial on both machines, with this package.
+install_cluster() {
+  local tutorial="mqraft init --broker mqtt://$broker --tiebreaker broker --failover 15s --service hello --set 'command=exec sleep 1001'"
+  for id in gw-1 gw-2; do cp "$1" "$site/$id/root/mqraft.deb"; done
+  on_both 'dpkg -i mqraft.deb' &>"$site/dpkg.log"
+  on gw-1 "$tutorial; systemctl enable --now mqraft" &>"$site/init.log"
+  cp "$site/gw-1/etc/mqraft/cluster.key" "$site/gw-2/root"
+  on gw-2 "$tutorial --cluster-key-file cluster.key --join; systemctl enable --now mqraft" &>>"$site/init.log"
+  await is_ok
+}
 
 clean_up() {
   local status=$?
@@ -63,7 +81,8 @@ boot() {
     SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec nsenter --net="/run/netns/$1" \
       unshare --mount sh -c 'mount --bind "$0" /sys/fs/cgroup; exec "$@"' "${group%/*}" \
       systemd-nspawn --quiet --boot --directory "$site/$1" --machine "$1" --register=no --keep-unit --link-journal=no \
-      --resolv-conf=off --console=pipe --capability=CAP_NET_ADMIN systemd.unit=multi-user.target
+      --resolv-conf=off --console=pipe --capability=CAP_NET_ADMIN --system-call-filter='@keyring bpf' \
+      systemd.unit=multi-user.target
   ) </dev/null &>"$site/$1.log" &
   await pgrep -P $! -x systemd
   init[$1]=$(pgrep -P $! -x systemd)

@@ -2,9 +2,9 @@
 # usage: packages/deb/test.sh [--install] [--no-build]
 #
 # Builds the Debian package, and installs, upgrades and removes it on a copy of this machine: an overlay that systemd
-# boots in a container, with a loopback of its own, and of which nothing is left. Then day-two.sh follows the
-# manual on two such machines. Needs root, Rust and dpkg-dev,
-# Mosquitto, nginx, Python and systemd-container; `--install` installs what is missing from Debian's packages. MQRAFT_PROFILE names
+# boots in a container, with a loopback of its own, and of which nothing is left. Then day-two.sh, deploy.sh and recipes.sh
+# follow the manual on two such machines. Needs root, Rust and dpkg-dev,
+# Mosquitto, nginx, Docker, BusyBox, Node.js, Python and systemd-container; `--install` installs what is missing from Debian's packages. MQRAFT_PROFILE names
 # another profile of Cargo than `dist`; with `--no-build` the program is there already.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -13,7 +13,11 @@ trap 'rm -rf "$folder"' EXIT
 
 if [ "${1:-}" = --install ]; then
   shift
-  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 nginx:nginx ip:iproute2 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev
+  "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 nginx:nginx ip:iproute2 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev \
+    dockerd:docker.io busybox:busybox-static node:nodejs
+  # These packages have no program to look for.
+  /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || "$here/../../scripts/install-debian.sh" python3-venv:python3-venv
+  python3 -m pip --version &>/dev/null || "$here/../../scripts/install-debian.sh" python3-pip:python3-pip
 fi
 
 "$here/build.sh" "$@" --fast --output "$folder/new.deb"
@@ -41,4 +45,4 @@ if ! timeout 600 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2
   exit 1
 fi
 grep '^ok: ' "$folder/log"
-"$here/day-two.sh" "$folder/new.deb"
+for part in day-two deploy recipes; do "$here/$part.sh" "$folder/new.deb"; done
