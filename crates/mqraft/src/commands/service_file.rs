@@ -20,8 +20,8 @@ pub(super) struct ConfigFile {
     pub(super) text: String,
     /// The file without links, so that a link stays one.
     real: PathBuf,
-    /// Its directory, since the file itself is replaced.
-    _lock: File,
+    /// Locked in place of the file, which is replaced.
+    directory: File,
 }
 
 /// The result of a change.
@@ -41,12 +41,12 @@ impl ConfigFile {
             let text = io::read_to_string(File::options().read(true).write(true).open(&real)?)?;
             io::Result::Ok((real, lock, text))
         };
-        let (real, _lock, text) = open().map_err(cannot("write", &path))?;
+        let (real, directory, text) = open().map_err(cannot("write", &path))?;
         Ok(ConfigFile {
             path,
             text,
             real,
-            _lock,
+            directory,
         })
     }
 
@@ -113,7 +113,7 @@ impl ConfigFile {
         let replaced =
             write_like(&self.real, &new, text).and_then(|()| fs::rename(&new, &self.real));
         let Err(error) = replaced else {
-            return self._lock.sync_all();
+            return self.directory.sync_all();
         };
         let _ = fs::remove_file(&new);
         if error.kind() == io::ErrorKind::StorageFull {

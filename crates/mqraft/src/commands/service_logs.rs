@@ -129,8 +129,11 @@ impl LogsArgs {
         let lines = Vec::from_iter(first.text.lines());
         let last = &lines[lines.len().saturating_sub(self.lines)..];
         last.iter().try_for_each(|line| print(context, line))?;
+        if !self.follow {
+            return Ok(());
+        }
         let mut from = first.next;
-        while self.follow {
+        loop {
             tokio::time::sleep(POLL).await;
             let Some(piece) = self.ask_node(file, from).await else {
                 // The node has ended, and the next one begins anew.
@@ -146,7 +149,6 @@ impl LogsArgs {
                 .try_for_each(|line| print(context, line))?;
             from = piece.next;
         }
-        Ok(())
     }
 
     fn journalctl(&self, units: &[String]) -> Vec<String> {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -73,7 +73,7 @@ impl Surroundings {
 
     /// The flag that passes the directory to a hidden command.
     pub(crate) fn directory_flag(&self) -> Option<OsString> {
-        self.directory.as_ref().map(directory_flag)
+        self.directory.as_deref().map(directory_flag)
     }
 
     pub(crate) fn set_variables(&self, command: &mut Command) {
@@ -86,13 +86,13 @@ impl Surroundings {
     }
 }
 
-pub(crate) fn directory_flag(directory: &PathBuf) -> OsString {
+pub(crate) fn directory_flag(directory: &Path) -> OsString {
     let mut flag = OsString::from("--directory=");
     flag.push(directory);
     flag
 }
 
 /// Stays in the inherited directory if this one is gone: a demotion or a check has to run all the same.
-pub(crate) fn try_enter(directory: Option<&PathBuf>) {
+pub(crate) fn try_enter(directory: Option<&Path>) {
     let _ = directory.map(std::env::set_current_dir);
 }

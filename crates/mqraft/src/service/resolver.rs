@@ -2,7 +2,7 @@
 //! check.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::args::RunArgs;
@@ -42,7 +42,7 @@ impl Resolver {
         let home = account.entered.clone().filter(|home| home.is_absolute());
         let usual = match home {
             Some(home) => {
-                try_enter(Some(&PathBuf::from("/")));
+                try_enter(Some(Path::new("/")));
                 Some(home)
             }
             None => std::env::current_dir().ok(),
@@ -121,7 +121,7 @@ impl Resolver {
                     ))
                 })?
             }
-            _ => try_enter(directory.as_ref()),
+            _ => try_enter(directory.as_deref()),
         }
         let fault = self.last_read().fault.clone();
         fault.map_or(Ok(()), |why| {

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
@@ -19,7 +19,7 @@ pub(super) const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
 /// The process that starts `command` through the exec stage.
-pub(super) fn stage(command: &[OsString], directory: Option<&PathBuf>) -> Command {
+pub(super) fn stage(command: &[OsString], directory: Option<&Path>) -> Command {
     let mut words = vec![OsString::from(EXEC), getpid().to_string().into()];
     words.extend(directory.map(directory_flag));
     words.push("--".into());
@@ -40,7 +40,7 @@ pub(crate) fn exec(
         return ExitCode::from(CANNOT_RUN);
     }
     // Not in the watchdog, which a disk that hangs must not hold up.
-    try_enter(directory.as_ref());
+    try_enter(directory.as_deref());
     let [program, arguments @ ..] = &command[..] else {
         return ExitCode::from(NOT_FOUND);
     };

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::Stdio;
 
 use raft_over_mqtt::Time;
@@ -29,7 +29,7 @@ pub(super) struct Setup<'a> {
     /// `None`: that of the watchdog.
     pub(super) stderr: Option<&'a OwnedFd>,
     pub(super) stdout: Option<&'a OwnedFd>,
-    pub(super) directory: Option<&'a PathBuf>,
+    pub(super) directory: Option<&'a Path>,
     /// A process group to join, whose other members must get no signal from here. `None`: a new group.
     pub(super) shared_group: Option<Pid>,
     /// A dead child that is not of this job, and must not be reaped.

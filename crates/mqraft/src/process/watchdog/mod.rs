@@ -188,7 +188,7 @@ impl Watchdog {
             stdin: self.stdin.as_ref(),
             stderr: self.outputs.first(),
             stdout: self.outputs.get(1),
-            directory: self.args.directory.as_ref(),
+            directory: self.args.directory.as_deref(),
             shared_group: self.args.group.and_then(Pid::from_raw),
             foreign: None,
             follows_daemon: self.args.follow_daemon,
@@ -270,7 +270,7 @@ impl Watchdog {
     fn start_demotion(&mut self, kill_at: Time, is_first_try: bool) {
         let line = self.args.on_demote.clone().unwrap_or_default();
         let setup = Setup {
-            directory: self.args.directory.as_ref(),
+            directory: self.args.directory.as_deref(),
             foreign: self.unreaped,
             ..Setup::default()
         };

@@ -120,7 +120,7 @@ async fn attempt(
         let why = format!("{stuck} processes of earlier attempts cannot be killed");
         return Err(io::Error::other(why));
     }
-    surroundings::try_enter(args.directory.as_ref());
+    surroundings::try_enter(args.directory.as_deref());
     let (reader, writer) = io::pipe()?;
     let mut output = Output {
         pipe: pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?,

@@ -105,7 +105,7 @@ fn values(
             .iter()
             .map(|file| ("env-file", shown(file))),
     );
-    let names = Vec::from_iter(resolver.variable_names());
+    let names = resolver.variable_names();
     values.extend((!names.is_empty()).then(|| ("variables", names.join(" "))));
     let hooks = [
         ("on-promote", settings.kind.on_promote.clone()),

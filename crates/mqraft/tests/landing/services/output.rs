@@ -82,7 +82,8 @@ fn a_flood_that_nothing_reads_delays_no_renewal_and_leaves_a_few_lines() {
     let mut run = command.stderr(stderr).spawn().expect("mqraft starts");
     let history = await_history(&bench, &node, "flood", "exit code 3");
     drop(unread);
-    run.kill().and_then(|()| run.wait()).expect("a process");
+    run.kill().expect("a process");
+    run.wait().expect("a process");
     assert_eq!(history.matches("    | fl").count(), 8, "{history}");
     assert_eq!(history.matches("started on").count(), 1, "{history}");
     history.assert_lacks("renewed");
