@@ -311,7 +311,7 @@ fn services(page: &mut Page, known: Option<&[ServiceStatus]>) {
     let name = "mqraft_service_start_time_seconds";
     page.head(
         name,
-        "When its machine got the service, since 1970.",
+        "When its program was last started, since 1970.",
         "gauge",
     );
     for service in services {

@@ -52,6 +52,11 @@ impl CrashLoops {
         self.paused_until.map(why)
     }
 
+    /// Lets this machine be tried at once. Its crashes still count towards the next pause.
+    pub(super) fn end_pause(&mut self) {
+        self.paused_until = None;
+    }
+
     /// This candidate's entry with this token ends. The first call for a token counts.
     pub(super) fn ended(&mut self, token: u64, has_crashed: bool) {
         count(&mut self.streaks, &self.machine, token, has_crashed);

@@ -197,6 +197,9 @@ pub struct CandidateRecord {
     pub(super) definition: Option<Definition>,
     /// `None` on a standby.
     pub(super) health: Option<Health>,
+    /// When the holder last started the program, in milliseconds since 1970. An earlier version does not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) started_ms: Option<u64>,
     /// The number of failures so far, by which a standby sees that the program has not worked without a break.
     pub(super) failures: u64,
     /// The holder is giving the claim up.
@@ -235,6 +238,7 @@ impl Default for CandidateRecord {
             is_job: false,
             definition: None,
             health: None,
+            started_ms: None,
             failures: 0,
             leaving: None,
             kept_token: None,
@@ -255,6 +259,9 @@ pub struct FilesRecord {
     pub is_ahead: bool,
     /// A standby with changes that were not stored in time, and that the service has gone on without.
     pub has_unsaved: bool,
+    /// The holder's program has been running for a while, and the directory has never had a file to copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_empty: bool,
     /// The directory has reached three quarters of a limit, or its copies are nearly too slow, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub near_limit: Option<String>,

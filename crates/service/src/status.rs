@@ -35,7 +35,8 @@ pub struct ServiceStatus {
     pub machine: Option<String>,
     /// The holder's fencing token.
     pub token: Option<u64>,
-    /// When the holder got the service, in milliseconds since 1970 by its clock. An older version does not tell.
+    /// When the holder last started the program, in milliseconds since 1970 by its clock. Until it has, and with an
+    /// older version, this is when it got the service.
     pub since_ms: Option<u64>,
     /// The other machines, the next in line first.
     pub standbys: Vec<Standby>,
@@ -199,7 +200,9 @@ impl ServiceView {
             },
             machine: holder.map(|holder| holder.record.machine.clone()),
             token: holder.map(|holder| holder.token),
-            since_ms: own_start.map(|start| start.since_ms),
+            since_ms: holder
+                .and_then(|holder| holder.record.started_ms)
+                .or(own_start.map(|start| start.since_ms)),
             standbys: self.standbys(),
             files_fault: holder
                 .and_then(|holder| holder.record.files_fault.clone())
@@ -229,7 +232,11 @@ impl ServiceView {
                 false => ServiceState::Down,
             };
         };
+        // Keys outlast a claim until the leader ends it, but the machine's next session says that the program is gone.
+        let has_lapsed =
+            |it: &CandidateRecord| it.lapsed_token == Some(holder.token) && it.kept_token.is_none();
         match record.health {
+            _ if self.candidates.values().any(has_lapsed) => ServiceState::Stopping,
             _ if record.leaving.is_some() => ServiceState::Stopping,
             _ if record.maintenance.is_some_and(|it| it.is_idle) => ServiceState::Stopped,
             _ if record.maintenance.is_some_and(|it| it.fails_check) => ServiceState::Failing,
@@ -238,7 +245,10 @@ impl ServiceView {
             _ if record.fitness == Fitness::Failed => ServiceState::Failing,
             Some(Health::Failing) => ServiceState::Failing,
             Some(Health::Running) => ServiceState::Running,
-            None if holder.has_started() => ServiceState::Running,
+            // A plain election has no records, so its claim is all the confirmation that it can give.
+            None if holder.has_started() && !self.machines.contains_key(&record.machine) => {
+                ServiceState::Running
+            }
             Some(Health::Starting) | None => ServiceState::Starting,
         }
     }

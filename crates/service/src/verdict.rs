@@ -47,6 +47,14 @@ impl ServiceView {
         };
         let holder = &holder.record;
         status.problems.extend(self.differences(holder));
+        if let Some(text) = holder.empty_directory() {
+            match status.standbys.is_empty() {
+                true => status.files_warnings.push(text),
+                false => status
+                    .problems
+                    .push(format!("has no files to take along: {text}")),
+            }
+        }
         let ready = status
             .standbys
             .iter()

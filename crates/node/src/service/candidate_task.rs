@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft::Time;
 use replica::{Action, KeyEvent, KeyRange, KeyValue, Queue};
 use service::{
     CandidateRecord, Decision, MoveReason, Reservation, Seat, ServiceKey, ServiceView, StartRecord,
@@ -33,6 +34,9 @@ const ELECTION: Duration = Duration::from_secs(2);
 
 /// How long the last holder waits at its end for the history to say so.
 const LAST_NOTE: Duration = Duration::from_millis(250);
+
+/// A timer that is late by less is no stall, however short the claim: any busy machine has such delays.
+const SHORTEST_STALL: Duration = Duration::from_millis(500);
 
 impl Session {
     /// Waits until the candidate has won the service. Safe to cancel.
@@ -81,7 +85,8 @@ impl Session {
     }
 }
 
-/// Tells the placement of each outage that the session only just outlasts, until the session ends.
+/// Tells the placement of each outage that the session only just outlasts, and of each stall of this process, until the
+/// session ends.
 async fn notice_outages(session: &Session, shared: &Shared) {
     let ttl = session.ttl();
     while let Some(until) = session.until() {
@@ -89,7 +94,28 @@ async fn notice_outages(session: &Session, shared: &Shared) {
         if in_time.is_zero() {
             shared.was_out_of_reach(ttl);
         }
-        tokio::time::sleep(in_time.max(ttl / 10)).await;
+        let pause = in_time.clamp(ttl / 10, ttl / 4);
+        let _timer = StallTimer {
+            shared,
+            late_at: clock::now() + pause + SHORTEST_STALL.max(ttl / 3),
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Reports a stall if it is dropped too late. A long stall ends the session, which may cancel the sleep that is timed.
+struct StallTimer<'a> {
+    shared: &'a Shared,
+    late_at: Time,
+}
+
+impl Drop for StallTimer<'_> {
+    fn drop(&mut self) {
+        let now = clock::now();
+        if now > self.late_at {
+            self.shared.machine().placement_mut().stalled(now);
+            self.shared.changed.notify_one();
+        }
     }
 }
 

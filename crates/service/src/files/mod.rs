@@ -39,6 +39,7 @@ pub use missed::outdate_files;
 pub use pace::{Pace, Stage};
 pub use patterns::is_overruled;
 pub use placement::FilesReport;
+pub(crate) use status::LEFT_BEHIND;
 pub use status::{FilesBehind, FilesSetAside};
 pub use takeover::{Evidence, Local, Takeover, Wait, latest_change};
 pub use window::Window;

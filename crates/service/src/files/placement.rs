@@ -14,6 +14,12 @@ pub struct FilesReport {
     pub record: FilesRecord,
     /// Why it could not start the program with the right files now.
     pub obstacle: Option<String>,
+    /// Why a program could not write to the directory.
+    pub unwritable: Option<String>,
+    /// See [`Evidence::is_left_behind`](super::Evidence::is_left_behind).
+    pub is_left_behind: bool,
+    /// The [`Evidence::shortfall`](super::Evidence::shortfall) of its latest takeover.
+    pub shortfall: Option<&'static str>,
     /// It has found that no copy is stored.
     pub lacks_copy: bool,
     /// When the stored copy was taken, in milliseconds since 1970.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::record::FilesRecord;
+use crate::record::{CandidateRecord, FilesRecord};
 use crate::view::ServiceView;
 
 /// A report that the stored copy of a service's files is missing or outdated.
@@ -29,6 +29,19 @@ pub struct FilesSetAside {
     pub path: String,
     /// Their number.
     pub count: usize,
+}
+
+/// The trouble of a standby whose files are newer than the ones that the service went on with.
+pub(crate) const LEFT_BEHIND: &str = "newer files were left behind in its sync-dir, and the service went on without them: copy what you need to the active machine, then delete .mqraft/stored in that directory";
+
+impl CandidateRecord {
+    /// The finding that the holder's directory has never had a file, with the remedy.
+    pub(crate) fn empty_directory(&self) -> Option<String> {
+        let machine = &self.machine;
+        self.files.as_ref()?.is_empty.then(|| format!(
+            "the sync-dir on {machine} has never held a file: set it to the directory where the program keeps its files, or put a file there"
+        ))
+    }
 }
 
 impl ServiceView {

@@ -252,7 +252,8 @@ impl Placement {
                 self.chronicle.has_ended = true
             }
             Some(reason) => {
-                let why = self.why_unfit().filter(|_| reason == MoveReason::Unfit);
+                let why = self.why_unfit().or(self.why_doubtful());
+                let why = why.filter(|_| reason == MoveReason::Unfit);
                 let cause = with_why(reason.in_words(&self.candidacy.machine), why);
                 self.note_end(reason, cause, now);
             }

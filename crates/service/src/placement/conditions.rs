@@ -9,7 +9,9 @@ use std::time::Duration;
 use raft::Time;
 
 use super::Placement;
-use crate::record::{Fitness, one_line};
+use crate::back_off::{STABLE, doubled};
+use crate::record::{Fitness, MoveReason, one_line};
+use crate::view::{Queued, ServiceView};
 
 /// The subject under which a failed demotion is reported. An order to start clears it.
 pub const DEMOTION: &str = "demotion";
@@ -17,7 +19,11 @@ pub const DEMOTION: &str = "demotion";
 /// For this long after a claim ends, a change of the program's file may come from the service's own hooks.
 const OWN_CHANGES: Duration = Duration::from_secs(3);
 
-/// A reason why a start would fail on this machine. It never ends a program that works.
+/// How long a program that works stays on a machine where it could not start again. A file may just be being replaced.
+const PATIENCE: Duration = Duration::from_secs(5);
+const LONGEST_PATIENCE: Duration = Duration::from_secs(24 * 3600);
+
+/// A reason why a start would fail on this machine. A program that works is ended only for a better standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The start cannot succeed, so the machine gets no claim.
@@ -61,8 +67,16 @@ pub(super) enum Source {
     FilesElsewhere,
     /// The directory could not be taken over.
     CannotRestore,
+    /// The disk of the directory is full or cannot be written.
+    Unwritable,
     /// The holder's files are no longer copied.
     CopyBehind,
+    /// The directory has files that the service has gone on without.
+    NewerFiles,
+    /// The program keeps being stopped because its claim is renewed too late.
+    Interruptions,
+    /// The machine keeps standing still.
+    Stalls,
     /// The candidate keeps crashing.
     CrashLoop,
     /// A problem that is only reported, by subject.
@@ -72,6 +86,8 @@ pub(super) enum Source {
 /// The effects of a condition.
 struct Rule {
     effect: Effect,
+    /// How long a holder keeps its working program once a better standby is there; `None` for as long as it may.
+    moves_after: Option<Duration>,
     /// Whether a holder ignores the condition while the service is paused.
     yields_to_pause: bool,
     repair: Repair,
@@ -107,30 +123,46 @@ pub(super) enum Field {
     Obstacle,
     FilesFault,
     Troubles,
+    /// `troubles` on the holder, where the condition harms the service, and `why` on a standby.
+    HolderTroubles,
 }
 
 impl Source {
     #[rustfmt::skip]
     fn rule(&self) -> Rule {
         use {Effect as E, Field as F, Repair as R};
-        let (effect, yields_to_pause, repair, field) = match self {
-            Source::Rival          => (E::EndsProgram, false, R::Never,     F::Why),
-            Source::CannotStart    => (E::BarsStart,   true,  R::OnStandby, F::Obstacle),
-            Source::MayNotStart    => (E::LowersRank,  true,  R::OnStandby, F::Obstacle),
-            Source::BrokenCheck    => (E::LowersRank,  true,  R::OnStandby, F::Obstacle),
-            Source::Requirement    => (E::EndsProgram, true,  R::Always,    F::Why),
-            Source::FilesElsewhere => (E::EndsProgram, false, R::Never,     F::Why),
-            Source::CannotRestore  => (E::EndsProgram, false, R::OnStandby, F::Why),
-            Source::CopyBehind     => (E::None,        false, R::Never,     F::FilesFault),
-            Source::CrashLoop      => (E::LowersRank,  false, R::Never,     F::Why),
-            Source::Trouble(_)     => (E::None,        false, R::Never,     F::Troubles),
+        let (never, soon, at_once) = (None, Some(PATIENCE), Some(Duration::ZERO));
+        let (effect, moves_after, yields_to_pause, repair, field) = match self {
+            Source::Rival          => (E::EndsProgram, never,   false, R::Never,     F::Why),
+            Source::CannotStart    => (E::BarsStart,   soon,    true,  R::OnStandby, F::Obstacle),
+            Source::MayNotStart    => (E::LowersRank,  soon,    true,  R::OnStandby, F::Obstacle),
+            Source::BrokenCheck    => (E::LowersRank,  soon,    true,  R::OnStandby, F::Obstacle),
+            Source::Requirement    => (E::EndsProgram, never,   true,  R::Always,    F::Why),
+            Source::FilesElsewhere => (E::EndsProgram, never,   false, R::Never,     F::Why),
+            Source::CannotRestore  => (E::EndsProgram, never,   false, R::OnStandby, F::Why),
+            Source::Unwritable     => (E::LowersRank,  soon,    true,  R::Never,     F::Obstacle),
+            Source::CopyBehind     => (E::None,        never,   false, R::Never,     F::FilesFault),
+            Source::NewerFiles     => (E::None,        never,   false, R::Never,     F::Troubles),
+            Source::Interruptions  => (E::LowersRank,  at_once, true,  R::Never,     F::HolderTroubles),
+            Source::Stalls         => (E::LowersRank,  never,   false, R::Never,     F::Why),
+            Source::CrashLoop      => (E::LowersRank,  never,   false, R::Never,     F::Why),
+            Source::Trouble(_)     => (E::None,        never,   false, R::Never,     F::Troubles),
         };
-        Rule { effect, yields_to_pause, repair, field }
+        Rule { effect, moves_after, yields_to_pause, repair, field }
     }
 }
 
 /// The message of each condition that holds now.
 pub(super) type Conditions = BTreeMap<Source, String>;
+
+/// A holder's progress towards a move for one of its conditions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Yielding {
+    /// Since when it has had both such a condition and a better standby.
+    pub(super) since: Option<Time>,
+    /// Each such move doubles the next delay, until a stable run: the service itself may cause the condition anywhere.
+    moves: u32,
+}
 
 impl Placement {
     /// Declares the machine unfit for this reason, or with `None` fit again, which also forgives its failures.
@@ -201,8 +233,13 @@ impl Placement {
 
     /// The messages for this field of the record.
     pub(super) fn published_in(&self, field: Field) -> impl Iterator<Item = String> {
-        self.messages(move |rule| rule.field == field)
-            .map(str::to_owned)
+        let is_holder = self.run.is_some();
+        let belongs = move |rule: Rule| match rule.field {
+            Field::HolderTroubles => is_holder && field == Field::Troubles,
+            Field::FilesFault if !is_holder => false,
+            other => other == field,
+        };
+        self.messages(belongs).map(str::to_owned)
     }
 
     /// Why the machine may not have the service.
@@ -218,10 +255,51 @@ impl Placement {
         self.messages(bars).next()
     }
 
-    /// Why other standbys go first, unless the record says so in another field.
+    /// Why other machines go first. A holder has no rank, so it says so only when it gives way for that reason.
     pub(super) fn why_doubtful(&self) -> Option<&str> {
-        self.messages(|rule| rule.effect == Effect::LowersRank && rule.field == Field::Why)
-            .next()
+        let lowers_rank = |rule: Rule| match self.run {
+            None => rule.effect == Effect::LowersRank,
+            Some(_) => rule.moves_after.is_some() && self.leaving == Some(MoveReason::Unfit),
+        };
+        self.messages(lowers_rank).next()
+    }
+
+    /// Whether the holder with this token is to give way, because it has a condition and a standby has none.
+    pub(super) fn yields_to_better(&mut self, view: &ServiceView, token: u64, now: Time) -> bool {
+        let delays = self
+            .conditions
+            .keys()
+            .filter_map(|it| it.rule().moves_after);
+        let may_move = view.drilling().is_none()
+            && self.condition(&Source::CopyBehind).is_none()
+            && view
+                .queue
+                .iter()
+                .any(|it| it.token > token && self.is_better(it));
+        let Some(delay) = delays.min().filter(|_| may_move) else {
+            self.yielding.since = None;
+            return false;
+        };
+        let Yielding { since, moves } = &mut self.yielding;
+        if since.is_none() && self.run.is_some_and(|run| now >= run.started + STABLE) {
+            *moves = 0;
+        }
+        let at = *since.get_or_insert(now) + doubled(delay, *moves).min(LONGEST_PATIENCE);
+        match now < at {
+            true => self.wake_at(at),
+            false => self.yielding.moves = self.yielding.moves.saturating_add(1),
+        }
+        now >= at
+    }
+
+    /// Whether nothing is known against a standby, and it would run the same program.
+    fn is_better(&self, standby: &Queued) -> bool {
+        let definitions =
+            (self.candidacy.definition.as_ref()).zip(standby.record.definition.as_ref());
+        standby.has_record
+            && self.fit_since.contains_key(&standby.lease)
+            && standby.record.failed_token.is_none()
+            && definitions.is_none_or(|(own, theirs)| own.differences(theirs).is_empty())
     }
 
     pub(super) fn fitness(&self) -> Fitness {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::Time;
 
 use super::chronicle::cause_of;
-use super::{Placement, Source};
+use super::{Placement, Source, Stalls};
 use crate::back_off::LEAST_PROOF;
 use crate::drill::{DrillRecord, DrillState};
 use crate::history::EventKind;
@@ -67,7 +67,11 @@ impl Placement {
             .turn
             .insert(known.unwrap_or((view.drill_revision, now)));
         if known.is_none() && is_own_turn && self.run.is_none() {
+            // A standby that is listed as ready is tried, whatever has happened there before.
             self.back_off.end_waits();
+            self.crash_loops.end_pause();
+            self.set_condition(Source::CrashLoop, None);
+            self.stalls = Stalls::default();
         }
         self.drilling.write = match is_own_turn {
             _ if self.run.is_none() => None,
@@ -115,6 +119,16 @@ impl Placement {
         }
         if !run.health.works() || self.leaving.is_some() {
             return None;
+        }
+        // On the way home from a failure, missing files are no news.
+        let has_failed = drill.legs.iter().any(|leg| leg.failure.is_some());
+        if let Some(why) = self
+            .files
+            .as_ref()
+            .and_then(|it| it.shortfall)
+            .filter(|_| !has_failed)
+        {
+            return Some(drill.after(None, Some(why.to_owned())));
         }
         let proved_at = run.since
             + if self.drilling.is_tried {

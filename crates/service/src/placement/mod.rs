@@ -13,7 +13,7 @@ use replica::LeaseId;
 use super::back_off::{BackOff, LEAST_PROOF};
 use super::crash_loop::CrashLoops;
 use super::definition::Definition;
-use super::files::{Custody, FilesReport};
+use super::files::{Custody, FilesReport, LEFT_BEHIND};
 use super::lifespan::{ENDS_EARLY, Lifespan};
 use super::record::{
     CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MaintenanceRecord, MoveReason,
@@ -21,12 +21,13 @@ use super::record::{
 };
 use super::view::{Queued, ServiceView};
 use chronicle::Chronicle;
-use conditions::{Conditions, Field, Source};
+use conditions::{Conditions, Field, Source, Yielding};
 pub use conditions::{DEMOTION, Obstacle};
 use drill::Drilling;
 use late_records::Unrecorded;
 use maintenance::Upkeep;
 use run::Run;
+use stalls::Stalls;
 pub use waits::Awaited;
 use waits::{SETTLE, Waits};
 
@@ -39,6 +40,7 @@ mod maintenance;
 mod news;
 mod outage;
 mod run;
+mod stalls;
 mod standbys;
 #[cfg(test)]
 mod tests;
@@ -139,6 +141,8 @@ pub enum Decision {
 pub struct Placement {
     candidacy: Candidacy,
     conditions: Conditions,
+    yielding: Yielding,
+    stalls: Stalls,
     lifespan: Lifespan,
     /// How long the program last took to get ready here.
     ready_in: Option<Duration>,
@@ -160,6 +164,10 @@ pub struct Placement {
     token: Option<u64>,
     /// `None` on a standby.
     run: Option<Run>,
+    /// When the latest claim was won, by the monotonic clock and in milliseconds since 1970.
+    won_at: (Time, u64),
+    /// When the program was started, in milliseconds since 1970. `None` until that has happened under this claim.
+    started_ms: Option<u64>,
     leaving: Option<MoveReason>,
     kept_token: Option<u64>,
     /// The claim that ran out here in an outage.
@@ -202,6 +210,8 @@ impl Placement {
             token: None,
             candidacy,
             conditions: Conditions::new(),
+            yielding: Yielding::default(),
+            stalls: Stalls::default(),
             lifespan: Lifespan::default(),
             ready_in: None,
             is_on_trial: false,
@@ -211,6 +221,8 @@ impl Placement {
             files: None,
             back_off: BackOff::default(),
             run: None,
+            won_at: (Time(0), 0),
+            started_ms: None,
             leaving: None,
             kept_token: None,
             lapsed_token: None,
@@ -244,6 +256,9 @@ impl Placement {
             self.back_off.left(token, now);
             self.left_at = Some(now);
             self.lapsed_token = token.filter(|_| self.leaving.is_none());
+            if self.leaving.is_none() {
+                self.count_lapse(now);
+            }
             // Its last record may not have come back from the cluster.
             let holder = self.holder.as_mut();
             if let Some(holder) = holder.filter(|holder| holder.record.machine == record.machine) {
@@ -261,6 +276,15 @@ impl Placement {
     /// obstacle is a repair.
     pub fn set_files(&mut self, report: FilesReport) {
         self.set_condition(Source::CannotRestore, report.obstacle.as_deref());
+        let unwritable = report.unwritable.as_deref();
+        self.set_condition(
+            Source::Unwritable,
+            unwritable.filter(|_| report.obstacle.is_none()),
+        );
+        self.set_condition(
+            Source::NewerFiles,
+            report.is_left_behind.then_some(LEFT_BEHIND),
+        );
         self.files = Some(report);
     }
 
@@ -331,25 +355,27 @@ impl Placement {
         let why = self
             .why_unfit()
             .or(ignored)
-            .or(self.back_off.why.as_deref());
+            .or(self.back_off.why.as_deref())
+            .or(self.why_doubtful());
         CandidateRecord {
             machine: self.candidacy.machine.clone(),
             priority: self.candidacy.priority,
             failback_ms: failback.map(millis),
             fitness: self.fitness(),
-            why: why.or(self.why_doubtful()).map(one_line),
+            why: why.map(one_line),
             failed_token: self.back_off.failed_token,
             ready_ms: self.ready_in.map(millis),
             obstacle: self.published_in(Field::Obstacle).next(),
             troubles: self.published_in(Field::Troubles).collect(),
             is_job: self.lifespan.is_job(),
             definition: self.candidacy.definition.clone(),
-            health: self.run.map(|run| run.health),
+            health: self.confirmed_health(),
+            started_ms: self.run.and(self.started_ms),
             failures: self.back_off.total,
             leaving: self.leaving,
             kept_token: self.kept_token,
             lapsed_token: self.lapsed_token,
-            files_fault: self.run.and(self.published_in(Field::FilesFault).next()),
+            files_fault: self.published_in(Field::FilesFault).next(),
             files: self.files.as_ref().map(|files| files.record.clone()),
             streaks: Some(self.crash_loops.streaks.clone()),
             maintenance: Some(MaintenanceRecord {
@@ -383,6 +409,7 @@ impl Placement {
         }
         self.follow_crashes(view, seat, now);
         self.follow_drill(view, now);
+        self.follow_stalls(now);
         let bar = self.bar(view);
         self.forget_lapse(view, bar.is_some());
         self.waits.pending = None;
@@ -419,6 +446,8 @@ impl Placement {
     ) -> StartRecord {
         let goes_on = self.kept_token.take().is_some();
         (self.lapsed_token, self.waits.holder_due) = (None, Time(0));
+        (self.yielding.since, self.stalls.is_overdue) = (None, false);
+        (self.won_at, self.started_ms) = ((now, wall_ms), self.started_ms.filter(|_| goes_on));
         self.has_passed_check &= goes_on;
         self.is_promoted &= goes_on;
         let run = self.run.insert(self.new_run(now));
@@ -519,6 +548,7 @@ impl Placement {
             if is_start {
                 self.set_trouble(DEMOTION, None);
             }
+            self.stalls = Stalls::default();
             self.has_new_order = true;
         }
         let queued = view
@@ -656,6 +686,9 @@ impl Placement {
             && standbys().any(|other| fitness(view, &other.record) >= Fitness::Doubtful)
         {
             return Some(MoveReason::Failed);
+        }
+        if self.yields_to_better(view, token, now) {
+            return Some(MoveReason::Unfit);
         }
         if view.is_target(&self.candidacy.machine) {
             return None;

@@ -6,6 +6,7 @@ use raft::Time;
 
 use super::{Candidacy, Placement, Source};
 use crate::back_off::{CRASHES, LEAST_PROOF, STABLE, STARTED_WELL, doubled};
+use crate::history::millis;
 use crate::lifespan::ENDS_EARLY;
 use crate::record::{Fitness, Health};
 use crate::view::ServiceView;
@@ -43,10 +44,17 @@ impl Placement {
         self.run = self.run.map(|_| self.new_run(now));
     }
 
-    /// The program was started again after a failure, or after maintenance.
+    /// The program was started: for the first time under this claim, or again.
     pub fn restarted(&mut self, now: Time) {
         self.note_restart(now);
-        if self.ends_maintenance() || self.is_failing() {
+        self.count_restart(now);
+        let is_new_run = self.ends_maintenance() || self.is_failing();
+        // The runs of a job count as one, so that its record is not rewritten each time.
+        if is_new_run || self.started_ms.is_none() {
+            let (won_at, wall_ms) = self.won_at;
+            self.started_ms = Some(wall_ms.saturating_add(millis(now.since(won_at))));
+        }
+        if is_new_run {
             (self.has_passed_check, self.is_promoted) = (false, false);
             self.run = Some(self.new_run(now));
         }
@@ -85,6 +93,7 @@ impl Placement {
 
     /// The program has ended with exit code 0 after so long. Returns whether its checks go on, as they do for a job.
     pub(crate) fn ended_cleanly(&mut self, lasted: Duration, now: Time) -> bool {
+        self.started_ms.take_if(|_| lasted >= STABLE);
         let Some(run) = self.run.as_mut().filter(|_| self.candidacy.has_check) else {
             if self.lifespan.ends_early(lasted) {
                 self.crashed(ENDS_EARLY, now);
@@ -134,9 +143,19 @@ impl Placement {
     /// The program was stopped without a failure, and has to prove itself again at its next start.
     pub(crate) fn interrupted(&mut self, now: Time) {
         (self.has_passed_check, self.is_promoted) = (false, false);
+        self.started_ms.take_if(|_| self.leaving.is_none());
         if self.run.is_some_and(|run| run.health.works()) && self.leaving.is_none() {
             self.run = Some(self.new_run(now));
         }
+    }
+
+    /// The health to publish. A program that mqraft has yet to start is not running, although it has no check to fail.
+    pub(super) fn confirmed_health(&self) -> Option<Health> {
+        let is_due = self.upkeep.record.is_supervised && self.started_ms.is_none();
+        Some(match self.run?.health {
+            Health::Running if is_due => Health::Starting,
+            health => health,
+        })
     }
 
     pub(super) fn is_failing(&self) -> bool {

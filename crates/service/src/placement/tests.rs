@@ -7,6 +7,7 @@ use super::*;
 use crate::{ServiceKey, ServiceKeys, ServiceOrder, ServiceState, ServiceStatus};
 
 mod changes;
+mod conditions;
 mod crash_loops;
 mod evidence;
 mod files;
@@ -195,6 +196,9 @@ impl Plant {
             }
             _ => {}
         }
+        if let Some((drill, _)) = machine.placement.drill_write() {
+            self.put(ServiceKey::Drill.of(NAME), &drill, LeaseId::NONE);
+        }
         let key = ServiceKey::Candidate(machine.lease).of(NAME);
         let was_told = view
             .candidates
@@ -211,6 +215,15 @@ impl Plant {
 
     fn status(&self) -> ServiceStatus {
         self.keys.view(NAME).status(NAME)
+    }
+
+    /// Runs a whole drill, and returns its result.
+    fn drill(&mut self) -> String {
+        let (drill, _) = self.keys.view(NAME).plan_drill(0).unwrap();
+        self.put(ServiceKey::Drill.of(NAME), &drill, LeaseId::NONE);
+        self.settle();
+        self.run(30 * SECOND);
+        self.status().drill.unwrap().text
     }
 
     fn last_move(&self) -> String {

@@ -352,9 +352,8 @@ impl Supervisor {
     }
 
     fn gone(&mut self, placement: &mut Placement, now: Time) {
-        let mut mishap = "its claim was not renewed in time";
-        if self.program.as_ref().is_some_and(|p| p.stop.is_none()) {
-            mishap = "its watchdog was killed";
+        let was_told = self.stops_program();
+        if self.program.is_some() && !was_told {
             self.ended_by_itself(placement, now);
         }
         if self
@@ -365,7 +364,12 @@ impl Supervisor {
         {
             self.repeats = None;
             placement.interrupted(now);
-            placement.note_mishap(mishap, now);
+            if was_told {
+                placement.was_overdue();
+                placement.note_mishap("its claim was not renewed in time", now);
+            } else {
+                placement.note_mishap("its watchdog was killed", now);
+            }
         }
         let code = self.program.take().map(|p| p.exited.unwrap_or(KILLED));
         if let (Repeat::Never, Some(code)) = (self.rules.repeat, code) {

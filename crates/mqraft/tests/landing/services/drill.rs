@@ -67,3 +67,26 @@ fn a_drill_asks_first_and_returns_at_the_first_failure() {
     );
     bench.ask_ok("service list").assert_stdout_has("b (failed)");
 }
+
+#[test]
+fn a_drill_tries_a_standby_that_has_lost_power_twice() {
+    let bench = Bench::start();
+    let _node = bench.lone_leader();
+    let boot = |machine| site(&bench, machine, &["--failover", "4s"]);
+    let mut sites = vec![boot("a"), boot("b")];
+    for (at, machine, successor) in [(0, "a", "b"), (1, "b", "a"), (0, "a", "b")] {
+        // A frozen process announces no end.
+        sites[at].signal(rustix::process::Signal::STOP);
+        eventually!(|| pump(&bench)["machine"] == successor);
+        sites[at].kill();
+        sites[at] = boot(machine);
+    }
+    eventually!(
+        || pump(&bench)["standbys"][0]["why"] == "its last 2 runs ended early",
+        "{}",
+        pump(&bench)
+    );
+    bench
+        .ask_ok("service drill pump")
+        .assert_stdout_has("worked on a");
+}

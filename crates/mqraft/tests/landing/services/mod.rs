@@ -6,6 +6,7 @@ mod changes;
 mod check_commands;
 mod checks;
 mod commands;
+mod conditions;
 mod deploying;
 mod drill;
 mod examining;

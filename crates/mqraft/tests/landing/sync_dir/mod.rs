@@ -6,5 +6,6 @@ mod behind;
 mod kills;
 mod moves;
 mod outages;
+mod promise;
 mod slow;
 mod warm;

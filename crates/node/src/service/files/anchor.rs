@@ -7,13 +7,15 @@ use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use cap_std::fs::OpenOptions;
 use service::files::{MAX_SYNCED_ENTRIES, OWN_FOLDER, Proof, latest_change};
 
 use super::exclude::ExcludePattern;
 use super::listing::{
-    KEEP, Listing, MARKER, OUTDATED, PROOF, Root, UNSAVED, as_path, open, wall_ns,
+    KEEP, Listing, MARKER, OUTDATED, PROOF, Root, STORED, UNSAVED, as_path, open, unless_gone,
+    wall_ns,
 };
 use super::restore::{give_to, make_own_folder};
 use crate::error::{Error, Result};
@@ -166,6 +168,20 @@ impl Anchor {
     /// The copy has caught up, and the cluster knows it.
     pub(super) fn note_saved(&mut self) -> Result<()> {
         self.root.remove_mark(UNSAVED)
+    }
+
+    /// The cluster has confirmed the copy that was taken at this time. The note is not synced: an older one only says less.
+    pub(super) fn note_stored(&self, taken_ns: u64) -> Result<()> {
+        let owner = self.root.stamp(b"").map(|it| it.owner);
+        self.root.with("write", STORED, |dir, path| {
+            let file = match unless_gone(open(dir, path))? {
+                Some(file) => file,
+                None => dir.create(path)?.into_std(),
+            };
+            file.set_modified(UNIX_EPOCH + Duration::from_nanos(taken_ns))?;
+            owner.into_iter().for_each(|owner| give_to(&file, owner));
+            Ok(())
+        })
     }
 
     /// Before a copy is sent: a directory that counts in place of the copy must have all of it on the disk.

@@ -69,6 +69,12 @@ impl Copier {
         (self.upload, self.stored) = (upload, None);
     }
 
+    /// Whether the stored copy is known to be missing, or to have no files.
+    pub(super) fn has_stored_no_file(&self) -> bool {
+        let copy = self.upload.as_ref().map(|upload| upload.current.as_ref());
+        copy.is_some_and(|copy| copy.is_none_or(|it| !it.manifest.has_files()))
+    }
+
     /// Stores the directory if it has changed, and returns when it was read; `None` if there is nothing to copy yet.
     /// `program` is `None` once it has ended.
     pub(super) async fn store(
@@ -178,6 +184,8 @@ impl Copier {
                     )
                     .await?;
                 self.send(cluster, fence, next, new).await?;
+                // Without the note, files that are left behind here go unreported until they are set aside.
+                let _ = anchor.run(move |anchor| anchor.note_stored(taken_ns)).await;
             }
         }
         self.stored = Some((manifest, writer));

@@ -29,6 +29,9 @@ pub(super) const KEEP: &[u8] = b".mqraft/keep";
 /// Present on a standby whose files are older than the service's.
 pub(super) const OUTDATED: &[u8] = b".mqraft/outdated";
 
+/// An empty file whose modification time is that of the last copy that this directory has stored.
+pub(super) const STORED: &[u8] = b".mqraft/stored";
+
 pub(super) const STAGED: &[u8] = b".mqraft/new";
 pub(super) const REPLACED: &[u8] = b".mqraft/replaced";
 pub(super) const SET_ASIDE: &[u8] = b".mqraft/set-aside";

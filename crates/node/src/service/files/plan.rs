@@ -219,10 +219,20 @@ impl Needs {
             };
             root.with("write", path, |_, _| Ok(usable?))?;
         }
-        self.check_room(root)
+        self.check_room(root, "to restore the files")
     }
 
-    fn check_room(&self, root: &Root) -> Result<()> {
+    /// Fails with the cause if a program could not write to the directory.
+    pub(super) fn check_writable(root: &Root) -> Result<()> {
+        Needs::default().check(root)?;
+        let one_file = Needs {
+            sizes: vec![0],
+            ..Needs::default()
+        };
+        one_file.check_room(root, "for new files")
+    }
+
+    fn check_room(&self, root: &Root, purpose: &str) -> Result<()> {
         let disk = root.with("examine", b"", |dir, path| Ok(fstatvfs(open(dir, path)?)?))?;
         let (block, files) = (disk.f_frsize.max(1), self.sizes.len() as u64 + SPARE);
         let blocks = self
@@ -241,7 +251,7 @@ impl Needs {
             () => return Ok(()),
         };
         Err(Error::Refused(format!(
-            "the disk of {} has no space to restore the files: free {lack}",
+            "the disk of {} has no space {purpose}: free {lack}",
             root.path.display()
         )))
     }

@@ -8,7 +8,7 @@ use super::anchor::{create, mount_of, read_proof};
 use super::custodian::Versioned;
 use super::download::Outline;
 use super::exclude::{parse_all, without_excluded};
-use super::listing::{KEEP, OUTDATED, Root, UNSAVED};
+use super::listing::{KEEP, OUTDATED, Root, STORED, UNSAVED};
 use super::plan::{Needs, Plan};
 use super::shadow::Shadow;
 use crate::error::{Error, Result};
@@ -51,6 +51,8 @@ pub(super) struct Survey {
     pub(super) is_ahead: bool,
     /// The copy counts, although it had fallen behind this directory.
     pub(super) has_unsaved: bool,
+    pub(super) is_left_behind: bool,
+    pub(super) shortfall: Option<&'static str>,
     pub(super) changes_hands: bool,
     pub(super) copied_ms: Option<u64>,
     pub(super) late_report: Option<Custody>,
@@ -66,6 +68,7 @@ struct Marks {
     proof: Option<Proof>,
     is_unsaved: bool,
     is_vouched_for: bool,
+    stored_ns: Option<u64>,
 }
 
 impl Survey {
@@ -82,6 +85,7 @@ impl Survey {
             proof: read_proof(&root),
             is_unsaved: root.stamp(UNSAVED).is_some(),
             is_vouched_for: root.stamp(KEEP).is_some(),
+            stored_ns: root.stamp(STORED).map(|it| it.modified_ns),
         };
         let manifest = shadow.survey(&root)?;
         let is_same = |it: &Survey| {
@@ -114,6 +118,7 @@ impl Survey {
             proof: marks.proof.clone(),
             mount: mount_of(&root, shadow.id),
             sent_ns: shadow.sent_ns.clone(),
+            stored_ns: marks.stored_ns,
             ..Local::default()
         };
         // Only the directory in which the service ran last can count.
@@ -132,7 +137,16 @@ impl Survey {
             // A disk that cannot be written shows in `check`.
             let _ = create(&root, OUTDATED);
         }
+        let has_moved = evidence
+            .custody
+            .is_some_and(|it| it.machine != records.machine);
+        if has_moved && marks.stored_ns.is_some() && !evidence.has_lost_copies() {
+            // The cluster may forget this directory's copies later, as when the service is renamed.
+            let _ = root.remove_mark(STORED);
+        }
         Ok(Survey {
+            is_left_behind: evidence.is_left_behind(),
+            shortfall: evidence.shortfall(),
             needs: match takeover {
                 Ok(Takeover::Keep) | Err(_) => Needs::default(),
                 Ok(takeover) => Plan::new(&root, &local.manifest, &wanted, takeover, None)?.needs(),

@@ -38,6 +38,8 @@ pub struct Local {
     pub mount: String,
     /// When this process took the last copies that it has sent, as in [`Writer::taken_ns`].
     pub sent_ns: Vec<u64>,
+    /// When the last copy was taken that the cluster has confirmed to this directory, as in [`Writer::taken_ns`].
+    pub stored_ns: Option<u64>,
     /// The files that begin with all that the copy has of them.
     pub extended: BTreeSet<Vec<u8>>,
     /// The files that have content in the copy, and here nothing or only zeros.
@@ -152,6 +154,34 @@ impl Evidence<'_> {
             .valid_custody()
             .is_some_and(|it| it.machine != self.machine);
         ran_elsewhere && self.takeover() != Ok(Takeover::Keep) && self.differs()
+    }
+
+    /// Whether this directory has stored a copy that the cluster no longer knows, as after a take-over by time.
+    pub fn has_lost_copies(&self) -> bool {
+        let mut writers = self.copy.into_iter().flat_map(|(head, _)| head.writers());
+        let known = writers.find(|it| it.machine == self.machine);
+        self.local.stored_ns > known.map(|it| it.taken_ns)
+    }
+
+    /// Whether the service goes on without files that were stored once. Writes just before a crash do not count.
+    pub fn is_left_behind(&self) -> bool {
+        self.has_lost_copies() && self.takeover() == Ok(Takeover::SetAside) && self.differs()
+    }
+
+    /// Why this takeover does not bring all files of the last holder, if it does not. A drill fails for that.
+    pub fn shortfall(&self) -> Option<&'static str> {
+        let last = self.valid_custody().filter(|it| it.machine != self.machine);
+        if !self.copy.is_some_and(|(_, copy)| copy.has_files()) {
+            Some(
+                "no files arrived, because the sync-dir has never held one: set it to the directory where the program keeps its files",
+            )
+        } else if last.is_some_and(|it| it.is_open || it.behind.is_some()) {
+            Some(
+                "the last changes to its files did not arrive: see the log of the machine that it came from",
+            )
+        } else {
+            None
+        }
     }
 
     /// Whether the next copy comes from another machine, or from files that an operator has put in. Only then does the

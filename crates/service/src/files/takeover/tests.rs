@@ -407,3 +407,82 @@ fn after_a_take_over_the_directory_that_kept_the_service_counts() {
         assert_eq!(evidence.takeover(), expected, "{story}");
     }
 }
+
+#[test]
+fn files_are_left_behind_only_if_the_cluster_has_lost_their_copy() {
+    let (head, copy) = (head(), manifest(&[("a", file("stored"))]));
+    let stories = [
+        (
+            "a crash after the last copy",
+            "gw-1",
+            "other",
+            Some(100),
+            false,
+        ),
+        ("a later copy is lost", "gw-1", "other", Some(150), true),
+        ("all its copies are lost", "gw-3", "other", Some(150), true),
+        (
+            "the lost copy had nothing new",
+            "gw-1",
+            "stored",
+            Some(150),
+            false,
+        ),
+        (
+            "files from before the first start",
+            "gw-3",
+            "other",
+            None,
+            false,
+        ),
+        ("its files still count", "gw-2", "other", Some(250), false),
+    ];
+    for (story, machine, content, stored, expected) in stories {
+        let local = Local {
+            stored_ns: stored.map(|it| it * SECOND),
+            ..local(&[("a", file(content))], 251, MARKER)
+        };
+        let evidence = Evidence {
+            machine,
+            local: &local,
+            copy: Some((&head, &copy)),
+            custody: None,
+            accepts_stale: false,
+        };
+        assert_eq!(evidence.is_left_behind(), expected, "{story}");
+    }
+}
+
+#[test]
+fn a_takeover_is_complete_only_with_files_that_were_handed_over() {
+    let (head, local) = (head(), Local::default());
+    let (files, no_files) = (manifest(&[("a", file("stored"))]), manifest(&[]));
+    let stories = [
+        (Some(&files), false, None, None),
+        (None, false, None, Some("no files")),
+        (Some(&no_files), false, None, Some("no files")),
+        (Some(&files), true, None, Some("the last")),
+        (
+            Some(&files),
+            false,
+            Some(Behind::default()),
+            Some("the last"),
+        ),
+    ];
+    for (copy, is_open, behind, expected) in stories {
+        let custody = Custody {
+            machine: "gw-2".into(),
+            is_open,
+            behind,
+            ..Custody::default()
+        };
+        let evidence = Evidence {
+            machine: "gw-1",
+            local: &local,
+            copy: copy.map(|copy| (&head, copy)),
+            custody: Some(&custody),
+            accepts_stale: true,
+        };
+        assert_eq!(evidence.shortfall().map(|why| &why[..8]), expected);
+    }
+}

@@ -146,3 +146,15 @@ fn only_the_latest_machines_are_remembered_and_none_of_an_earlier_version() {
         assert_eq!(known.keys().filter(|name| *name != "a").count(), remembered);
     }
 }
+
+#[test]
+fn a_drill_tries_a_ready_standby_that_has_crashed_or_stalled_before() {
+    let mut plant = Plant::after_failback();
+    plant.reboot_b();
+    plant.power_off("b");
+    plant.boot_b();
+    (0..2).for_each(|_| plant.tell("b", Placement::stalled));
+    plant.starts.clear();
+    assert_eq!(plant.drill(), "has passed");
+    assert!(plant.starts.starts_with("ba"), "{}", plant.starts);
+}

@@ -150,3 +150,37 @@ fn a_failing_holder_with_the_newest_files_does_not_give_way_to_an_earlier_versio
     assert_eq!(plant.status().machine.unwrap(), "a");
     assert!(plant.status().files_warnings[0].starts_with("old runs an earlier release"));
 }
+
+#[test]
+fn an_empty_directory_is_a_problem_unless_the_service_has_only_one_machine() {
+    let mut plant = Plant::of(&["a"]);
+    plant.report("a", |it| it.record.is_empty = true);
+    assert!(plant.status().is_ok());
+    assert!(plant.status().files_warnings[0].contains("has never held a file"));
+    plant.boot("b", |_| {});
+    assert!(plant.status().problems[0].contains("the sync-dir on a has never held a file"));
+    assert_eq!(plant.status().survives, 0);
+}
+
+#[test]
+fn newer_files_on_a_standby_are_a_problem() {
+    let mut plant = Plant::of(&["a", "b"]);
+    plant.report("b", |it| it.is_left_behind = true);
+    assert!(
+        plant.status().problems[0].starts_with("has trouble on b: newer files were left behind")
+    );
+}
+
+#[test]
+fn a_drill_fails_and_returns_if_the_files_did_not_arrive() {
+    let mut plant = Plant::of(&["a", "b", "c"]);
+    for name in ["a", "b", "c"] {
+        plant.report(name, |it| it.shortfall = Some("no files"));
+    }
+    assert_eq!(
+        plant.drill(),
+        "has failed: the service did not work on b: no files"
+    );
+    assert_eq!(plant.starts, "aba");
+    assert_eq!(plant.status().drill.unwrap().legs[1].failure, None);
+}

@@ -23,6 +23,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How often the files of a program that runs without a claim are put on the disk.
 const UNCLAIMED_SYNC: Duration = Duration::from_secs(30);
 
+/// How long a program may take to write its first file before the empty directory is reported.
+const FIRST_FILE: Duration = Duration::from_secs(5);
+
 /// The result of one try to store the directory.
 pub(super) struct Tried {
     result: Result<()>,
@@ -43,6 +46,7 @@ impl SyncedDir {
     ) -> Infallible {
         let key = ServiceKey::Excludes.of(&self.service);
         let mut patterns = Box::pin(next_record(cluster, &key, 0));
+        let first_file_due = clock::now() + FIRST_FILE;
         loop {
             let fault = self.fault_in_words();
             let copying = self.copy_once(cluster, fence, Some(Arc::clone(&program)), || {
@@ -60,7 +64,16 @@ impl SyncedDir {
                 .clone()
                 .or(too_slow)
                 .filter(|_| is_current);
-            self.update_report(|report| report.record.near_limit = near_limit);
+            let lacks_files = is_current && self.copier.has_stored_no_file();
+            let is_empty = lacks_files && clock::now() >= first_file_due;
+            let next = if lacks_files && !is_empty {
+                next.min(first_file_due)
+            } else {
+                next
+            };
+            self.update_report(|report| {
+                (report.record.near_limit, report.record.is_empty) = (near_limit, is_empty)
+            });
             let due = self
                 .custodian
                 .as_ref()
@@ -74,7 +87,7 @@ impl SyncedDir {
                     let _ = self.adopt_patterns(read.record.unwrap_or_default()).await;
                     clock::sleep_until(next).await;
                 }
-                () = async { self.report_set_aside().await; std::future::pending().await } => {}
+                () = async { self.report_disk().await; std::future::pending().await } => {}
                 () = clock::sleep_until(next) => {}
             }
         }

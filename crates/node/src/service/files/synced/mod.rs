@@ -21,6 +21,8 @@ use super::copier::Copier;
 use super::custodian::{Custodian, Versioned};
 use super::download::{Download, Outline};
 use super::exclude::{ExcludePattern, has_match, texts};
+use super::listing::Root;
+use super::plan::Needs;
 use super::restore::{lock, set_aside};
 use super::shadow::Shadow;
 use super::survey::Records;
@@ -179,13 +181,18 @@ impl SyncedDir {
         }
     }
 
-    async fn report_set_aside(&mut self) {
-        let found = self
-            .copier
-            .shadow
-            .run(|shadow| Ok(set_aside(&shadow.path)))
-            .await;
-        self.update_report(|report| report.record.set_aside = found.ok().flatten());
+    /// Reports what both the holder and a standby check: whether the disk can be written, and what is set aside.
+    async fn report_disk(&mut self) {
+        let examining = self.copier.shadow.run(|shadow| {
+            let root = Root::open(&shadow.path).ok();
+            let fault = root.and_then(|root| Needs::check_writable(&root).err());
+            Ok((
+                fault.map(|error| error.to_string()),
+                set_aside(&shadow.path),
+            ))
+        });
+        let found = examining.await.unwrap_or_default();
+        self.update_report(|report| (report.unwritable, report.record.set_aside) = found);
     }
 
     /// Reads the records that go with this copy, and registers this machine's patterns.

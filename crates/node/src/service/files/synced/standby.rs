@@ -66,7 +66,9 @@ impl SyncedDir {
         if let Some(custodian) = self.custodian.take() {
             custodian.seal().await;
         }
-        self.update_report(|report| report.record.near_limit = None);
+        self.update_report(|report| {
+            (report.record.near_limit, report.record.is_empty) = (None, false)
+        });
         let Err(error) = self.follow_copy(cluster).await;
         self.report_obstacle(&error);
         Err(error)
@@ -172,9 +174,10 @@ impl SyncedDir {
             report.obstacle = obstacle.map(|error| error.to_string());
             report.record.is_ahead = survey.is_ahead;
             report.record.has_unsaved = survey.has_unsaved;
+            report.is_left_behind = survey.is_left_behind;
             (report.lacks_copy, report.copied_ms) = (survey.copied_ms.is_none(), survey.copied_ms);
         });
-        self.report_set_aside().await;
+        self.report_disk().await;
         Ok(survey)
     }
 }

@@ -83,9 +83,10 @@ impl SyncedDir {
         }
         self.update_report(|report| {
             (report.obstacle, report.lacks_copy, report.record.is_ahead) = (None, false, false);
-            report.record.has_unsaved = false;
+            (report.record.has_unsaved, report.is_left_behind) = (false, false);
+            report.shortfall = survey.shortfall;
         });
-        self.report_set_aside().await;
+        self.report_disk().await;
         if self.report.record.has_other_excludes {
             // After a failure more is copied than need be, and the warning stays.
             let _ = self.forget_retired(cluster).await;
