@@ -40,6 +40,8 @@ pub(super) struct Machine {
     abandoned: Option<(LeaseId, Option<Time>)>,
     /// When the link is back, or the last write is answered.
     busy_until: Time,
+    /// The machine does nothing before this time.
+    stalled_until: Option<Time>,
     must_place: bool,
 }
 
@@ -85,6 +87,7 @@ impl Machine {
             claim: None,
             abandoned: None,
             busy_until: Time(0),
+            stalled_until: None,
             must_place: false,
         }
     }
@@ -146,6 +149,7 @@ impl Machine {
         self.program.lose_power();
         self.directory.iter_mut().for_each(Directory::lose_power);
         (self.state, self.claim, self.tick_at) = (None, None, None);
+        self.stalled_until = None;
         "loses power"
     }
 
@@ -154,6 +158,18 @@ impl Machine {
         self.abandon();
         self.busy_until = (now + span).max(self.claim_until().unwrap_or(now));
         "is cut off"
+    }
+
+    /// The machine stands still until its program has to be stopped. After a long stall its session has ended too.
+    pub(super) fn stall(&mut self, now: Time, is_long: bool) {
+        let Timing { ttl, .. } = self.rules.timing;
+        if is_long {
+            self.cut_off(now, ttl);
+            self.update(|placement| placement.stalled(now));
+        } else if self.is_on() {
+            let until = self.claim_until().unwrap_or(now + ttl);
+            self.stalled_until = Some(self.rules.timing.limits(until).term_at.max(now));
+        }
     }
 
     fn abandon(&mut self) {
@@ -184,6 +200,9 @@ impl Machine {
     /// When something happens next on this machine.
     pub(super) fn next_turn(&self, cluster: &Cluster, now: Time) -> Option<Time> {
         let placement = self.state.as_ref()?.placement();
+        if self.stalled_until.is_some() {
+            return self.stalled_until;
+        }
         let place_at = match &self.session {
             Some(session) if !self.must_place => cluster
                 .next_news(session.lease)
@@ -212,6 +231,13 @@ impl Machine {
     pub(super) fn turn(&mut self, cluster: &mut Cluster, now: Time) -> Option<u64> {
         if let Some((lease, until)) = self.abandoned.take() {
             cluster.end_lease(lease, until.unwrap_or(now + self.rules.timing.ttl));
+        }
+        if self.stalled_until.take_if(|until| *until <= now).is_some() {
+            self.update(|placement| placement.stalled(now));
+            // The deadline has passed before the next renewal arrives.
+            self.step(Input::Tick, cluster, now);
+        } else if self.stalled_until.is_some() {
+            return None;
         }
         if let Some(input) = self.advance_claim(now) {
             self.step(input, cluster, now);
@@ -279,7 +305,10 @@ impl Machine {
         let (Some(directory), Some(state)) = (&mut self.directory, &mut self.state) else {
             return true;
         };
-        state.placement_mut().set_files(FilesReport::default());
+        state.placement_mut().set_files(FilesReport {
+            shortfall: directory.shortfall(cluster),
+            ..FilesReport::default()
+        });
         let may_start = state.is_kept() || directory.take_over(cluster, token, now);
         if !may_start {
             self.abandon();

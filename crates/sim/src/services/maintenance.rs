@@ -13,7 +13,7 @@ use crate::check::Checker::Convergence;
 const CARRIED_OUT: Duration = Duration::from_secs(15);
 
 /// Longer than a drill of five machines.
-const DRILLED: Duration = Duration::from_secs(120);
+pub(super) const DRILLED: Duration = Duration::from_secs(120);
 
 impl Plant {
     pub(super) fn try_maintenance(mut self) {
@@ -99,7 +99,7 @@ impl Plant {
         }
     }
 
-    fn drill(&mut self) {
+    pub(super) fn drill(&mut self) {
         let planned = self.cluster.keys().view(NAME).plan_drill(0);
         self.trace(|_| format!("an operator orders a drill: {planned:?}"));
         if let Ok((record, revision)) = planned {
@@ -141,7 +141,7 @@ impl Plant {
         self.repair();
     }
 
-    fn holder(&self) -> usize {
+    pub(super) fn holder(&self) -> usize {
         self.machines
             .iter()
             .position(Machine::works)

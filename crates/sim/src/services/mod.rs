@@ -2,10 +2,11 @@
 //!
 //! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
 //! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended. Each
-//! seed lives a second time with a directory (`files`), a third to test the verdict (`promise.rs`), and a fourth
-//! with the orders of `maintenance.rs`.
+//! seed lives a second time with a directory (`files`), a third to test the verdict (`promise.rs`), a fourth
+//! with the orders of `maintenance.rs`, and twice more with the stalls, obstacles and lost copies of `conditions.rs`.
 
 mod cluster;
+mod conditions;
 mod files;
 mod judge;
 mod machine;
@@ -37,6 +38,8 @@ pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
         Plant::new(seed, traces).with_files().live();
         Plant::new(seed, traces).try_promises();
         Plant::new(seed, traces).try_maintenance();
+        Plant::new(seed, traces).try_conditions();
+        Plant::new(seed, traces).with_files().try_files();
     };
     let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();
     seeds.filter(fails).collect()

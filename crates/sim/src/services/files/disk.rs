@@ -23,6 +23,7 @@ pub(super) struct DiskContent {
     pub(super) marker_ns: Option<u64>,
     pub(super) proof: Option<Proof>,
     pub(super) is_unsaved: bool,
+    pub(super) stored_ns: Option<u64>,
 }
 
 #[derive(Default)]
@@ -82,7 +83,7 @@ impl Disk {
             (Data::Version(version), wall_ns(now), false);
     }
 
-    pub(super) fn sync(&mut self, now: Time) {
+    pub(in crate::services) fn sync(&mut self, now: Time) {
         self.content.synced = self.content.data;
         self.content
             .proof
@@ -112,6 +113,7 @@ impl Disk {
             proof: content.proof.clone(),
             mount: self.mount(),
             sent_ns: Vec::new(),
+            stored_ns: content.stored_ns,
             extended: file_if(self.appends && history.includes(self.version(), copy)),
             emptied: file_if(copy.is_some() && content.data == Data::Empty),
         }

@@ -26,6 +26,15 @@ impl History {
         self.copy.is_none()
     }
 
+    pub(in crate::services) fn stored(&self) -> Option<(Head, Version)> {
+        self.copy.clone()
+    }
+
+    /// The cluster forgets all copies after this one, as in a take-over by time.
+    pub(in crate::services) fn go_back_to(&mut self, copy: Option<(Head, Version)>) {
+        (self.copy, self.known) = (copy, None);
+    }
+
     pub(super) fn version_after(&mut self, parent: Option<Version>) -> Version {
         self.parents.push(parent);
         self.parents.len() - 1

@@ -141,16 +141,26 @@ impl Directory {
         self.next_turn = now + AGE;
     }
 
+    pub(super) fn shortfall(&self, cluster: &Cluster) -> Option<&'static str> {
+        self.with_evidence(cluster, |it| it.shortfall())
+    }
+
     /// A standby's report.
     pub(super) fn examine(&self, cluster: &mut Cluster, now: Time) -> FilesReport {
-        let (takeover, differs, late) = self.with_evidence(cluster, |it| {
-            (it.takeover(), it.differs(), it.late_report())
+        let (takeover, differs, late, is_left_behind) = self.with_evidence(cluster, |it| {
+            (
+                it.takeover(),
+                it.differs(),
+                it.late_report(),
+                it.is_left_behind(),
+            )
         });
         if let Some(custody) = late {
             cluster.put_json(ServiceKey::Custody, &custody, LeaseId::NONE, now);
         }
         let mut report = FilesReport {
             lacks_copy: cluster.files.copy.is_none(),
+            is_left_behind,
             ..FilesReport::default()
         };
         report.record.is_ahead = takeover == Ok(Takeover::Keep) && differs;
@@ -195,6 +205,7 @@ impl Directory {
             writer,
         );
         cluster.files.store(head, version, now);
+        self.disk.content.stored_ns = Some(wall_ns(now));
     }
 
     fn advance(&mut self, is_sealed: bool, is_unsaved: bool, now: Time) -> u64 {
