@@ -235,6 +235,7 @@ impl ServiceView {
         // Keys outlast a claim until the leader ends it, but the machine's next session says that the program is gone.
         let has_lapsed =
             |it: &CandidateRecord| it.lapsed_token == Some(holder.token) && it.kept_token.is_none();
+        let start_token = self.start.as_ref().map(|start| start.token);
         match record.health {
             _ if self.candidates.values().any(has_lapsed) => ServiceState::Stopping,
             _ if record.leaving.is_some() => ServiceState::Stopping,
@@ -245,8 +246,9 @@ impl ServiceView {
             _ if record.fitness == Fitness::Failed => ServiceState::Failing,
             Some(Health::Failing) => ServiceState::Failing,
             Some(Health::Running) => ServiceState::Running,
-            // A plain election has no records, so its claim is all the confirmation that it can give.
-            None if holder.has_started() && !self.machines.contains_key(&record.machine) => {
+            // A plain election has no records, so its claim is all the confirmation that it can give. A holder that has
+            // recorded its start had a record too, and has lost it.
+            None if holder.has_started() && start_token != Some(holder.token) => {
                 ServiceState::Running
             }
             Some(Health::Starting) | None => ServiceState::Starting,

@@ -218,6 +218,5 @@ fn an_entry_that_its_machine_no_longer_confirms_is_not_running() {
     assert_eq!(plant.status().state, ServiceState::Stopping);
     plant.end_session("a");
     plant.delete(ServiceKey::Candidate(old.lease).of(NAME));
-    plant.put_bytes(entry(old.lease), "a".into(), old.lease);
     assert_eq!(plant.status().state, ServiceState::Starting);
 }
