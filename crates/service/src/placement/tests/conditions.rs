@@ -185,6 +185,7 @@ fn rare_restarts_do_not_add_up_and_an_order_forgives_frequent_ones() {
         plant.run(600 * SECOND);
         plant.interrupt("a");
     }
+    assert_eq!(plant.starts, "a");
     (0..2).for_each(|_| plant.interrupt("a"));
     assert_eq!(plant.starts, "ab");
     plant.order(false, Some("a"));

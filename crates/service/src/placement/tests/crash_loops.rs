@@ -154,7 +154,8 @@ fn a_drill_tries_a_ready_standby_that_has_crashed_or_stalled_before() {
     plant.power_off("b");
     plant.boot_b();
     (0..2).for_each(|_| plant.tell("b", Placement::stalled));
+    plant.boot("c", |_| {});
     plant.starts.clear();
     assert_eq!(plant.drill(), "has passed");
-    assert!(plant.starts.starts_with("ba"), "{}", plant.starts);
+    assert!(plant.starts.starts_with("cba"), "{}", plant.starts);
 }
