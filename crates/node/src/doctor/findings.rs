@@ -253,7 +253,7 @@ pub enum AsTiebreaker {
     Clustered(String),
     /// The broker is a single process, of this product and version.
     OneProcess(String),
-    /// The broker does not say what it is.
+    /// The broker does not say what it is, or its access list hides `$SYS`. So its bridges are unknown too.
     Unknown,
     /// The broker has this number of bridges.
     Bridged(usize),

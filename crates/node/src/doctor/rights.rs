@@ -7,6 +7,7 @@
 use integrations::request_filter;
 use replica::{Name, Topics};
 
+use super::tiebreaker::SYSTEM_TOPICS;
 use crate::brokers::setup::checked;
 use crate::error::Result;
 
@@ -123,6 +124,8 @@ impl Rights {
         if self.tiebreaker {
             rights.push(read(format!("{root}/pair/+")));
             rights.push(write(format!("{root}/pair/{me}")));
+            // For the doctor, which logs in as the node.
+            rights.extend(SYSTEM_TOPICS.map(|filter| read(filter.to_owned())));
         }
         if self.requests {
             rights.push(read(request_filter(root)));

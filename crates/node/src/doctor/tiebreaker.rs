@@ -30,6 +30,9 @@ const VERSION: &str = "$SYS/broker/version";
 const BRIDGES: &str = "$SYS/broker/connection/+/state";
 const EMQX_NODES: &str = "$SYS/brokers";
 
+/// The topics that the doctor has to read. Mosquitto withholds them silently unless its access list allows them.
+pub(super) const SYSTEM_TOPICS: [&str; 3] = [VERSION, BRIDGES, EMQX_NODES];
+
 /// How often a value is written and read: behind one name, the next session may reach another broker.
 const ROUNDS: u8 = 3;
 
@@ -73,7 +76,7 @@ impl Examination {
     }
 
     async fn identify(&mut self) -> Step<Vec<AsTiebreaker>> {
-        let filters = [VERSION, BRIDGES, EMQX_NODES].map(str::to_owned);
+        let filters = SYSTEM_TOPICS.map(str::to_owned);
         let kept = self.kept(&filters).await?.unwrap_or_default();
         let said = |topic: &str| {
             let message = kept.iter().find(|message| message.topic == topic)?;

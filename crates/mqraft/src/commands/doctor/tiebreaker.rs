@@ -36,8 +36,11 @@ pub(super) fn verdict(finding: &AsTiebreaker) -> Verdict {
             "the order of retained messages could not be tested: test messages on this node's own topic were not retained, or did not come back".to_owned(),
         )
         .or(format!("allow retained messages there and try again, or {OTHER_WAY}")),
-        _ => said("the broker does not say whether it is one process".to_owned()).or(format!(
-            "if it is a cluster (HiveMQ, EMQX, VerneMQ, RabbitMQ and NATS can be), or its name leads to several brokers, {OTHER_WAY}"
+        _ => said(
+            "the broker does not say whether it is one process, and its bridges could not be looked for: this user gets nothing from $SYS".to_owned(),
+        )
+        .or(format!(
+            "let it read $SYS/#, and try again. If the broker is a cluster (HiveMQ, EMQX, VerneMQ, RabbitMQ and NATS can be), is bridged, or its name leads to several brokers, {OTHER_WAY}"
         )),
     }
 }

@@ -187,6 +187,40 @@ fn a_broker_that_keeps_no_flags_is_named_by_the_doctor_and_the_nodes() {
 }
 
 #[test]
+fn no_access_list_hides_a_bridge_from_the_doctor() {
+    require_mosquitto!();
+    let other = Broker::start();
+    let print = "doctor --print-acl mosquitto -o json --voters a,b --tiebreaker broker";
+    let printed = Bench::without_broker().run_ok(print).json();
+    let printed = printed["mqraft.acl"].as_str().expect("a list");
+    let lists = [
+        (
+            format!("topic readwrite #\n{printed}"),
+            "the broker has 1 bridge",
+        ),
+        (
+            "pattern readwrite #\n".to_owned(),
+            "its bridges could not be looked for",
+        ),
+    ];
+    for (list, words) in lists {
+        let bench = Bench::of(
+            Broker::builder()
+                .acl(&list)
+                .bridge(&other)
+                .line("notifications true")
+                .start(),
+        );
+        let report = || {
+            bench
+                .ask("doctor --id a --username a --tiebreaker broker")
+                .stdout
+        };
+        eventually!(|| report().contains(words), "{}", report());
+    }
+}
+
+#[test]
 fn init_asks_a_pair_and_tells_the_next_machine() {
     let cases = [
         (
