@@ -2,6 +2,27 @@
 groups:
   - name: mqraft
     rules:
+      # These two carry the verdict of `mqraft status`. The others name single causes.
+      - alert: MqraftClusterDown
+        # A node that is cut off calls the cluster down, so all nodes have to agree.
+        expr: min by (job) (mqraft_cluster_verdict{verdict="down"}) == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} is down"
+          description: "Nothing can be written, and services stop. `mqraft status` says why."
+
+      - alert: MqraftClusterDegraded
+        # An average, so that a program which works for a moment between its failures does not reset the alert.
+        expr: >-
+          max by (job) (avg_over_time(mqraft_cluster_verdict{verdict="degraded"}[2m])) > 0.5
+          unless on (job) min by (job) (mqraft_cluster_verdict{verdict="down"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is degraded"
+          description: "`mqraft status` names each problem, and its remedy."
+
       - alert: MqraftServiceDown
         expr: max by (job, name) (mqraft_service_up) == 0 unless on (job, name) mqraft_service_state{state="stopped"}
         for: 1m
@@ -11,7 +32,10 @@ groups:
           description: "It is down, failing or blocked, or does not finish starting. `mqraft service list` says why."
 
       - alert: MqraftServiceWithoutStandby
-        expr: max by (job, name) (mqraft_service_standbys_ready) == 0 and on (job, name) mqraft_service_up == 1
+        # A service that has only ever had one machine is ok.
+        expr: >-
+          max by (job, name) (mqraft_service_standbys_ready) == 0 and on (job, name) mqraft_service_up == 1
+          unless on (job, name) mqraft_service_ok == 1
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -36,6 +36,9 @@ tests:
       - { series: 'mqraft_service_standbys_ready{job="mqraft",instance="a",name="alone"}', values: "0x30" }
       - { series: 'mqraft_service_up{job="mqraft",instance="a",name="safe"}', values: "1x30" }
       - { series: 'mqraft_service_standbys_ready{job="mqraft",instance="a",name="safe"}', values: "1x30" }
+      - { series: 'mqraft_service_up{job="mqraft",instance="a",name="single"}', values: "1x30" }
+      - { series: 'mqraft_service_standbys_ready{job="mqraft",instance="a",name="single"}', values: "0x30" }
+      - { series: 'mqraft_service_ok{job="mqraft",instance="a",name="single"}', values: "1x30" }
     promql_expr_test:
       - expr: count by (alertname, name, severity) (ALERTS{alertstate="firing"})
         eval_time: 6m
@@ -93,3 +96,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="MqraftServicesUnknown",job="slow"}', value: 1 }
           - { labels: '{alertname="MqraftNoLeader",job="split"}', value: 1 }
+
+  - name: the verdict alerts once, and a node that is cut off does not make the cluster down
+    interval: 15s
+    input_series:
+      - { series: 'mqraft_cluster_verdict{job="mqraft",instance="a",verdict="degraded"}', values: "1x19 0x20" }
+      - { series: 'mqraft_cluster_verdict{job="mqraft",instance="a",verdict="down"}', values: "0x19 1x20" }
+      - { series: 'mqraft_cluster_verdict{job="mqraft",instance="b",verdict="degraded"}', values: "0x40" }
+      - { series: 'mqraft_cluster_verdict{job="mqraft",instance="b",verdict="down"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{alertname="MqraftClusterDegraded"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 330s
+        exp_samples: [{ labels: '{alertname="MqraftClusterDown"}', value: 1 }]

@@ -10,19 +10,23 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use raft_over_mqtt::{
-    Client, Durations, LEGACY_ROLE, Metrics, RaftNode, Role, ServiceStatus, StandbyState, Status,
+    Client, ClusterLevel, ClusterVerdict, Durations, LEGACY_ROLE, Metrics, RaftNode, Role,
+    ServiceStatus, StandbyState, Status,
 };
 use tokio::sync::Mutex;
 
 use crate::confirmed::ConfirmedServices;
 use crate::reply::{Content, Reply, reply, text};
-use crate::source::Source;
+use crate::source::{Source, judge};
 
 /// How old figures may be: more frequent scrapes get the same figures, without asking the node.
 const FRESH: Duration = Duration::from_millis(250);
 
 /// A node that does not answer for so long does not work.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long a scrape waits for the poll of all nodes. Prometheus gives up after 10 s by default.
+const POLL_PATIENCE: Duration = Duration::from_secs(8);
 
 /// How many causes of rejections are told apart; each is a time series.
 const MAX_CAUSES: usize = 24;
@@ -87,7 +91,9 @@ impl Sampler {
             let why = "only nodes have metrics: ask one that was started with --http\n";
             return text(StatusCode::NOT_FOUND, why);
         };
-        let (metrics, known) = tokio::join!(self.sample(node), confirmed.get(source, FRESH));
+        let facts = tokio::time::timeout(POLL_PATIENCE, node.cluster_facts());
+        let (metrics, known, facts) =
+            tokio::join!(self.sample(node), confirmed.get(source, FRESH), facts);
         let Some(metrics) = metrics else {
             return unavailable("the node does not answer");
         };
@@ -101,6 +107,9 @@ impl Sampler {
             voters_online(node, name, &status.voters),
         );
         services(&mut page, known.as_deref().ok());
+        if let Ok(Ok(facts)) = facts {
+            verdict(&mut page, &judge(facts, known.as_deref().ok()));
+        }
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
         reply(
             StatusCode::OK,
@@ -249,6 +258,35 @@ fn page(status: &Status, is_leader: bool, online: usize, metrics: &Metrics) -> P
     brokers(&mut page, metrics);
     rejections(&mut page, &metrics.rejections);
     page
+}
+
+fn verdict(page: &mut Page, verdict: &ClusterVerdict) {
+    let name = "mqraft_cluster_verdict";
+    page.head(
+        name,
+        "1 for the verdict of `mqraft status`, as this node sees it.",
+        "gauge",
+    );
+    for level in [ClusterLevel::Ok, ClusterLevel::Degraded, ClusterLevel::Down] {
+        page.sample(
+            name,
+            &[("verdict", level.as_str())],
+            u8::from(level == verdict.level),
+        );
+    }
+    let name = "mqraft_cluster_survives_loss";
+    page.head(
+        name,
+        "Whether the cluster and its services survive the loss of the machine.",
+        "gauge",
+    );
+    if let Some(survival) = &verdict.survival {
+        for (machines, survives) in [(&survival.may_fail, 1), (&survival.needed, 0)] {
+            for machine in machines {
+                page.sample(name, &[("machine", machine)], survives);
+            }
+        }
+    }
 }
 
 /// `known`: the services, if a majority has confirmed them.

@@ -4,8 +4,11 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use raft_over_mqtt::{Client, Cluster, KeyRing, RaftNode, Result};
+use raft_over_mqtt::{
+    Client, Cluster, ClusterFacts, ClusterVerdict, KeyRing, RaftNode, Result, ServiceStatus,
+};
 
 /// Connects as a client.
 pub type Connect =
@@ -98,4 +101,11 @@ impl Source {
             Source::Client(_) => None,
         }
     }
+}
+
+/// The verdict on these facts and services at this moment.
+pub(crate) fn judge(mut facts: ClusterFacts, services: Option<&[ServiceStatus]>) -> ClusterVerdict {
+    facts.services = services.map(<[_]>::to_vec);
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    facts.verdict(now.as_millis() as u64)
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use raft::{Rng, Time};
 use replica::{Name, OtherPrefixError, Publish, Topics, check_other_prefix};
 use serde_json::{Value, json};
-use service::ServiceStatus;
+use service::{ClusterVerdict, Level, ServiceStatus};
 
 use super::homeassistant_services::{self as services, id_of};
 
@@ -92,8 +92,8 @@ pub struct HomeView {
     pub voters: Vec<String>,
     /// How many of them are there.
     pub voters_online: usize,
-    /// What an operator has to look at.
-    pub trouble: Option<String>,
+    /// The verdict on the cluster.
+    pub verdict: ClusterVerdict,
     /// The broker carries no dots in topics: they are encoded, also where Home Assistant is to read.
     pub encodes_dots: bool,
     /// The services; `None` on a witness, which has no state.
@@ -429,11 +429,12 @@ impl Device {
 /// The cluster's health as the entities read it.
 fn health(view: &HomeView) -> Bytes {
     let leader = view.leader.as_ref().map(Name::as_str);
-    let missing = view.voters.len().saturating_sub(view.voters_online);
-    let trouble = match (&view.trouble, leader) {
-        (trouble, Some(_)) => trouble.clone(),
-        (Some(trouble), None) => Some(format!("no leader; also, {trouble}")),
+    let verdict = &view.verdict;
+    let first = verdict.problems.first().map(ToString::to_string);
+    let trouble = match (first, leader) {
+        (Some(first), None) => Some(format!("no leader; also, {first}")),
         (None, None) => Some("no leader".to_owned()),
+        (first, Some(_)) => first,
     };
     // Only the leader knows the services.
     let known = view
@@ -441,9 +442,6 @@ fn health(view: &HomeView) -> Bytes {
         .as_deref()
         .filter(|_| view.leads)
         .unwrap_or_default();
-    let problem =
-        |it: &ServiceStatus| Some(format!("service {:?} {}", it.name, it.problems.first()?));
-    let trouble = trouble.or_else(|| known.iter().find_map(problem));
     let mut health = json!({
         "v": 1,
         "leader": leader,
@@ -451,7 +449,8 @@ fn health(view: &HomeView) -> Bytes {
         "online": view.online,
         "voters": view.voters.len(),
         "voters_online": view.voters_online,
-        "problem": missing > 0 || trouble.is_some(),
+        "verdict": verdict.level.as_str(),
+        "problem": verdict.level != Level::Ok,
         "trouble": trouble,
     });
     if !known.is_empty() {

@@ -4,12 +4,11 @@ use std::cell::OnceCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, Kv, NodeStatus, Timeout};
+use raft_over_mqtt::{Client, ClusterFacts, Kv, NodeStatus, Timeout, Voters};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Format;
 use crate::settings::{self, Connection, ConnectionArgs, Layer, Reader};
-use crate::status::report;
 use crate::status::statuses::{STATUS_WAIT, ask_all};
 
 /// How many commit times a command takes to connect, to be admitted and to have its answer.
@@ -88,8 +87,8 @@ impl Context {
         client.clone().close().await;
         let Err(mut failure) = done else { return done };
         let is_unanswered = failure.exit == Exit::NoAnswer;
-        if is_unanswered && let Some(waits) = not_formed.iter().next() {
-            failure.message = report::not_formed(waits);
+        if is_unanswered && let Some(why) = ClusterFacts::why_not_formed(&not_formed) {
+            failure.message = why;
         }
         if let (Exit::NoAnswer | Exit::OutcomeUnknown, Some(reason)) = (failure.exit, disconnect) {
             failure.message += &format!("; the session with the broker had ended: {reason}");
@@ -121,8 +120,8 @@ fn add_problem(message: &mut String, statuses: &[NodeStatus]) {
     let Some(problem) = members.find_map(|status| status.trouble.as_ref()) else {
         return;
     };
-    let (voters, offline) = report::voters(statuses);
-    *message = match 2 * offline.len() >= voters.len() {
+    let voters = Voters::of(statuses.iter());
+    *message = match 2 * voters.absent.len() >= voters.all.len() {
         true => problem.clone(),
         false => format!("{message}; {problem}"),
     };

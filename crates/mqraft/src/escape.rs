@@ -41,14 +41,7 @@ pub(crate) fn lines(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Quotes a word for a shell, if it needs quotes.
-pub(crate) fn for_shell(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
-}
+pub(crate) use service::for_shell;
 
 #[cfg(test)]
 mod tests {

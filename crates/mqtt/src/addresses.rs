@@ -5,7 +5,8 @@
 //! the first connection that is complete, with TLS, wins [RFC 8305].
 
 use std::future::{Future, poll_fn};
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
@@ -46,11 +47,20 @@ pub(crate) async fn resolve(
     let found = tokio::net::lookup_host((broker.host(), broker.port())).await;
     let found = found.map_err(|source| DisconnectReason::Unreachable {
         address: broker.authority(),
-        source: Arc::new(source),
+        source: Arc::new(io::Error::new(io::ErrorKind::NotFound, source)),
     })?;
     let mut addresses = interleave(found.take(MAX_ADDRESSES).collect());
     avoided.put_last(&mut addresses);
     Ok(addresses)
+}
+
+/// Whether an address belongs to this machine. Nothing is sent.
+///
+/// Binding alone would succeed for any address under `ip_nonlocal_bind`, but connecting from a foreign one does not.
+pub(crate) fn is_local(address: SocketAddr) -> bool {
+    let mut any_port = address;
+    any_port.set_port(0);
+    UdpSocket::bind(any_port).is_ok_and(|socket| socket.connect(address).is_ok())
 }
 
 /// IPv6 and IPv4 in turn, beginning with the kind that the system prefers: if one kind does not work,
@@ -138,6 +148,15 @@ mod tests {
     fn addresses(texts: &[&str]) -> Vec<SocketAddr> {
         let parse = |text: &&str| format!("{text}:1").parse().expect("an address");
         texts.iter().map(parse).collect()
+    }
+
+    #[test]
+    fn only_an_address_of_this_machine_is_local() {
+        let known = addresses(&["127.0.0.1", "203.0.113.1"]);
+        assert_eq!(
+            Vec::from_iter(known.into_iter().map(is_local)),
+            [true, false]
+        );
     }
 
     #[test]

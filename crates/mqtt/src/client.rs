@@ -345,6 +345,11 @@ impl Publisher {
         self.link.round_trip()
     }
 
+    /// Whether the broker of the latest session has an address of this machine.
+    pub fn is_broker_local(&self) -> bool {
+        self.link.is_local.load(Ordering::Relaxed)
+    }
+
     /// How many messages wait to be sent.
     pub fn queued(&self) -> usize {
         self.link.outbound.len() + self.link.background.len()
@@ -645,6 +650,9 @@ impl Runner {
         let since = Instant::now();
         self.link.set_max_outgoing(session.limit.max());
         session.report_round_trip(&self.link);
+        self.link
+            .is_local
+            .store(session.is_local, Ordering::Relaxed);
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);
         let epoch = self.last_epoch;
         self.link.inbound.push_over(Event::Connected { epoch });

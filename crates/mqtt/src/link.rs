@@ -1,7 +1,7 @@
 //! What the handles of a connection and its task share: the queues between them, and what goes through.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -128,6 +128,8 @@ pub(crate) struct Link {
     /// The session that is up, or 0.
     pub(crate) epoch: AtomicU64,
     pub(crate) max_outgoing: AtomicUsize,
+    /// The broker of the latest session runs on this machine.
+    pub(crate) is_local: AtomicBool,
     /// How long the broker last took to answer, in nanoseconds; 0: it was not measured.
     round_trip: AtomicU64,
     pub(crate) encoding: Encoding,
@@ -147,6 +149,7 @@ impl Link {
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),
             epoch: AtomicU64::new(0),
             max_outgoing: AtomicUsize::new(options.max_packet),
+            is_local: AtomicBool::new(false),
             round_trip: AtomicU64::new(0),
             encoding: Encoding::new(options.encode_dots, options.prefix_map.clone()),
             adopts_encoding: options.adopt_encoding,

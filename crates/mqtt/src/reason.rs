@@ -14,7 +14,11 @@ use crate::url::BrokerUrl;
 pub enum DisconnectReason {
     /// No TCP connection.
     #[error(
-        "cannot reach the broker at {address}: {source}; check the address and that the broker runs"
+        "cannot reach the broker at {address}: {source}; {}",
+        match source.kind() {
+            io::ErrorKind::NotFound => "check the host name and the name server",
+            _ => "check the address and that the broker runs",
+        }
     )]
     Unreachable {
         /// Host and port.
@@ -180,6 +184,9 @@ pub enum DisconnectReason {
     },
 }
 
+/// The step of a connection attempt that resolves the broker's name.
+pub(crate) const LOOKING_UP: &str = "looking up its name";
+
 /// What to check when the broker hangs up in place of an answer to SUBSCRIBE.
 const AT_SUBSCRIBE: &str = "it was asked for subscriptions, and its access list may forbid one; \
                             `mqraft doctor` finds out which";
@@ -323,6 +330,17 @@ impl DisconnectReason {
         match self {
             Self::Explained { refusal, .. } => refusal,
             other => other,
+        }
+    }
+
+    /// Returns whether the broker is down or out of reach, as opposed to a refusal or a name that was not found.
+    pub fn is_broker_away(&self) -> bool {
+        match self {
+            Self::Unreachable { source, .. } => source.kind() != io::ErrorKind::NotFound,
+            Self::ConnectTimeout { doing, .. } => *doing != LOOKING_UP,
+            Self::Broken { .. } | Self::Stalled { .. } => true,
+            Self::ClosedByBroker { detail } => detail.is_none(),
+            _ => false,
         }
     }
 

@@ -37,7 +37,7 @@ use crate::negotiation::{Features, Objection};
 use crate::options::{Options, Qos};
 use crate::oversize::{Head, Oversize};
 use crate::queue::Queue;
-use crate::reason::DisconnectReason;
+use crate::reason::{DisconnectReason, LOOKING_UP};
 use crate::repeats::{Repeats, Serial};
 use crate::route::Route;
 use crate::secrets::Secrets;
@@ -172,7 +172,7 @@ impl Attempt<'_> {
             address,
             limit,
         } = *progress;
-        let result = result.unwrap_or_else(|| {
+        let mut result = result.unwrap_or_else(|| {
             Err(OpenError {
                 objection: match doing {
                     WAITING_FOR_CONNACK => Objection::Silent,
@@ -184,8 +184,15 @@ impl Attempt<'_> {
                 },
             })
         });
-        if let (Err(_), Some(address)) = (&result, address) {
-            self.avoided.set(address);
+        match (&mut result, address) {
+            (Err(_), Some(address)) => self.avoided.set(address),
+            // A proxy on the loopback interface serves only this machine, and says nothing of the broker.
+            (Ok(session), Some(address))
+                if route.proxy().is_none() || !address.ip().is_loopback() =>
+            {
+                session.is_local = crate::addresses::is_local(address);
+            }
+            _ => {}
         }
         result
     }
@@ -236,7 +243,7 @@ impl Attempt<'_> {
         let found = timeout(patience, route.resolve(self.avoided)).await;
         found.unwrap_or(Err(DisconnectReason::ConnectTimeout {
             timeout: patience,
-            doing: "looking up its name",
+            doing: LOOKING_UP,
         }))
     }
 }
@@ -253,6 +260,8 @@ struct Opening {
 pub(crate) struct Session {
     epoch: SessionEpoch,
     host: String,
+    /// The broker runs on this machine.
+    pub(crate) is_local: bool,
     reader: ReadHalf<Box<dyn ByteStream>>,
     writer: WriteHalf<Box<dyn ByteStream>>,
     codec: Codec,
@@ -324,6 +333,7 @@ impl Session {
         let mut session = Self {
             epoch,
             host: options.broker.host().to_owned(),
+            is_local: false,
             reader,
             writer,
             codec: Codec {

@@ -179,6 +179,10 @@ pub use ::integrations::{
 pub use ::service::files::{FilesBehind, FilesSetAside};
 #[doc(hidden)]
 pub use ::service::{
+    Absence, ClusterFacts, ClusterVerdict, Level as ClusterLevel, Survival, Voters,
+};
+#[doc(hidden)]
+pub use ::service::{
     Candidacy, CheckRules, DEFAULT_PRIORITY, DrillLeg, DrillState, DrillStatus, EventKind, Finding,
     Maintenance, Move, MoveReason, Order, OrderReport, Outcome, Pulse, SERVICES, ServiceEvent,
     ServiceState, ServiceStatus, Standby, StandbyState, Tally, short_line,
@@ -203,6 +207,8 @@ pub use replica::{
     SavedSnapshot, Sizes, StopReason, Survey, TagError, Tags, Target, Tiebreaker, TopicLengthError,
     Transacted, Transaction, Value, Write, Written, reserved, utc,
 };
+#[doc(hidden)]
+pub use replica::{NodeFacts, NodeReport, Path as NodePath, Paths as NodePaths, Problem};
 #[doc(hidden)]
 pub use store::{OpenError, WriteError, leave_to_owner};
 #[doc(hidden)]

@@ -92,9 +92,9 @@ pub use utc::utc;
 pub use wire::local;
 pub use wire::{
     Answer, Change, Excess, Export, Formation, GatherHint, Holds, LeaseChoice, MAX_KEY,
-    MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeStatus, Operation, Origin,
-    Reading, Reply, Request, Save, SavedMeta, Transfer, Value, Write, Written, key_fits,
-    value_fits,
+    MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts, NodeReport,
+    NodeStatus, Operation, Origin, Path, Paths, Problem, Reading, Reply, Request, Save, SavedMeta,
+    Transfer, Value, Write, Written, key_fits, value_fits,
 };
 
 /// Another name for a successful [`Answer`].

@@ -1,10 +1,12 @@
 //! Problems for an operator, in words that name the remedy.
 
+use std::fmt;
 use std::time::Duration;
 
 use crate::name::Name;
 use crate::pair::Tiebreaker;
 use crate::utc::utc;
+use crate::wire::Problem;
 
 fn with_voters(list: &str) -> String {
     match list {
@@ -14,13 +16,9 @@ fn with_voters(list: &str) -> String {
 }
 
 /// A problem for an operator: most often the reason why a cluster does not form.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
     /// The voters were started with different lists.
-    #[error(
-        "{other} was started {}, this node with {ours}: they must be equal",
-        with_voters(theirs)
-    )]
     Voters {
         /// The other node.
         other: Name,
@@ -30,22 +28,13 @@ pub enum Trouble {
         ours: String,
     },
     /// All voters are witnesses.
-    #[error(
-        "every voter was started as a witness, and a witness cannot lead: start at least one with `mqraft node`"
-    )]
     NobodyLeads,
     /// A voter was a witness when another accepted the formation and is none now, or became one.
-    #[error(
-        "{other} has promised to form the cluster with other witnesses: start every voter as at its first start (`mqraft node` or `mqraft witness`)"
-    )]
     Witness {
         /// The other node.
         other: Name,
     },
     /// The voters were started with different cluster settings.
-    #[error(
-        "{other} was started with an election timeout, and so a lease, of {theirs} ms, this node with {ours} ms: they must be equal when the cluster is formed"
-    )]
     Settings {
         /// The other node.
         other: Name,
@@ -55,17 +44,11 @@ pub enum Trouble {
         ours: u32,
     },
     /// Some were told the voters, others to choose them.
-    #[error(
-        "{other} and this node were started differently, one with --voters and one with --expect: give both the same option, preferably --voters"
-    )]
     Mixed {
         /// The other node.
         other: Name,
     },
     /// The nodes expect different numbers of voters.
-    #[error(
-        "{other} was started with --expect {theirs}, this node with --expect {ours}: they must be equal"
-    )]
     Expect {
         /// The other node.
         other: Name,
@@ -76,46 +59,28 @@ pub enum Trouble {
     },
     /// Nodes that choose their voters have promised themselves to different choices, and none of
     /// them can come to be any more.
-    #[error(
-        "this node and {other} have promised to form different clusters, and neither can be formed: the choice of voters changed meanwhile. Nothing was stored yet: stop all nodes, empty their data directories, and start again, preferably with --voters"
-    )]
     Conflict {
         /// A node that promised itself to another choice.
         other: Name,
     },
     /// A voter accepted a formation and lost its disk before it was done.
-    #[error(
-        "the cluster cannot be formed: {other} lost its data directory during the first start, and this node knows it under a node id that is gone. Nothing was stored yet: stop all voters, empty their data directories, and restart the clients of the cluster"
-    )]
     LostVoter {
         /// The voter.
         other: Name,
     },
     /// A node that would found a cluster hears one that was told its voters, or to choose them.
-    #[error(
-        "{other} was started with --voters or --expect: this node joins its cluster once that is formed, and founds none meanwhile"
-    )]
     Listed {
         /// The other node.
         other: Name,
     },
     /// A node that would found a cluster hears others that hold another cluster key.
-    #[error(
-        "nodes with another cluster key use this cluster's topics: start all nodes with the same --cluster-key-file. Until then this node founds no cluster"
-    )]
     OtherKey,
     /// The broker takes nothing that this node says.
-    #[error(
-        "the broker does not let this node write {topic}, so that no other node hears it: give this node the user name or the certificate that matches its name, or allow its user to write that topic. Until then this node founds no cluster"
-    )]
     Forbidden {
         /// The topic of this node's status.
         topic: String,
     },
     /// The broker keeps the name of a leader, and none of its cluster is there.
-    #[error(
-        "this cluster exists, {leader} led it last, and none of its voters answers: start them again, with their own data directories. If these directories are lost and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all data directories are lost (as in a container without a volume): `mosquitto_pub -r -n -t {topic}` clears the retained message, and a new cluster is founded"
-    )]
     Stopped {
         /// The last leader.
         leader: String,
@@ -123,9 +88,6 @@ pub enum Trouble {
         topic: String,
     },
     /// Two voters that would count as one.
-    #[error(
-        "{one} and {other} have the same node id: one data directory is a copy of the other. Empty one of them: a copied voter would vote twice"
-    )]
     SharedKey {
         /// A voter.
         one: Name,
@@ -133,109 +95,66 @@ pub enum Trouble {
         other: Name,
     },
     /// Two clusters of one name.
-    #[error(
-        "{other} belongs to another cluster with the same name and cluster key: while both are online, only one of them runs programs and grants locks. Retire or rename one of the two"
-    )]
     OtherCluster {
         /// A node of the other cluster.
         other: Name,
     },
     /// Two clusters of one name, of which this node's has given up its claims, and holds keys of users.
-    #[error(
-        "the cluster of {other} takes precedence: this node's cluster runs no programs, grants no locks and takes no new clients, and keeps its keys. Stop its nodes, keep a copy of their data directories, and start them with empty ones: docs/recovery.md, \"Two clusters of one name\""
-    )]
     Yields {
         /// The leader of the other cluster.
         other: Name,
     },
     /// Two histories of one cluster.
-    #[error(
-        "{other} and this node have committed different entries: a data directory was put back from an old copy. Neither follows the other, so nothing is overwritten. Unless the node with the old copy joins anew by itself within a minute, stop it, and start it with an empty data directory: docs/recovery.md, \"An old copy of a data directory\""
-    )]
     Fork {
         /// A node of the other history.
         other: Name,
     },
     /// An empty node hears a cluster that has no leader, and may get one again.
-    #[error(
-        "this cluster exists, and has no leader: start its voters ({}). This node joins once a majority of them is back. If half of them are back with empty data directories, a new cluster is founded, since no keys are stored",
-        voters.join(", ")
-    )]
     Leaderless {
         /// The cluster's voters.
         voters: Vec<String>,
     },
     /// Two clusters of one name, of which the other one is about to end by itself.
-    #[error(
-        "{other} belongs to an empty cluster with the same name and cluster key, founded with --auto: that cluster ends by itself once its leases have run out, and its nodes join this one. No lock or election begins here until then"
-    )]
     TakesIn {
         /// A node of the other cluster.
         other: Name,
     },
     /// Two clusters of one name, of which this node's is about to end by itself.
-    #[error(
-        "{other} belongs to another cluster with the same name and cluster key. This cluster is empty and was founded with --auto: it ends by itself once its leases have run out, and its nodes join the other"
-    )]
     GivesWay {
         /// A node of the other cluster.
         other: Name,
     },
     /// Two clusters of one name, of which the other one was recovered or restored from this node's.
-    #[error(
-        "{other} belongs to another cluster with the same name and cluster key, which was recovered or restored from this one and replaces it: this cluster renews no locks and elections meanwhile. Stop this node for good, or start it with an empty data directory to have it follow the other cluster"
-    )]
     Superseded {
         /// A node of the other cluster.
         other: Name,
     },
     /// Two clusters of one name, of which this node's was recovered or restored from the other one.
-    #[error(
-        "{other} belongs to another cluster with the same name and cluster key, from which this one was recovered or restored: no lock or election begins here until those of that cluster have run out. Stop {other} for good, or start it with an empty data directory to have it follow this cluster"
-    )]
     Supersedes {
         /// A node of the other cluster.
         other: Name,
     },
     /// Two processes with one node id.
-    #[error(
-        "{other} has the same node id as this node: one data directory is a copy of the other. At least one of the two nodes stops; empty its data directory"
-    )]
     Twin {
         /// The other process.
         other: Name,
     },
     /// Two nodes of one name.
-    #[error(
-        "another node is also called {name}, with another node id: the cluster tells them apart, but the status of one hides the other. Give one of them another --id"
-    )]
     SharedName {
         /// The name of both nodes.
         name: Name,
     },
     /// A voter lost its disk.
-    #[error(
-        "the voter {name} is gone: this node has the same name but a new node id, since its data directory was lost, and follows without a vote. Give it the old voter's vote: mqraft member replace {name}"
-    )]
     Wiped {
         /// The name of this node and of the voter.
         name: Name,
     },
     /// A node with `--auto` finds a member of its name.
-    #[error(
-        "the cluster knows {name} with another data directory: this node joins in its place. If no disk was replaced, the data directory is lost at each boot: put the directory on a persistent disk or volume"
-    )]
     NewDisk {
         /// The name of this node and of the member.
         name: Name,
     },
     /// No majority of the voters is there.
-    #[error(
-        "no quorum: {} of {voters} voters reachable; writes are unavailable{}. {}: docs/recovery.md, \"Loss of the majority\"",
-        voters - missing.len(),
-        since.map(|at| format!(" since {}", utc(at))).unwrap_or_default(),
-        way_back(*voters, missing)
-    )]
     NoQuorum {
         /// How many voters there are.
         voters: usize,
@@ -245,10 +164,6 @@ pub enum Trouble {
         since: Option<u64>,
     },
     /// A node of a pair misses the other one, and has no permission to go on alone.
-    #[error(
-        "no tiebreaker can decide: {peer} is missing, and {why}; writes are unavailable{}. Start or reconnect {peer}. If it is off and stays off, `mqraft take-over {node}` lets {node} go on alone: docs/pair.md",
-        since.map(|at| format!(" since {}", utc(at))).unwrap_or_default()
-    )]
     Undecided {
         /// This node.
         node: Name,
@@ -260,9 +175,6 @@ pub enum Trouble {
         since: Option<u64>,
     },
     /// A node with `--take-over-after` misses its peer, and no tiebreaker can decide.
-    #[error(
-        "{node} waits for {peer}: it takes over by itself once it has reached the broker for {after:?} without a sign of {peer}"
-    )]
     TakesOverLater {
         /// This node.
         node: Name,
@@ -272,9 +184,6 @@ pub enum Trouble {
         after: Duration,
     },
     /// A node with `--take-over-after` votes alone, and has just started or has lost the broker.
-    #[error(
-        "{node} runs no services, because {peer} may have taken over: it goes on when {peer} answers, or once it has reached the broker for {after:?} without a sign of {peer}. If {peer} is off, `mqraft take-over {node}` ends the wait; if it is gone for good, `mqraft member remove {peer}` does: docs/pair.md"
-    )]
     NoPermit {
         /// This node.
         node: Name,
@@ -284,9 +193,6 @@ pub enum Trouble {
         after: Duration,
     },
     /// The other node of a pair has another `--take-over-after`, or none.
-    #[error(
-        "a take-over by time is not safe: {other} was not started with --take-over-after {after:?}, as this node was. Give both the same"
-    )]
     OtherTakeOverTime {
         /// The other node.
         other: Name,
@@ -294,23 +200,13 @@ pub enum Trouble {
         after: Duration,
     },
     /// The peer has lost its vote to the tiebreaker, and is not back.
-    #[error(
-        "{peer} is missing, so there is no failover if this node fails: start or reconnect {peer}. If it is gone for good: mqraft member remove {peer}"
-    )]
     Alone {
         /// The missing node.
         peer: String,
     },
     /// Both nodes of a pair have gone on alone.
-    #[error(
-        "this pair is split: both nodes have committed entries that the other lacks. Services and writes are stopped on both, and both keep their data. Choose the node that goes on with `mqraft take-over NODE`. The cause is a broker that is clustered or bridged, a fence command that did not switch the machine off, or an old copy of a data directory: docs/pair.md"
-    )]
     Split,
     /// Both nodes of a pair have gone on alone, and one of them takes precedence.
-    #[error(
-        "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services. If that node does not rejoin by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
-        loser = if other == goes_on { "this node" } else { other.as_str() }
-    )]
     Diverged {
         /// The other node.
         other: Name,
@@ -318,18 +214,11 @@ pub enum Trouble {
         goes_on: Name,
     },
     /// The two nodes of a pair have different histories, and the one that has lost rejoins by itself.
-    #[error(
-        "{other} and this node have different histories: one of them now saves its state in a snapshot, and joins the other by itself"
-    )]
     Rejoins {
         /// The other node.
         other: Name,
     },
     /// The other node of a pair has another tiebreaker, or none.
-    #[error(
-        "the pair has no tiebreaker: {other} was not started with {}, as this node was. Give both the same",
-        ours.flag()
-    )]
     OtherTiebreaker {
         /// The other node.
         other: Name,
@@ -337,34 +226,343 @@ pub enum Trouble {
         ours: Tiebreaker,
     },
     /// The peer's flag cannot be read.
-    #[error(
-        "the broker does not work as tiebreaker: it does not return the other node's retained flag. Let both nodes write and read {topics}, and allow retained messages; `mqraft doctor --tiebreaker broker` tests that"
-    )]
     NoFlags {
         /// The filter of both flags.
         topics: String,
     },
     /// The disk is older than what it once promised.
-    #[error(
-        "the cluster knows this node id, but the data directory does not know the cluster: it was restored from an old copy. Empty the directory and start again: the node then joins anew, without a vote"
-    )]
     OldDisk,
     /// The state has little room left.
-    #[error(
-        "the cluster's state is {percent} % full: delete keys that are no longer needed. Once it is full, writes that would make it larger are refused"
-    )]
     Filling {
         /// How much of what users' keys may take is taken, at least.
         percent: u8,
     },
     /// The disk finishes no write.
-    #[error(
-        "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing. Check the disk or card, and the kernel's log (dmesg)"
-    )]
     HungDisk,
     /// The disk still takes what the log needs, and may soon not.
-    #[error("{0}")]
     Disk(String),
+    /// The node has no session with a broker, and works through another one or over direct paths.
+    NoBroker {
+        /// The broker's URL.
+        url: String,
+        /// Why connecting fails, with the remedy. `None` if the broker cannot be reached at all.
+        cause: Option<String>,
+        /// How many brokers the node has a session with.
+        connected: usize,
+        /// How many it was given.
+        all: usize,
+        /// Whether the node is one of two voters with a tiebreaker.
+        is_pair: bool,
+    },
+}
+
+impl Trouble {
+    /// What is wrong.
+    pub fn summary(&self) -> String {
+        self.problem().summary
+    }
+
+    /// What an operator can do about it.
+    pub fn remedy(&self) -> String {
+        self.problem().remedy
+    }
+
+    /// Whether writes are unavailable because voters are missing.
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Trouble::NoQuorum { .. } | Trouble::Undecided { .. })
+    }
+
+    pub(crate) fn problem(&self) -> Problem {
+        match self {
+            Trouble::Voters {
+                other,
+                theirs,
+                ours,
+            } => Problem::new(
+                format!(
+                    "{other} was started {}, this node with {ours}",
+                    with_voters(theirs)
+                ),
+                "they must be equal",
+            ),
+            Trouble::NobodyLeads => Problem::new(
+                "every voter was started as a witness, and a witness cannot lead",
+                "start at least one with `mqraft node`",
+            ),
+            Trouble::Witness { other } => Problem::new(
+                format!("{other} has promised to form the cluster with other witnesses"),
+                "start every voter as at its first start (`mqraft node` or `mqraft witness`)",
+            ),
+            Trouble::Settings {
+                other,
+                theirs,
+                ours,
+            } => Problem::new(
+                format!(
+                    "{other} was started with an election timeout, and so a lease, of {theirs} ms, this node with {ours} ms"
+                ),
+                "they must be equal when the cluster is formed",
+            ),
+            Trouble::Mixed { other } => Problem::new(
+                format!(
+                    "{other} and this node were started differently, one with --voters and one with --expect"
+                ),
+                "give both the same option, preferably --voters",
+            ),
+            Trouble::Expect {
+                other,
+                theirs,
+                ours,
+            } => Problem::new(
+                format!(
+                    "{other} was started with --expect {theirs}, this node with --expect {ours}"
+                ),
+                "they must be equal",
+            ),
+            Trouble::Conflict { other } => Problem::new(
+                format!(
+                    "this node and {other} have promised to form different clusters, and neither can be formed: the choice of voters changed meanwhile"
+                ),
+                "Nothing was stored yet: stop all nodes, empty their data directories, and start again, preferably with --voters",
+            ),
+            Trouble::LostVoter { other } => Problem::new(
+                format!(
+                    "the cluster cannot be formed: {other} lost its data directory during the first start, and this node knows it under a node id that is gone"
+                ),
+                "Nothing was stored yet: stop all voters, empty their data directories, and restart the clients of the cluster",
+            ),
+            Trouble::Listed { other } => Problem::new(
+                format!("{other} was started with --voters or --expect"),
+                "this node joins its cluster once that is formed, and founds none meanwhile",
+            ),
+            Trouble::OtherKey => Problem::new(
+                "nodes with another cluster key use this cluster's topics",
+                "start all nodes with the same --cluster-key-file. Until then this node founds no cluster",
+            ),
+            Trouble::Forbidden { topic } => Problem::new(
+                format!(
+                    "the broker does not let this node write {topic}, so that no other node hears it"
+                ),
+                "give this node the user name or the certificate that matches its name, or allow its user to write that topic. Until then this node founds no cluster",
+            ),
+            Trouble::Stopped { leader, topic } => Problem::new(
+                format!(
+                    "this cluster exists, {leader} led it last, and none of its voters answers"
+                ),
+                format!(
+                    "start them again, with their own data directories. If these directories are lost and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all data directories are lost (as in a container without a volume): `mosquitto_pub -r -n -t {topic}` clears the retained message, and a new cluster is founded"
+                ),
+            ),
+            Trouble::SharedKey { one, other } => Problem::new(
+                format!(
+                    "{one} and {other} have the same node id: one data directory is a copy of the other"
+                ),
+                "Empty one of them: a copied voter would vote twice",
+            ),
+            Trouble::OtherCluster { other } => Problem::new(
+                format!("{other} belongs to another cluster with the same name and cluster key"),
+                "while both are online, only one of them runs programs and grants locks. Retire or rename one of the two",
+            ),
+            Trouble::Yields { other } => Problem::new(
+                format!(
+                    "the cluster of {other} takes precedence: this node's cluster runs no programs, grants no locks and takes no new clients, and keeps its keys"
+                ),
+                "Stop its nodes, keep a copy of their data directories, and start them with empty ones: docs/recovery.md, \"Two clusters of one name\"",
+            ),
+            Trouble::Fork { other } => Problem::new(
+                format!(
+                    "{other} and this node have committed different entries: a data directory was put back from an old copy"
+                ),
+                "Neither follows the other, so nothing is overwritten. Unless the node with the old copy joins anew by itself within a minute, stop it, and start it with an empty data directory: docs/recovery.md, \"An old copy of a data directory\"",
+            ),
+            Trouble::Leaderless { voters } => Problem::new(
+                "this cluster exists, and has no leader",
+                format!(
+                    "start its voters ({}). This node joins once a majority of them is back. If half of them are back with empty data directories, a new cluster is founded, since no keys are stored",
+                    voters.join(", ")
+                ),
+            ),
+            Trouble::TakesIn { other } => Problem::new(
+                format!(
+                    "{other} belongs to an empty cluster with the same name and cluster key, founded with --auto"
+                ),
+                "that cluster ends by itself once its leases have run out, and its nodes join this one. No lock or election begins here until then",
+            ),
+            Trouble::GivesWay { other } => Problem::new(
+                format!(
+                    "{other} belongs to another cluster with the same name and cluster key. This cluster is empty and was founded with --auto"
+                ),
+                "it ends by itself once its leases have run out, and its nodes join the other",
+            ),
+            Trouble::Superseded { other } => Problem::new(
+                format!(
+                    "{other} belongs to another cluster with the same name and cluster key, which was recovered or restored from this one and replaces it: this cluster renews no locks and elections meanwhile"
+                ),
+                "Stop this node for good, or start it with an empty data directory to have it follow the other cluster",
+            ),
+            Trouble::Supersedes { other } => Problem::new(
+                format!(
+                    "{other} belongs to another cluster with the same name and cluster key, from which this one was recovered or restored: no lock or election begins here until those of that cluster have run out"
+                ),
+                format!(
+                    "Stop {other} for good, or start it with an empty data directory to have it follow this cluster"
+                ),
+            ),
+            Trouble::Twin { other } => Problem::new(
+                format!(
+                    "{other} has the same node id as this node: one data directory is a copy of the other"
+                ),
+                "At least one of the two nodes stops; empty its data directory",
+            ),
+            Trouble::SharedName { name } => Problem::new(
+                format!(
+                    "another node is also called {name}, with another node id: the cluster tells them apart, but the status of one hides the other"
+                ),
+                "Give one of them another --id",
+            ),
+            Trouble::Wiped { name } => Problem::new(
+                format!(
+                    "the voter {name} is gone: this node has the same name but a new node id, since its data directory was lost, and follows without a vote"
+                ),
+                format!("Give it the old voter's vote: mqraft member replace {name}"),
+            ),
+            Trouble::NewDisk { name } => Problem::new(
+                format!(
+                    "the cluster knows {name} with another data directory: this node joins in its place"
+                ),
+                "If no disk was replaced, the data directory is lost at each boot: put the directory on a persistent disk or volume",
+            ),
+            Trouble::NoQuorum {
+                voters,
+                missing,
+                since,
+            } => Problem::new(
+                format!(
+                    "no quorum: {} of {voters} voters reachable; writes are unavailable{}",
+                    voters - missing.len(),
+                    since_when(*since)
+                ),
+                format!(
+                    "{}: docs/recovery.md, \"Loss of the majority\"",
+                    way_back(*voters, missing)
+                ),
+            ),
+            Trouble::Undecided {
+                node,
+                peer,
+                why,
+                since,
+            } => Problem::new(
+                format!(
+                    "no tiebreaker can decide: {peer} is missing, and {why}; writes are unavailable{}",
+                    since_when(*since)
+                ),
+                format!(
+                    "Start or reconnect {peer}. If it is off and stays off, `mqraft take-over {node}` lets {node} go on alone: docs/pair.md"
+                ),
+            ),
+            Trouble::TakesOverLater { node, peer, after } => Problem::new(
+                format!("{node} waits for {peer}"),
+                format!(
+                    "it takes over by itself once it has reached the broker for {after:?} without a sign of {peer}"
+                ),
+            ),
+            Trouble::NoPermit { node, peer, after } => Problem::new(
+                format!("{node} runs no services, because {peer} may have taken over"),
+                format!(
+                    "it goes on when {peer} answers, or once it has reached the broker for {after:?} without a sign of {peer}. If {peer} is off, `mqraft take-over {node}` ends the wait; if it is gone for good, `mqraft member remove {peer}` does: docs/pair.md"
+                ),
+            ),
+            Trouble::OtherTakeOverTime { other, after } => Problem::new(
+                format!(
+                    "a take-over by time is not safe: {other} was not started with --take-over-after {after:?}, as this node was"
+                ),
+                "Give both the same",
+            ),
+            Trouble::Alone { peer } => Problem::new(
+                format!("{peer} is missing, so there is no failover if this node fails"),
+                format!(
+                    "start or reconnect {peer}. If it is gone for good: mqraft member remove {peer}"
+                ),
+            ),
+            Trouble::Split => Problem::new(
+                "this pair is split: both nodes have committed entries that the other lacks",
+                "Services and writes are stopped on both, and both keep their data. Choose the node that goes on with `mqraft take-over NODE`. The cause is a broker that is clustered or bridged, a fence command that did not switch the machine off, or an old copy of a data directory: docs/pair.md",
+            ),
+            Trouble::Diverged { other, goes_on } => Problem::new(
+                format!(
+                    "{other} and this node have both gone on alone, and {goes_on} goes on: {loser} keeps its data and runs no services",
+                    loser = if other == goes_on {
+                        "this node"
+                    } else {
+                        other.as_str()
+                    }
+                ),
+                "If that node does not rejoin by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
+            ),
+            Trouble::Rejoins { other } => Problem::new(
+                format!("{other} and this node have different histories"),
+                "one of them now saves its state in a snapshot, and joins the other by itself",
+            ),
+            Trouble::OtherTiebreaker { other, ours } => Problem::new(
+                format!(
+                    "the pair has no tiebreaker: {other} was not started with {}, as this node was",
+                    ours.flag()
+                ),
+                "Give both the same",
+            ),
+            Trouble::NoFlags { topics } => Problem::new(
+                "the broker does not work as tiebreaker: it does not return the other node's retained flag",
+                format!(
+                    "Let both nodes write and read {topics}, and allow retained messages; `mqraft doctor --tiebreaker broker` tests that"
+                ),
+            ),
+            Trouble::OldDisk => Problem::new(
+                "the cluster knows this node id, but the data directory does not know the cluster: it was restored from an old copy",
+                "Empty the directory and start again: the node then joins anew, without a vote",
+            ),
+            Trouble::Filling { percent } => Problem::new(
+                format!("the cluster's state is {percent} % full"),
+                "delete keys that are no longer needed. Once it is full, writes that would make it larger are refused",
+            ),
+            Trouble::HungDisk => Problem::new(
+                "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",
+                "Check the disk or card, and the kernel's log (dmesg)",
+            ),
+            Trouble::Disk(text) => {
+                let (summary, remedy) = text.split_once(": ").unwrap_or((text, ""));
+                Problem::new(summary, remedy)
+            }
+            Trouble::NoBroker {
+                url,
+                cause,
+                connected,
+                all,
+                is_pair,
+            } => {
+                let risk = match is_pair {
+                    true => ", and the pair survives no loss until it is back",
+                    false => "",
+                };
+                let summary = match (all, cause) {
+                    (1, None) => format!("the broker {url} is away{risk}"),
+                    (1, Some(_)) => format!("the connection to {url} fails{risk}"),
+                    _ => format!("connected to {connected} of {all} brokers, not to {url}"),
+                };
+                Problem::new(summary, cause.as_deref().unwrap_or_default())
+            }
+        }
+    }
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.problem().fmt(f)
+    }
+}
+
+fn since_when(since: Option<u64>) -> String {
+    since.map_or(String::new(), |at| format!(" since {}", utc(at)))
 }
 
 /// Why a node of a pair has no permission to go on alone.

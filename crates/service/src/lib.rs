@@ -25,9 +25,11 @@
 //! - `maintenance`: the orders to restart, pause and resume;
 //! - `drill`, `drill_plan`: trying each standby;
 //! - `history`: the last events of a service;
-//! - `status`, `fault`, `verdict`: a service as operators see it.
+//! - `status`, `fault`, `verdict`: a service as operators see it;
+//! - `cluster_verdict`: the verdict on the whole cluster, and the losses that it survives.
 
 mod back_off;
+mod cluster_verdict;
 mod crash_loop;
 mod definition;
 mod drill;
@@ -51,6 +53,9 @@ mod timing;
 mod verdict;
 mod view;
 
+pub use cluster_verdict::{
+    Absence, ClusterFacts, ClusterVerdict, Level, Survival, Voters, ago, for_shell,
+};
 pub use definition::Definition;
 pub use drill::{DrillLeg, DrillRecord, DrillState, DrillStatus};
 pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};

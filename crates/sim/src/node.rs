@@ -598,7 +598,6 @@ impl World {
             Told::Stop(reason) => self.stopped(host, reason),
             Told::Retired(successor) if has_sites => self.retires(host, &successor),
             Told::Trouble(trouble) if has_sites => self.site_has_trouble(host, &trouble),
-            Told::TroubleEnded(_) if has_sites => {}
             Told::Retired(_) => panic!("there is one cluster"),
             Told::Trouble(trouble) => {
                 self.trace(host, || format!("trouble: {trouble}"));
@@ -622,15 +621,7 @@ impl World {
                     _ => panic!("{}: {trouble}", self.hosts[host].name),
                 }
             }
-            Told::TroubleEnded(
-                Trouble::NoQuorum { .. }
-                | Trouble::Undecided { .. }
-                | Trouble::Alone { .. }
-                | Trouble::NoFlags { .. }
-                | Trouble::Filling { .. }
-                | Trouble::HungDisk,
-            ) => {}
-            Told::TroubleEnded(trouble) => panic!("{trouble} had begun"),
+            Told::TroubleEnded(_) => {}
             Told::Rejected { .. } if !self.is_judged() => {}
             Told::Rejected { from, reason } => {
                 panic!(

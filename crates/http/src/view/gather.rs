@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{
-    ActiveNode, AgreedMembers, AgreedNode, Error, KeyEvent, KeyRange, KeyValue, Kv, LEGACY_ROLE,
-    Members, Metrics, NodeStatus, RaftNode, Result, ServiceStatus, Status, watch,
+    ActiveNode, AgreedMembers, AgreedNode, ClusterFacts, ClusterLevel, Error, KeyEvent, KeyRange,
+    KeyValue, Kv, LEGACY_ROLE, Members, Metrics, NodeStatus, Problem, RaftNode, Result,
+    ServiceStatus, Status, Survey, watch,
 };
 use serde_json::json;
 use tokio::sync::{Notify, mpsc};
@@ -17,12 +18,12 @@ use tokio::task::JoinSet;
 
 use super::View;
 use super::nodes::{Nodes, texts};
-use super::problems::{problems, verdict};
+use super::problems;
 use super::queues::{PREFIXES, Queues};
 use super::services::Services;
 use super::timeline::{STOPPED, Timeline};
 use crate::settings::ServerSettings;
-use crate::source::Source;
+use crate::source::{Source, judge};
 
 /// Changes within this time are shown together.
 const GAP: Duration = Duration::from_millis(50);
@@ -63,8 +64,8 @@ enum News {
     AgreedChange(String, Option<AgreedNode>),
     Members(Option<Members>),
     Statuses(Vec<NodeStatus>, bool),
-    /// The voters that were stopped, and why no node answers: it precedes the statuses that lack them.
-    Surveyed(BTreeSet<String>, Option<String>),
+    /// The facts for the verdict. They precede a client's statuses.
+    Facts(Box<ClusterFacts>),
     Metrics(Box<Metrics>),
     /// The node's own status or log has changed.
     Node,
@@ -78,10 +79,14 @@ pub(super) struct Gatherer {
     /// The last line of the node's log that the timeline has.
     line: u64,
     nodes: Nodes,
+    /// `None` until the nodes have been asked.
+    facts: Option<Box<ClusterFacts>>,
     queues: Queues,
     services: Services,
     /// Whether the leader answered when it was last asked. Watches are silent without one.
     has_answer: bool,
+    /// Whether it has been asked since the page was opened.
+    has_asked_leader: bool,
     metrics: Option<Box<Metrics>>,
     term: u64,
     /// Since when the leader that was seen last is gone.
@@ -103,9 +108,11 @@ impl Gatherer {
             cluster: settings.cluster.clone(),
             doctor: settings.doctor.clone(),
             line: 0,
+            facts: None,
             queues: Queues::default(),
             services: Services::default(),
             has_answer: false,
+            has_asked_leader: false,
             metrics: None,
             term: 0,
             leaderless_since: None,
@@ -127,6 +134,7 @@ impl Gatherer {
             // They are of the time when a page was last open.
             (self.nodes.members, self.nodes.leader, self.metrics) = (None, None, None);
             self.nodes.statuses.clear();
+            (self.facts, self.has_asked_leader) = (None, false);
             let (sender, mut news) = mpsc::channel(NEWS);
             let mut feeds = self.feeds(&sender);
             let mut seen_at = Instant::now();
@@ -184,6 +192,7 @@ impl Gatherer {
         match &self.source {
             Source::Node { node, .. } => {
                 feeds.spawn(node_feed(node.clone(), news.clone()));
+                feeds.spawn(facts_feed(node.clone(), news.clone()));
                 feeds.spawn(metrics_feed(node.clone(), news.clone()));
             }
             Source::Client(_) => {
@@ -213,12 +222,15 @@ impl Gatherer {
                 None => drop(self.nodes.agreed.remove(&name)),
             },
             News::Members(members) => {
-                self.has_answer = members.is_some();
+                (self.has_answer, self.has_asked_leader) = (members.is_some(), true);
                 self.nodes.members = members;
             }
             News::Statuses(statuses, is_connected) => self.on_statuses(statuses, is_connected),
-            News::Surveyed(stopped, silence) => {
-                (self.nodes.stopped, self.nodes.silence) = (stopped, silence)
+            News::Facts(facts) => {
+                if self.nodes.own.is_none() {
+                    self.nodes.stopped.clone_from(&facts.stopped);
+                }
+                self.facts = Some(facts);
             }
             News::Metrics(metrics) => self.metrics = Some(metrics),
             News::Node => {}
@@ -336,21 +348,37 @@ impl Gatherer {
                 (None, None, false)
             }
         };
-        self.nodes.is_electing = self
-            .leaderless_since
-            .is_some_and(|since| since.elapsed() < ELECTION);
         let (nodes, leader) = (&self.nodes, self.nodes.leader.as_ref());
         // A witness has no copy of the state.
         let is_witness = own.as_ref().is_some_and(|own| own.witness);
         let metrics = self.metrics.as_ref().filter(|_| !is_witness);
         let sizes = metrics.map(|metrics| metrics.sizes);
-        let full =
-            sizes.map(|sizes| sizes.state_bytes as f64 / sizes.max_state_bytes.max(1) as f64);
-        let problems = problems(nodes, own.as_ref(), full, &self.doctor);
-        let verdict = verdict(nodes, !problems.is_empty());
-        let is_known =
-            verdict.0 != "down" && leader.is_some() && self.has_answer && self.services.is_current;
-        let (level, text) = self.services.verdict(verdict, is_known);
+        let has_services = leader.is_some() && self.has_answer && self.services.is_current;
+        let mut facts = self.facts.as_deref().cloned().unwrap_or_default();
+        facts.leader = leader.cloned();
+        facts.stopped.clone_from(&nodes.stopped);
+        facts.is_electing = self
+            .leaderless_since
+            .is_some_and(|at| at.elapsed() < ELECTION);
+        if !nodes.is_connected && (own.is_none() || facts.cut_off.is_none()) {
+            let remedy = "check that it runs; the doctor says what is wrong, given the login and the cluster key of this process";
+            facts.cut_off = Some(Problem::new("no broker is reachable from here", remedy));
+        }
+        let verdict = judge(facts, has_services.then_some(&self.services.list));
+        let is_known = has_services && verdict.level != ClusterLevel::Down;
+        // A page that was just opened has no verdict until the first answers have come.
+        let awaits_services =
+            !self.has_asked_leader || self.has_answer && !self.services.is_current;
+        let is_loading = self.facts.is_none() || leader.is_some() && awaits_services;
+        let doctor = (!nodes.is_connected).then_some(&*self.doctor);
+        let (level, text, problems) = match is_loading && nodes.is_connected {
+            true => ("unknown", "asking the nodes", json!([])),
+            false => (
+                verdict.level.as_str(),
+                &*verdict.reason,
+                problems::json(&verdict, doctor),
+            ),
+        };
         let rows = nodes.rows();
         let online = rows.values().filter(|row| row["online"] == true).count();
         let revisions = nodes.statuses.values().map(|status| status.revision);
@@ -383,7 +411,7 @@ impl Gatherer {
         });
         let parts = [
             ("cluster", cluster),
-            ("problems", problems.into()),
+            ("problems", problems),
             ("timeline", self.timeline.json()),
             ("queues", self.queues.json()),
             ("services", self.services.json()),
@@ -467,13 +495,26 @@ async fn metrics_feed(node: RaftNode, news: mpsc::Sender<News>) {
     }
 }
 
+/// Has this process's node poll the others: now and then, and after each line of its log.
+async fn facts_feed(node: RaftNode, news: mpsc::Sender<News>) {
+    let mut log = node.watch_log();
+    while let Ok(facts) = node.cluster_facts().await {
+        if say(&news, News::Facts(Box::new(facts))).await.is_err() {
+            return;
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(ASK, log.changed()).await {
+            return;
+        }
+    }
+}
+
 /// Asks all nodes how they are: at once when another leads, and else the more rarely the more there are.
 async fn status_feed(source: Source, news: mpsc::Sender<News>) -> Result<()> {
     let Some(client) = source.client().await? else {
         tokio::time::sleep(LATER).await;
         return Ok(());
     };
-    let mut answered = None;
+    let mut surveyed: Option<(BTreeSet<String>, bool, Instant, Survey)> = None;
     loop {
         if !source.allows_sessions().await {
             say(&news, News::Statuses(Vec::new(), false)).await?;
@@ -488,23 +529,22 @@ async fn status_feed(source: Source, news: mpsc::Sender<News>) -> Result<()> {
         let nodes = u32::try_from(statuses.len()).unwrap_or(u32::MAX);
         let connected = client.is_connected();
         if connected && matches!(source, Source::Client(_)) {
-            let voters: BTreeSet<&String> = statuses.iter().flat_map(|it| &it.voters).collect();
-            let names = statuses.iter().map(|status| &status.node);
-            let now: BTreeSet<String> = names
-                .filter(|name| voters.contains(name))
-                .cloned()
-                .collect();
-            let is_whole = !statuses.is_empty() && now.len() == voters.len();
-            let now = Some((now, statuses.is_empty()));
-            if is_whole {
-                say(&news, News::Surveyed(BTreeSet::new(), None)).await?;
-            } else if answered != now {
-                // Only the statuses on the broker tell a voter that was stopped from one that has failed.
-                let survey = client.survey().await;
-                let silence = survey.cause().filter(|_| statuses.is_empty());
-                say(&news, News::Surveyed(survey.stopped(), silence)).await?;
+            let mut facts = client.cluster_facts(&statuses);
+            client.await_paths(&mut facts).await?;
+            let (missing, is_silent) = (facts.missing_nodes(), statuses.is_empty());
+            surveyed.take_if(|(were_missing, was_silent, at, _)| {
+                (&*were_missing, *was_silent) != (&missing, is_silent) || at.elapsed() > LATER
+            });
+            // Only the statuses on the broker tell a node that has failed from one that was stopped or has another key.
+            if surveyed.is_none() && (is_silent || !missing.is_empty()) {
+                surveyed = Some((missing, is_silent, Instant::now(), client.survey().await));
             }
-            answered = now;
+            if let Some((.., survey)) = &surveyed {
+                (facts.other_key, facts.stopped) = (survey.with_other_key(), survey.stopped());
+                let cause = survey.cause().unwrap_or_default();
+                facts.cut_off = is_silent.then(|| Problem::new("no node answers", cause));
+            }
+            say(&news, News::Facts(Box::new(facts))).await?;
         }
         say(&news, News::Statuses(statuses, connected)).await?;
         client

@@ -28,10 +28,6 @@ pub(super) struct Nodes {
     pub(super) is_connected: bool,
     /// The voters that were stopped in good order.
     pub(super) stopped: BTreeSet<String>,
-    /// Why no node answers a client, if that is known.
-    pub(super) silence: Option<String>,
-    /// There was a leader a moment ago: an election or a transfer takes that long.
-    pub(super) is_electing: bool,
 }
 
 impl Nodes {
@@ -45,13 +41,6 @@ impl Nodes {
             false if self.leader.is_none() => self.statuses.contains_key(name),
             false => self.agreed.contains_key(name) || self.statuses.contains_key(name),
         }
-    }
-
-    pub(super) fn voters_online(&self) -> usize {
-        self.voters
-            .iter()
-            .filter(|voter| self.is_online(voter))
-            .count()
     }
 
     pub(super) fn rows(&self) -> BTreeMap<String, Value> {

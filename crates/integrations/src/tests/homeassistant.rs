@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use crate::{HomeAssistant, HomeView, Withdrawal};
 use bytes::Bytes;
 use raft::Time;
-use replica::{Name, Publish, Topics};
+use replica::{Name, Problem, Publish, Topics};
 use serde_json::{Value, json};
-use service::ServiceView;
+use service::{ClusterVerdict, Level, ServiceView};
 
 const ID: &str = "raft-plant-a-9284c52d";
 const DEVICE: &str = "homeassistant/device/raft-plant-a-9284c52d/config";
@@ -42,10 +42,17 @@ fn well() -> HomeView {
         online: 5,
         voters: ["gw-1", "gw-2", "gw-3"].map(str::to_owned).to_vec(),
         voters_online: 3,
-        trouble: None,
+        verdict: verdict(Level::Ok, &[]),
         encodes_dots: false,
         services: Some(Vec::new()),
     }
+}
+
+fn verdict(level: Level, problems: &[&str]) -> ClusterVerdict {
+    let mut verdict = ClusterVerdict::default();
+    verdict.level = level;
+    verdict.problems = problems.iter().map(|it| Problem::new(*it, "")).collect();
+    verdict
 }
 
 fn leading() -> HomeView {
@@ -58,6 +65,7 @@ fn leading() -> HomeView {
 fn leaderless() -> HomeView {
     HomeView {
         leader: None,
+        verdict: verdict(Level::Down, &[]),
         ..well()
     }
 }
@@ -176,16 +184,17 @@ fn health_is_a_problem_when_a_voter_is_missing() {
     let health = |view: HomeView| parsed(on(&node(1).step(view, at(0)), HEALTH)[0]);
     let expected = json!({
         "v": 1, "leader": "gw-1", "term": 7, "online": 5, "voters": 3, "voters_online": 3,
-        "problem": false, "trouble": null,
+        "verdict": "ok", "problem": false, "trouble": null,
     });
     assert_eq!(health(leading()), expected);
     let missing = HomeView {
         voters_online: 2,
+        verdict: verdict(Level::Degraded, &["voter gw-3 is offline"]),
         ..leading()
     };
     assert_eq!(health(missing)["problem"], true);
     let troubled = HomeView {
-        trouble: Some("look here".to_owned()),
+        verdict: verdict(Level::Degraded, &["look here", "and here"]),
         ..leading()
     };
     let troubled = health(troubled);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use raft_over_mqtt::{AgreedMembers, AgreedNode, AgreedRole, Error, Kv, NodeStatus};
+use raft_over_mqtt::{AgreedMembers, AgreedNode, AgreedRole, Error, Kv, NodeStatus, Voters};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -51,9 +51,9 @@ impl Nodes {
                 let rows = std::iter::once(head).chain(agreed.nodes.iter().map(agreed_row));
                 text += &output::table(&rows.collect::<Vec<_>>());
             }
-            [vec![text], report::problems(&statuses)]
-                .concat()
-                .join("\n")
+            let problems = client.cluster_facts(&statuses).reported_problems();
+            let lines = problems.iter().map(|it| output::field(it.to_string()));
+            lines.fold(text, |page, line| page + "\n" + &line)
         };
         let json = || {
             let member =
@@ -171,7 +171,7 @@ fn members_of(statuses: &[NodeStatus]) -> Vec<Member> {
     // The node whose log has come furthest knows the newest configuration.
     let newest = statuses.iter().max_by_key(|status| status.applied_index);
     let voters: BTreeSet<&String> = newest.iter().flat_map(|status| &status.voters).collect();
-    let votes = |status: &NodeStatus| voters.contains(&status.node) && report::can_vote(status);
+    let votes = |status: &NodeStatus| voters.contains(&status.node) && Voters::can_vote(status);
     let present: BTreeSet<(&String, bool)> = statuses
         .iter()
         .map(|status| (&status.node, votes(status)))

@@ -195,9 +195,11 @@ async fn list(context: &Context, connection: ConnectionArgs) -> Result<(), Failu
         if all.is_empty() && drained.is_empty() {
             return "no services; `mqraft run` offers one".to_owned();
         }
-        let problems = all.iter().filter_map(service_table::problem);
+        let problems = all
+            .iter()
+            .flat_map(|it| it.explained_problems(service_table::now_ms()));
         problems.fold(service_table::table(&all, &drained), |page, line| {
-            page + "\n" + &line
+            page + "\n" + &printable(&line.to_string())
         })
     };
     output::answer(
@@ -227,7 +229,7 @@ async fn accept_copy(
             }
             Some(behind) => format!(
                 "service {name:?} may start {}; the newer files stay on {}",
-                service_table::old_files(behind),
+                behind.copy_in_words(service_table::now_ms()),
                 behind.machine
             ),
             None => format!("service {name:?} may start on the stored copy"),

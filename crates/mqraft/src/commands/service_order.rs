@@ -50,7 +50,7 @@ pub(super) fn line(report: &OrderReport) -> String {
     let needs_operator = matches!(service.state, ServiceState::Blocked | ServiceState::Down)
         || report.outcome == Outcome::Failed && service.files_behind.is_some();
     let remedy = match needs_operator && report.outcome != Outcome::Pending {
-        true => format!(" ({})", service_table::remedy(service)),
+        true => format!(" ({})", service.remedy(service_table::now_ms())),
         false => String::new(),
     };
     printable(&format!("service {:?} {text}{remedy}", service.name))

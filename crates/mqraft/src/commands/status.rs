@@ -1,26 +1,25 @@
 //! `mqraft status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::Args;
-use raft_over_mqtt::{Client, NodeStatus, PairStatus, Services};
+use raft_over_mqtt::{ClusterFacts, ClusterLevel, NodeFacts, Problem, Services};
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::settings::ConnectionArgs;
-use crate::status::report::{self, Answers, Condition};
-use crate::status::statuses::{agreed, ask_all, leader_of, services};
-use crate::status::survival::Survival;
-use crate::status::{direct, service_table};
+use crate::status::service_table::{self, now_ms};
+use crate::status::statuses::{agreed, ask_all, services};
+use crate::status::{direct, report};
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
 #[derive(Args)]
 pub(crate) struct Status {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Ends with exit code 1 if the cluster is degraded or down, or a service does not work or has lost its last ready standby.
+    /// Ends with exit code 1 if the cluster is degraded or down, as when a service does not work or could not fail over.
     #[arg(long)]
     check: bool,
 }
@@ -30,112 +29,98 @@ impl Status {
         let format = context.format;
         let client = context.client(self.connection).await?;
         let statuses = ask_all(&client).await?;
-        let leader = leader_of(&statuses).map(|(leader, _)| leader);
         // Only the cluster's state tells learners from observers.
         let asks = format == Format::Text && statuses.iter().any(|status| status.role == "learner");
         let agreed = match asks {
             true => agreed(&client).await,
             false => None,
         };
-        let not_formed = client.not_formed();
-        let pair_of =
-            |status: &NodeStatus| Some((status.node.clone(), client.pair_status(&status.node)?));
-        let pairs = statuses.iter().filter_map(pair_of).collect();
-        let (voters, offline) = report::voters(&statuses);
-        let survival = Survival::of(&voters, &offline, &pairs);
-        let without_broker = direct::without_broker(&client, &statuses, &offline);
-        let mut answers = Answers {
-            without_broker: &without_broker,
-            survival: &survival,
-            statuses: &statuses,
-            leader: leader.as_deref(),
-            not_formed: &not_formed,
-            service_problems: &[],
-            with_other_key: &[],
-        };
-        let services = match answers.verdict().condition {
-            Condition::Down => None,
-            _ => services(&client, &statuses).await,
-        };
-        let listed = services.as_ref().map(Services::list);
-        let problems: Vec<String> = match &listed {
-            Some(listed) => listed.iter().filter_map(service_table::problem).collect(),
-            None => vec!["the services are unknown, since the leader did not answer".to_owned()],
-        };
-        let survival = survival.clone().with_services(listed.as_deref());
-        (answers.survival, answers.service_problems) = (&survival, &problems);
-        let with_other_key = with_other_key(&client, &offline).await;
-        answers.with_other_key = &with_other_key;
+        let mut facts = client.cluster_facts(&statuses);
+        let mut listed = None;
+        if facts.verdict(now_ms()).level != ClusterLevel::Down {
+            listed = services(&client, &statuses).await;
+            facts.services = listed.as_ref().map(Services::list);
+            client.await_paths(&mut facts).await?;
+        }
+        if !facts.missing_nodes().is_empty() {
+            let survey = client.survey().await;
+            (facts.other_key, facts.stopped) = (survey.with_other_key(), survey.stopped());
+        }
         let is_formed = statuses.iter().any(|status| !status.voters.is_empty());
-        let verdict = answers.verdict();
+        let verdict = facts.verdict(now_ms());
+        let problem = |it: &Problem| json!({ "summary": it.summary, "remedy": it.remedy });
         output::answer(
             format,
             || {
-                services_part(services.as_ref(), is_formed)
-                    + &set_aside_part(&pairs)
+                services_part(listed.as_ref(), &facts.other_key, is_formed)
+                    + &set_aside_part(&facts)
                     + &direct::line(&client, &statuses)
-                    + &report::page(&answers, agreed.as_ref())
+                    + &report::page(&facts, &verdict, agreed.as_ref())
             },
             || {
                 json!({
-                    "verdict": verdict.condition.as_str(),
+                    "verdict": verdict.level.as_str(),
                     "reason": verdict.reason,
-                    "leader": leader,
-                    "mixed_versions": report::mixed_versions(&statuses).is_some(),
-                    "survives": (verdict.condition != Condition::Down).then(|| json!({
+                    "problems": verdict.problems.iter().map(problem).collect::<Vec<_>>(),
+                    "advice": verdict.advice.as_ref().map(problem),
+                    "leader": facts.leader,
+                    "mixed_versions": report::mixed_versions(&facts).is_some(),
+                    "survives": verdict.survival.as_ref().map(|survival| json!({
                         "loss_of": survival.may_fail,
+                        "unconfirmed": survival.unconfirmed,
                         "at_once": survival.at_once,
                         "tiebreaker": survival.by.map(|by| by.to_string()),
                     })),
-                    "services": listed,
-                    "drained": services.as_ref().map(Services::drained),
-                    "set_aside": set_aside(&pairs).map(|(node, file)| json!({ "node": node, "file": file })).collect::<Vec<_>>(),
-                    "nodes": statuses.iter().map(|status| status_json(status, client.direct_peers(&status.node))).collect::<Vec<_>>(),
+                    "services": facts.services,
+                    "drained": listed.as_ref().map(Services::drained),
+                    "set_aside": set_aside(&facts).map(|(node, file)| json!({ "node": node, "file": file })).collect::<Vec<_>>(),
+                    "nodes": facts.nodes.iter().map(status_json).collect::<Vec<_>>(),
                 })
             },
         )?;
-        match verdict.condition {
-            Condition::Degraded | Condition::Down if self.check => Err(Failure::negative()),
+        match verdict.level {
+            ClusterLevel::Degraded | ClusterLevel::Down if self.check => Err(Failure::negative()),
             _ => Ok(()),
         }
     }
 }
 
-/// The voters that look offline only because they use another cluster key.
-async fn with_other_key(client: &Client, offline: &[&str]) -> Vec<String> {
-    if offline.is_empty() {
-        return Vec::new();
-    }
-    let nodes = client.survey().await.with_other_key().into_iter();
-    nodes.filter(|it| offline.contains(&it.as_str())).collect()
-}
-
 /// The top of the page; nothing for a cluster without services.
-fn services_part(services: Option<&Services>, is_formed: bool) -> String {
+fn services_part(
+    services: Option<&Services>,
+    other_key: &BTreeSet<String>,
+    is_formed: bool,
+) -> String {
     match services.map(|services| (services.list(), services.drained())) {
         Some((listed, _)) if listed.is_empty() => String::new(),
-        Some((listed, drained)) => service_table::table(&listed, &drained) + "\n\n",
+        Some((listed, drained)) => {
+            let table = service_table::table(&listed, &drained) + "\n\n";
+            other_key.iter().fold(table, |table, it| {
+                table.replace(&format!(" {it} (offline)"), &format!(" {it} (other key)"))
+            })
+        }
         None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
         None => String::new(),
     }
 }
 
 /// The nodes that have kept their state after they lost to a take-over, each with its newest file.
-fn set_aside(pairs: &BTreeMap<String, PairStatus>) -> impl Iterator<Item = (&String, &String)> {
-    let pairs = pairs.iter();
-    pairs.filter_map(|(node, pair)| Some((node, pair.set_aside.as_ref()?)))
+fn set_aside(facts: &ClusterFacts) -> impl Iterator<Item = (&String, &String)> {
+    let nodes = facts.nodes.iter();
+    nodes.filter_map(|it| Some((&it.status.node, it.pair.as_ref()?.set_aside.as_ref()?)))
 }
 
-fn set_aside_part(pairs: &BTreeMap<String, PairStatus>) -> String {
+fn set_aside_part(facts: &ClusterFacts) -> String {
     let note = |(node, file)| {
         output::printable(&format!(
             "{node} has set its state from before a take-over aside, in {file}. Remove the file once you need nothing of it."
         )) + "\n\n"
     };
-    set_aside(pairs).map(note).collect()
+    set_aside(facts).map(note).collect()
 }
 
-fn status_json(status: &NodeStatus, direct_paths: Option<Vec<String>>) -> Value {
+fn status_json(node: &NodeFacts) -> Value {
+    let status = &node.status;
     // Voters arrive in the order of their node ids.
     let voters: BTreeSet<&String> = status.voters.iter().collect();
     json!({
@@ -154,6 +139,7 @@ fn status_json(status: &NodeStatus, direct_paths: Option<Vec<String>>) -> Value 
         "is_leader": status.is_leader,
         "version": status.version,
         "trouble": status.trouble,
-        "direct_paths": direct_paths,
+        "direct_paths": node.direct_peers,
+        "hosts_broker": node.report.as_ref().map(|report| report.local_brokers > 0),
     })
 }

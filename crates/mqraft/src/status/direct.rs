@@ -28,21 +28,6 @@ pub(crate) fn line(client: &Client, statuses: &[NodeStatus]) -> String {
     crate::output::printable(&format!("direct paths: {paths}")) + "\n\n"
 }
 
-/// The voters that look offline, although they have a direct path to a node that has answered. The question went through
-/// the broker, so they may have lost only that.
-pub(crate) fn without_broker<'a>(
-    client: &Client,
-    statuses: &[NodeStatus],
-    offline: &[&'a str],
-) -> Vec<&'a str> {
-    let peers_of = |status: &NodeStatus| client.direct_peers(&status.node);
-    let mut peers: BTreeSet<String> = statuses.iter().filter_map(peers_of).flatten().collect();
-    // One that has answered cannot vote for another reason.
-    peers.retain(|peer| statuses.iter().all(|status| status.node != *peer));
-    let offline = offline.iter().copied();
-    offline.filter(|name| peers.contains(*name)).collect()
-}
-
 /// The cost and the remedy when no two of the nodes that are online are connected.
 fn remedy(statuses: &[NodeStatus], without_setting: &[&str]) -> String {
     let has_old_node = statuses.iter().any(|it| it.version == WITHOUT_DIRECT);

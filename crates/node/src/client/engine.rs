@@ -39,10 +39,8 @@ pub(super) struct Contact {
     pub(super) has_heard_a_node: bool,
     /// The voters that nodes wait for, by node, while the cluster is not formed.
     pub(super) not_formed: BTreeMap<String, Vec<String>>,
-    /// The last status of each node's tiebreaker.
-    pub(super) pairs: BTreeMap<String, replica::PairStatus>,
-    /// The nodes that each node last had direct paths to, if it may have any.
-    pub(super) direct_peers: BTreeMap<String, Vec<String>>,
+    /// The last answer of each node to a status request.
+    pub(super) nodes: BTreeMap<String, replica::NodeFacts>,
 }
 
 /// The values that a client's task keeps current for its handles. Clones share them.
@@ -268,20 +266,13 @@ impl Engine {
                     .send_modify(|contact| drop(contact.not_formed.insert(node, missing)));
                 true
             }
-            ClientEvent::Pair { node, pair } => {
+            ClientEvent::Facts(facts) => {
+                // Nothing waits for these: the status that follows wakes the caller.
                 self.contact.send_if_modified(|contact| {
-                    let before = match pair {
-                        Some(pair) => contact.pairs.insert(node.to_string(), pair.clone()),
-                        None => contact.pairs.remove(node.as_str()),
-                    };
-                    before != *pair
-                });
-                true
-            }
-            ClientEvent::Direct { node, peers } => {
-                self.contact.send_if_modified(|contact| {
-                    let before = contact.direct_peers.insert(node.to_string(), peers.clone());
-                    before.as_ref() != Some(peers)
+                    contact
+                        .nodes
+                        .insert(facts.status.node.clone(), (**facts).clone());
+                    false
                 });
                 true
             }

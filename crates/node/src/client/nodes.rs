@@ -8,6 +8,7 @@ use replica::{
     ClientEvent, ClientInput, Download, Export, KeyRange, Name, NodeStatus, Reading, Save,
     SavedSnapshot,
 };
+use service::ClusterFacts;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -26,6 +27,9 @@ const STATUS_WAIT: Duration = Duration::from_secs(1);
 
 /// How many commit times a status may take on a slow link: two with the handshake, and as many for jitter.
 const STATUS_COMMITS: u32 = 4;
+
+/// The pause between two requests while nodes test their paths.
+const PATHS_GAP: Duration = Duration::from_millis(60);
 
 /// How often a copy is begun that the node no longer has when more of it is asked for.
 const COPIES: usize = 3;
@@ -232,7 +236,49 @@ impl Client {
     /// Returns the nodes to which `node` had [direct](crate::NodeBuilder::direct) connections when it last answered
     /// [`Client::statuses`] or [`Client::status_of`]. Returns `None` if it does not use direct connections.
     pub fn direct_peers(&self, node: &str) -> Option<Vec<String>> {
-        self.contact.borrow().direct_peers.get(node).cloned()
+        self.contact.borrow().nodes.get(node)?.direct_peers.clone()
+    }
+
+    /// Returns the facts for a verdict, from the nodes that have just answered with `statuses`. It reads no services.
+    #[doc(hidden)]
+    pub fn cluster_facts(&self, statuses: &[NodeStatus]) -> ClusterFacts {
+        let contact = self.contact.borrow();
+        let nodes = statuses.iter().filter_map(|it| contact.nodes.get(&it.node));
+        let mut facts = ClusterFacts::of(nodes.cloned().collect());
+        facts.not_formed.clone_from(&contact.not_formed);
+        facts
+    }
+
+    /// Asks again until the nodes in `facts` have tested their paths, which they begin at the first request. That takes
+    /// a round trip, or about a second if messages are lost.
+    ///
+    /// # Errors
+    /// See [`Client::statuses`].
+    #[doc(hidden)]
+    pub async fn await_paths(&self, facts: &mut ClusterFacts) -> Result<()> {
+        let limit = self.status_wait(STATUS_WAIT);
+        let deadline = deadline_in((2 * limit).min(self.time_left()));
+        while facts.awaits_paths() && Instant::now() < deadline {
+            tokio::time::sleep(PATHS_GAP).await;
+            let names = || facts.nodes.iter().map(|node| &node.status.node);
+            let until_all = |statuses: &Statuses, _| {
+                let has_all = names().all(|node| statuses.contains_key(node));
+                has_all.then_some(Duration::ZERO)
+            };
+            let answers = self.collect(limit, until_all).await?;
+            let contact = self.contact.borrow();
+            for node in &mut facts.nodes {
+                let name = &node.status.node;
+                if let Some(newer) = contact
+                    .nodes
+                    .get(name)
+                    .filter(|_| answers.contains_key(name))
+                {
+                    *node = newer.clone();
+                }
+            }
+        }
+        Ok(())
     }
 
     /// How long to wait for a status: `least`, or on a slow link as much more as the timeout allows.

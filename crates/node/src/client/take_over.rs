@@ -16,7 +16,7 @@ impl Client {
     /// Returns the tiebreaker status that `node` last reported to [`Client::statuses`] or [`Client::status_of`], or
     /// `None` if it has no tiebreaker.
     pub fn pair_status(&self, node: &str) -> Option<PairStatus> {
-        self.contact.borrow().pairs.get(node).cloned()
+        self.contact.borrow().nodes.get(node)?.pair.clone()
     }
 
     /// Lets the node that reported `seen` continue without its peer, and returns once it leads. Use this when the

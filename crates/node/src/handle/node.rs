@@ -241,6 +241,17 @@ impl RaftNode {
         answered.await.map_err(|_| Error::Closed)
     }
 
+    /// Polls all nodes, and returns the facts for a verdict. It reads no services.
+    ///
+    /// # Errors
+    /// Fails if the node has stopped.
+    #[doc(hidden)]
+    pub async fn cluster_facts(&self) -> Result<::service::ClusterFacts> {
+        let (answer, answered) = oneshot::channel();
+        self.send(Command::ClusterFacts(answer)).await?;
+        answered.await.map_err(|_| Error::Closed)
+    }
+
     /// Whether the brokers allow the node's user more sessions than the node's own. With
     /// [`opens_sessions`](crate::NodeBuilder::opens_sessions) this waits until that is found out.
     #[doc(hidden)]

@@ -18,7 +18,7 @@ use integrations::{
 use mqtt::Qos;
 use raft::{Role, Time};
 use replica::{ActiveNode, PresenceEvent, Publish, Replica};
-use service::ServiceStatus;
+use service::{ClusterFacts, ServiceStatus};
 
 use crate::brokers::links::Links;
 use crate::clock;
@@ -30,6 +30,9 @@ use service_topics::ServicePublisher;
 /// How often the active nodes are counted, at most: observers come and go by the thousand.
 const LOOK_GAP: Duration = Duration::from_millis(500);
 
+/// How often all nodes are polled for Home Assistant while nothing changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A node's services for MQTT clients outside its cluster.
 pub(crate) struct Integrations {
     pub(crate) services: ServicePublisher,
@@ -40,6 +43,10 @@ pub(crate) struct Integrations {
     /// The active nodes have changed since it looked.
     look: bool,
     looked_at: Time,
+    /// When to poll the nodes next, if this node speaks to Home Assistant.
+    poll_at: Option<Time>,
+    /// Home Assistant's next step waits for the end of a poll.
+    awaits_poll: bool,
     told_withdrawn: bool,
 }
 
@@ -56,6 +63,8 @@ impl Integrations {
             stale: false,
             look: false,
             looked_at: Time(0),
+            poll_at: None,
+            awaits_poll: false,
             told_withdrawn: false,
         }
     }
@@ -124,13 +133,14 @@ impl Integrations {
         let legacy = self.legacy.as_ref().and_then(Legacy::next_deadline);
         let home = self.home.as_ref().and_then(HomeAssistant::next_deadline);
         let look = self.look.then(|| self.looked_at + LOOK_GAP);
-        [legacy, home, look].into_iter().flatten().min()
+        let home = [home, look, self.poll_at].into_iter().flatten();
+        home.filter(|_| !self.awaits_poll).chain(legacy).min()
     }
 
     /// Does what is due. True if the legacy fleet may have changed.
     pub(crate) fn step(
         &mut self,
-        replica: &Replica,
+        replica: &mut Replica,
         links: &Links,
         shared: &Shared,
         log: &Log,
@@ -138,7 +148,8 @@ impl Integrations {
     ) -> bool {
         let now = clock::now();
         self.stale |= self.services.step(replica, links, is_stopping, now);
-        let due = self.own_deadline().is_some_and(|at| at <= now);
+        let has_answers = self.awaits_poll && !replica.is_polling();
+        let due = has_answers || self.own_deadline().is_some_and(|at| at <= now);
         if !std::mem::take(&mut self.stale) && !due {
             return false;
         }
@@ -147,7 +158,20 @@ impl Integrations {
                 shared.count_rejection(format!("not published: {error}"));
             }
         };
-        if let Some(home) = &mut self.home {
+        if self.home.as_ref().is_some_and(|home| !home.is_withdrawn()) {
+            let speaks = match replica.role() {
+                None | Some(Role::Learner) => false,
+                Some(role) => role == Role::Leader || replica.leader().is_none(),
+            };
+            if speaks && !has_answers {
+                replica.poll_nodes(now);
+            }
+            self.poll_at = speaks.then_some(now + POLL_INTERVAL);
+            self.awaits_poll = speaks && replica.is_polling();
+        } else {
+            (self.poll_at, self.awaits_poll) = (None, false);
+        }
+        if let Some(home) = self.home.as_mut().filter(|_| !self.awaits_poll) {
             (self.look, self.looked_at) = (false, now);
             for Publish {
                 topic,
@@ -207,7 +231,11 @@ fn home_view(replica: &Replica, links: &Links, services: Vec<ServiceStatus>) -> 
             .any(|node| node.name.as_str() == voter.as_str())
     };
     let voters_online = status.voters.iter().filter(there).count();
+    let mut facts = ClusterFacts::of_node(replica);
+    facts.services = (!replica.is_witness()).then_some(services);
+    let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     HomeView {
+        verdict: facts.verdict(wall.unwrap_or_default().as_millis() as u64),
         votes: status.voters.contains(&status.node),
         leads: replica.role() == Some(Role::Leader),
         leader: replica.leader(),
@@ -215,8 +243,7 @@ fn home_view(replica: &Replica, links: &Links, services: Vec<ServiceStatus>) -> 
         online: nodes.len(),
         voters_online,
         voters: status.voters,
-        trouble: status.trouble,
-        services: (!replica.is_witness()).then_some(services),
+        services: facts.services,
         encodes_dots: links
             .publishers()
             .any(|(_, publisher)| publisher.encodes_in_topics('.')),

@@ -532,15 +532,13 @@ impl ClusterLog {
     }
 
     fn resolved(&mut self, trouble: &Trouble, now: Time) {
-        let text = trouble.to_string();
         self.has_conflict &= !is_conflict(trouble);
         let message = match trouble {
             Trouble::NoQuorum { .. } | Trouble::Undecided { .. } => {
                 self.has_quorum = true;
                 "quorum restored; electing a leader".to_owned()
             }
-            // What to do about it stands behind the colon.
-            _ => format!("resolved: {}", text.split(": ").next().unwrap_or(&text)),
+            _ => format!("resolved: {}", trouble.summary()),
         };
         self.say("problem", now, Level::INFO, &message, Fields::default());
     }

@@ -118,6 +118,8 @@ pub(crate) struct DriverState {
     answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
     /// Callers that wait for the end of the next step.
     woken_by: Vec<oneshot::Sender<()>>,
+    /// Callers that wait for the end of a poll of all nodes.
+    polled_by: Vec<oneshot::Sender<service::ClusterFacts>>,
     watchers: Watchers,
     tasks: BTreeMap<Token, (Token, TaskEnds)>,
     last_token: u64,
@@ -237,7 +239,7 @@ impl Driver {
         self.repeat_as_leader();
         self.carry_out(effects).await?;
         let integrations = self.integrations.step(
-            &self.replica,
+            &mut self.replica,
             &self.links,
             &self.shared,
             &self.log,
@@ -246,6 +248,12 @@ impl Driver {
         self.state.changed |= integrations;
         self.relinquish();
         self.show();
+        if !self.state.polled_by.is_empty() && !self.replica.is_polling() {
+            let facts = service::ClusterFacts::of_node(&self.replica);
+            for caller in self.state.polled_by.drain(..) {
+                let _ = caller.send(facts.clone());
+            }
+        }
         for caller in self.state.woken_by.drain(..) {
             let _ = caller.send(());
         }
@@ -397,7 +405,7 @@ impl Driver {
         self.state.changed |= !matches!(input, Input::Received { .. });
         if matches!(input, Input::Disconnected(_)) && self.is_cut_off() {
             self.cluster_log.cut_off();
-            self.log.error("the broker is away and no direct path is left: until it is connected, this node cannot write, and leads no longer than its lease");
+            self.log.error("neither a broker nor a direct path is left: until it is connected, this node cannot write, and leads no longer than its lease");
         }
         self.take_input(input);
     }
@@ -431,6 +439,9 @@ impl Driver {
             mqtt::Event::Connected { epoch } => {
                 self.on_packet_limit();
                 self.state.reached.connected(link);
+                let mut sessions = self.links.publishers();
+                let is_local = sessions.any(|(its, it)| its == link && it.is_broker_local());
+                self.replica.set_broker_local(link, is_local);
                 self.state.was_connected = true;
                 self.state.changed = true;
                 let is_news = self.state.contacts.entry(link).or_default().connected();
@@ -501,6 +512,8 @@ impl Driver {
     fn on_disconnected(&mut self, link: Link, reason: DisconnectReason) -> Result<()> {
         self.state.changed = true;
         let for_good = reason.is_permanent();
+        let refusal = (!reason.is_broker_away()).then(|| reason.to_string());
+        self.replica.set_broker_refusal(link, refusal);
         // The others may take more.
         self.on_packet_limit();
         if let Some(topic) = self.state.leader_topic.on_disconnected(link, &reason) {
@@ -636,6 +649,10 @@ impl Driver {
             Command::Metrics(answer) => {
                 let _ = answer.send(self.metrics());
                 return;
+            }
+            Command::ClusterFacts(answer) => {
+                self.replica.poll_nodes(clock::now());
+                return self.state.polled_by.push(answer);
             }
             Command::SetMetric(metric) => {
                 self.state.changed = true;
@@ -893,6 +910,7 @@ impl Driver {
         self.cluster_log.time(!self.is_cut_off(), now);
         if self.state.is_leader != is_leader {
             self.log_claim(now);
+            self.integrations.on_node_changed();
         }
         let is_news = std::mem::take(&mut self.state.changed) || self.state.is_leader != is_leader;
         let stale = now.since(self.state.shown_at) >= SHOW_INTERVAL;

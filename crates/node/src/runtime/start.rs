@@ -295,8 +295,9 @@ impl NodeBuilder {
         };
         let formation = identity.formation.as_deref();
         let seed = random()?;
-        let replica = Replica::new(config, formation, recovered.durable, seed, clock::now())
+        let mut replica = Replica::new(config, formation, recovered.durable, seed, clock::now())
             .map_err(Error::of_start)?;
+        replica.set_machine(super::system_state::machine());
         let (reports, written) = mpsc::unbounded_channel();
         let writer = Writer::start(store, &checked.data_dir, reports).map_err(|source| {
             Error::Open(store::OpenError::Unreadable {

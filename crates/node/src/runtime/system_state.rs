@@ -1,4 +1,4 @@
-//! Whether the machine is shutting down, and not only this process.
+//! The machine that this process runs on: which one it is, and whether it is shutting down.
 
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -6,6 +6,15 @@ use std::time::Duration;
 
 /// How long the init system may take to answer.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
+
+/// A number that is equal for all processes of one boot and network namespace. Host names and machine ids would not do,
+/// since cloned disks share them.
+pub(crate) fn machine() -> Option<u64> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let network = std::fs::read_link("/proc/self/ns/net").ok()?;
+    let digest = replica::sha256(format!("{boot}{}", network.display()).as_bytes());
+    digest.first_chunk().copied().map(u64::from_be_bytes)
+}
 
 /// Asks systemd, or else a System V init. Blocks for at most [`ANSWER_TIME`]; no answer counts as no.
 pub(crate) fn is_stopping() -> bool {

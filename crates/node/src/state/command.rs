@@ -42,6 +42,7 @@ pub(crate) enum Command {
         answer: oneshot::Sender<Reading>,
     },
     Metrics(oneshot::Sender<Metrics>),
+    ClusterFacts(oneshot::Sender<service::ClusterFacts>),
     SetMetric(Metric),
     SetTags(Tags),
     SetRelinquishTimeout(Duration),

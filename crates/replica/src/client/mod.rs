@@ -20,12 +20,11 @@ use crate::channel::refused::Refused;
 use crate::client::requests::{RequestError, Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
 use crate::name::Name;
-use crate::pair::PairStatus;
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::topic::{Topic, Topics};
 use crate::wire::{
-    Answer, Body, Chunk, ChunkRequest, Hello, Holds, NodeStatus, Operation, Reading, Reply,
-    Request, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
+    Answer, Body, Chunk, ChunkRequest, Hello, Holds, NodeFacts, NodeStatus, Operation, Reading,
+    Reply, Request, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
 };
 
 /// How soon a client asks all nodes again; doubled while the answers name no leader.
@@ -155,20 +154,8 @@ pub enum ClientEffect {
 pub enum ClientEvent {
     /// A node said how it is.
     Status(NodeStatus),
-    /// A node said how its tiebreaker is. Its status follows.
-    Pair {
-        /// The node.
-        node: Name,
-        /// The status of its tiebreaker, if it has one.
-        pair: Option<PairStatus>,
-    },
-    /// The direct paths of a node that may have any; this comes before its status.
-    Direct {
-        /// The node.
-        node: Name,
-        /// The nodes that it is connected with.
-        peers: Vec<String>,
-    },
+    /// A node's whole answer. [`ClientEvent::Status`] follows.
+    Facts(Box<NodeFacts>),
     /// A node said what its own copy says of a key; it may be behind.
     Stale {
         /// Which node.
@@ -480,13 +467,15 @@ impl Client {
         } = incoming;
         match (body, lobby) {
             (Body::Hello(hello), true) => self.on_hello(from, hello),
-            (Body::Status(status, pair, peers), _) => {
-                if let Some(peers) = peers {
-                    let node = from.clone();
-                    self.event(ClientEvent::Direct { node, peers });
+            (Body::Status(status, pair, direct_peers, report), _) => {
+                if status.node == from.as_str() {
+                    self.event(ClientEvent::Facts(Box::new(NodeFacts {
+                        status: status.clone(),
+                        pair,
+                        direct_peers,
+                        report: report.map(|report| *report),
+                    })));
                 }
-                let node = from.clone();
-                self.event(ClientEvent::Pair { node, pair });
                 self.on_status(from, status);
             }
             (Body::Stale(Stale { key, reading }), _) => {

@@ -478,46 +478,11 @@ impl Lobby {
             | Trouble::Settings { other, .. }
             | Trouble::Mixed { other }
             | Trouble::Expect { other, .. } => other == from,
-            Trouble::Conflict { .. }
-            | Trouble::NobodyLeads
-            | Trouble::Witness { .. }
-            | Trouble::LostVoter { .. }
-            | Trouble::Listed { .. }
-            | Trouble::OtherKey
-            | Trouble::Forbidden { .. }
-            | Trouble::Stopped { .. }
-            | Trouble::SharedKey { .. }
-            | Trouble::OtherCluster { .. }
-            | Trouble::Leaderless { .. }
-            | Trouble::Yields { .. }
-            | Trouble::Fork { .. }
-            | Trouble::TakesIn { .. }
-            | Trouble::GivesWay { .. }
-            | Trouble::Superseded { .. }
-            | Trouble::Supersedes { .. }
-            | Trouble::Twin { .. }
-            | Trouble::SharedName { .. }
-            | Trouble::Wiped { .. }
-            | Trouble::NewDisk { .. }
-            | Trouble::NoQuorum { .. }
-            | Trouble::Undecided { .. }
-            | Trouble::Alone { .. }
-            | Trouble::TakesOverLater { .. }
-            | Trouble::NoPermit { .. }
-            | Trouble::OtherTakeOverTime { .. }
-            | Trouble::Split
-            | Trouble::Diverged { .. }
-            | Trouble::Rejoins { .. }
-            | Trouble::OtherTiebreaker { .. }
-            | Trouble::NoFlags { .. }
-            | Trouble::OldDisk
-            | Trouble::Filling { .. }
-            | Trouble::HungDisk
-            | Trouble::Disk(_) => false,
+            _ => false,
         });
     }
 
-    /// Reports each trouble once.
+    /// Sets the standing trouble, and returns it as a step if it is new.
     fn trouble(&mut self, trouble: Trouble) -> Option<Step> {
         if self.last_trouble.as_ref() == Some(&trouble) {
             return None;

@@ -219,6 +219,19 @@ impl Tiebreak {
         self.leave_epoch();
     }
 
+    /// Publishes this node's flag again, unchanged, to test the broker's access list. Returns whether it did.
+    ///
+    /// An idle node has never raised its flag in its epoch, since it leaves the epoch after each attempt.
+    pub(crate) fn show_flag(&mut self) -> bool {
+        let is_idle = self.kind == Tiebreaker::Broker && self.step == Step::Idle;
+        let Some(epoch) = self.epoch.filter(|_| is_idle && self.is_armed()) else {
+            return false;
+        };
+        self.actions.push(Action::Read(Owner::Own));
+        self.actions.push(Action::Write(Flag::clear(epoch)));
+        true
+    }
+
     // Agreeing on an epoch.
 
     pub(crate) fn on_pairing(&mut self, pairing: Pairing, at: Situation, nonces: &mut Nonces) {

@@ -88,6 +88,11 @@ impl Condition {
 }
 
 impl Status {
+    /// Whether a payload is a status that says `online`, whichever key has signed it.
+    pub(crate) fn says_online(payload: &[u8]) -> bool {
+        serde_json::from_slice(payload).is_ok_and(|it: Status| it.state == State::Online)
+    }
+
     /// The birth, or the news, of a node.
     pub(crate) fn online(
         ring: &KeyRing,

@@ -54,8 +54,8 @@ impl Replica {
 
     pub(super) fn form(&mut self, step: Option<Step>) {
         match step {
-            None => {}
-            Some(Step::Trouble(trouble)) => self.event(Event::Trouble(trouble)),
+            // The lobby keeps its trouble, which is reported at the end of the step.
+            None | Some(Step::Trouble(_)) => {}
             Some(Step::Save(_)) if self.consensus.saving.is_some() => {}
             Some(Step::Save(holds)) => {
                 let record = to_vec(&holds).into();

@@ -14,8 +14,7 @@ use crate::replica::serve::asked::Origin;
 use crate::replica::{Effect, Event, Input, LeaderTask, Phase, Replica, TaskEnd};
 use crate::state::Watched;
 use crate::topic::Topic;
-use crate::trouble::Trouble;
-use crate::wire::{Body, Stale, StaleRead};
+use crate::wire::{Body, NodeFacts, Stale, StaleRead};
 
 impl Replica {
     pub(super) fn take(&mut self, input: Input) {
@@ -43,7 +42,7 @@ impl Replica {
             Input::Persisted(seq) => self.on_persisted(seq),
             Input::FormationSaved => self.on_formation_saved(),
             Input::Fenced(is_off) => self.on_fenced(is_off),
-            Input::Disk(trouble) => self.on_disk(trouble.map(Trouble::Disk)),
+            Input::Disk(trouble) => self.disk.warning = trouble,
             Input::Request {
                 token,
                 operation,
@@ -176,6 +175,9 @@ impl Replica {
             if over.is_direct() {
                 return Err(Refused::Topic);
             }
+            if !retained {
+                self.site.on_flag(node == self.endpoint.name, self.now);
+            }
             self.on_flag(&node, payload, retained);
             return Ok(());
         }
@@ -192,6 +194,9 @@ impl Replica {
         self.time_probe(payload, over);
         self.watch_for_peer(over, &topic, payload);
         let received = self.endpoint.receive(&topic, payload, self.now);
+        if matches!(received, Ok(_) | Err(Refused::Replayed)) {
+            self.site.on_frame(over, &topic, self.now);
+        }
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
             // Before it has joined, a node cannot tell its own cluster from another.
@@ -206,6 +211,12 @@ impl Replica {
             return Ok(()); // It came by another broker before.
         }
         for incoming in received? {
+            // A member's roll call asks single nodes, and has no use for the paths.
+            if incoming.body == Body::StatusRequest
+                && (matches!(topic, Topic::Broadcast { .. }) || !self.is_member(incoming.key))
+            {
+                self.test_paths();
+            }
             self.on_incoming(incoming)?;
         }
         for (name, key, incarnation) in self.endpoint.take_admitted() {
@@ -241,7 +252,10 @@ impl Replica {
             return Ok(());
         }
         let Endpoint { topics, ring, .. } = &self.endpoint;
-        let claim = match Status::parse(ring, topics.root(), node, payload) {
+        let parsed = Status::parse(ring, topics.root(), node, payload);
+        let is_foreign = matches!(parsed, Err(Refused::Tag));
+        self.note_other_key(node, is_foreign && Status::says_online(payload));
+        let claim = match parsed {
             Ok(claim) => claim,
             Err(refused) => {
                 // Any other message in our status's place hides us from nodes that come later.
@@ -323,7 +337,16 @@ impl Replica {
             }
             (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
-            (Body::Status(..) | Body::Stale(_), _) => {}
+            (Body::Status(status, pair, direct_peers, report), _) => {
+                let facts = NodeFacts {
+                    status,
+                    pair,
+                    direct_peers,
+                    report: report.map(|report| *report),
+                };
+                self.on_polled(from, facts);
+            }
+            (Body::Stale(_), _) => {}
             _ if self.phase != Phase::Running => {}
             (Body::Duplicate(duplicate), true) if key == self.endpoint.key => {
                 self.on_duplicate(&from, incarnation, duplicate);
@@ -356,12 +379,17 @@ impl Replica {
     }
 
     fn answer_status_request(&mut self, from: &Name, lobby: bool) {
-        let mut status = self.status();
+        let NodeFacts {
+            mut status,
+            pair,
+            direct_peers,
+            report,
+        } = self.facts();
         // Clients go to whichever leader is named, and are to find that of the cluster that goes on.
         status
             .leader
             .take_if(|_| self.split_brain.senior().is_some());
-        let answer = Body::Status(status, self.pair_status(), self.direct.peers.clone());
+        let answer = Body::Status(status, pair, direct_peers, report.map(Box::new));
         self.answer_where_asked(from, lobby, &answer);
     }
 

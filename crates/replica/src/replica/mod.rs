@@ -37,6 +37,7 @@ use crate::presence::session_plan::SessionPlan;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::state::store::Store;
 use crate::topic::Topics;
+use crate::trouble::Trouble;
 use crate::wire::{Body, Holds, from_slice, name};
 use consensus::ConsensusState;
 use direct::DirectPaths;
@@ -64,6 +65,8 @@ use serve::tasks::Tasks;
 use serve::tokens::Tokens;
 use serve::watches::Watches;
 use status::board::StatusBoard;
+use status::paths::Site;
+use status::poll::Poll;
 
 pub use identity::founding::Bequest;
 pub use interface::config::{Autopilot, Config, HandOver, StartError};
@@ -146,6 +149,10 @@ pub struct Replica {
     disk: DiskProgress,
     // `status`
     board: StatusBoard,
+    site: Site,
+    poll: Poll,
+    /// The troubles at the end of the last step.
+    reported_troubles: Vec<Trouble>,
 }
 
 /// The derived values that have to be worked out again at the end of the step.
@@ -291,6 +298,9 @@ impl Replica {
             compaction: Compaction::new(bounds.log_bytes),
             disk: DiskProgress::default(),
             board: StatusBoard::new(tags, version, brokers),
+            site: Site::default(),
+            poll: Poll::default(),
+            reported_troubles: Vec::new(),
         })
     }
 
@@ -340,6 +350,7 @@ impl Replica {
                 false => self.requests.expiry(),
             },
             self.probe_deadline(),
+            self.poll_deadline(),
             self.hand_over_deadline(),
             self.autopilot_deadline(),
             self.leaving_deadline(),
@@ -416,6 +427,8 @@ impl Replica {
         self.update_limits();
         self.update_broadcast_version();
         self.update_sources();
+        self.keep_polling();
+        self.report_troubles();
         self.publish_status();
         self.publish_leader();
         self.flush_publishes();

@@ -76,8 +76,6 @@ impl Replica {
                 self.propose_own(write);
             }
             Action::RetryRequests => self.requests.on_new_leader(self.now),
-            Action::Trouble(trouble) => self.event(Event::Trouble(trouble)),
-            Action::TroubleEnded(trouble) => self.event(Event::TroubleEnded(trouble)),
             Action::StatusChanged => self.event(Event::StatusChanged),
             Action::KeepState(peer) => {
                 let peer = peer.to_string();

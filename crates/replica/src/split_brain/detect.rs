@@ -151,7 +151,6 @@ impl SplitBrain {
         self.take_stance(node, nonces);
         let trouble = self.other_cluster(node, first.unwrap_or_else(|| from.clone()));
         if before.as_ref() != Some(&trouble) {
-            self.act(Action::Trouble(trouble));
             self.act(Action::StatusChanged);
         }
     }
@@ -259,11 +258,8 @@ impl SplitBrain {
 
     /// Forgets foreign nodes that are gone, and asks the others whether they are still there.
     pub(crate) fn poll_others(&mut self, node: &Situation<'_>) {
-        let first = self.others.first().cloned();
-        let trouble = first.map(|other| self.other_cluster(node, other));
-        let are_gone = self.others.expire(node.now);
-        if let Some(trouble) = trouble.filter(|_| are_gone) {
-            self.act(Action::TroubleEnded(trouble));
+        let had_others = self.others.first().is_some();
+        if self.others.expire(node.now) && had_others {
             self.act(Action::StatusChanged);
         }
         for (name, key) in self.others.due(node.now) {

@@ -52,7 +52,6 @@ pub(super) struct Handshake {
     rivals: (Vec<Name>, Time),
     was_barred: bool,
     was_frozen: bool,
-    reported_yielding: Option<Trouble>,
 }
 
 /// A leader's position towards other clusters.
@@ -379,13 +378,6 @@ impl SplitBrain {
         if std::mem::replace(&mut self.handshake.was_barred, is_barred) != is_barred {
             self.act(Action::StatusChanged);
         }
-        let yielding = self.yielding(node);
-        match (self.handshake.reported_yielding.take(), yielding.clone()) {
-            (None, Some(trouble)) => self.act(Action::Trouble(trouble)),
-            (Some(trouble), None) => self.act(Action::TroubleEnded(trouble)),
-            _ => {}
-        }
-        self.handshake.reported_yielding = yielding;
     }
 
     /// The trouble of a cluster that yields and does not end by itself.

@@ -58,8 +58,6 @@ pub(crate) enum Action {
     Propose(Write),
     /// Claims may begin again: callers in this process need not wait for their next attempt.
     RetryRequests,
-    Trouble(Trouble),
-    TroubleEnded(Trouble),
     StatusChanged,
     /// Have the state kept for the operator, since this peer has taken over.
     KeepState(Name),

@@ -613,12 +613,12 @@ fn bodies() -> Vec<(&'static str, Body)> {
             }),
         ),
         ("status-request", Body::StatusRequest),
-        ("status", Body::Status(node_status(), None, None)),
+        ("status", Body::Status(node_status(), None, None, None)),
         (
             "status-trouble",
-            Body::Status(node_in_trouble(), None, None),
+            Body::Status(node_in_trouble(), None, None, None),
         ),
-        ("status-keys", Body::Status(rotating(), None, None)),
+        ("status-keys", Body::Status(rotating(), None, None, None)),
         ("stale-read", Body::StaleRead(StaleRead { key: "k".into() })),
         (
             "stale",
@@ -954,7 +954,7 @@ fn frames_of_a_pair() {
         (
             "status-of-a-pair",
             OLDEST,
-            Body::Status(node_status(), Some(status), None),
+            Body::Status(node_status(), Some(status), None, None),
         ),
         ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
     ] {
@@ -970,7 +970,7 @@ fn frames_about_direct_paths() {
         addresses: Some(vec!["192.0.2.1:7374".into(), "[2001:db8::1]:7374".into()]),
         ..Handshake::default()
     });
-    let status = Body::Status(node_status(), None, Some(vec!["gw-2".into()]));
+    let status = Body::Status(node_status(), None, Some(vec!["gw-2".into()]), None);
     for (label, body) in [
         ("handshake-with-addresses", handshake),
         ("status-with-direct-paths", status),
@@ -978,6 +978,30 @@ fn frames_about_direct_paths() {
         assert_eq!(body.version(), OLDEST, "{label}");
         assert_pinned(VERSION, OLDEST, label, &body);
     }
+}
+
+/// The report is an added field, which any version may skip.
+#[test]
+fn a_status_with_a_report() {
+    let path = crate::Path {
+        from: "gw-2".into(),
+        brokers: 1,
+        is_direct: true,
+    };
+    let report = crate::NodeReport {
+        problems: vec![crate::Problem::new("the disk is full", "delete files")],
+        machine: Some(7),
+        brokers: 2,
+        connected: 1,
+        local_brokers: 1,
+        paths: Some(crate::Paths {
+            peers: vec![path],
+            misses_flag: false,
+        }),
+    };
+    let body = Body::Status(node_status(), None, None, Some(Box::new(report)));
+    assert_eq!(body.version(), OLDEST);
+    assert_pinned(VERSION, OLDEST, "status-with-report", &body);
 }
 
 /// Version 3 has one more entry. A report may be skipped, so a hello with one is of any version.

@@ -36,7 +36,7 @@ pub use request::{
 pub(crate) use request::{Stale, StaleRead};
 pub(crate) use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
-pub use status::NodeStatus;
+pub use status::{NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem};
 pub(crate) use status::{RollAnswer, RollCall};
 pub(crate) use version::{payload_version, snapshot_version};
 pub(crate) use watch::{WatchReply, WatchRequest};
@@ -70,13 +70,14 @@ pub(crate) enum Body {
     /// "Tell me how you are."
     #[n(7)]
     StatusRequest,
-    /// The answer, with the status of the node's tiebreaker if it has one, and the nodes that it has direct paths to if
-    /// it may have any.
+    /// The answer, with the status of the node's tiebreaker if it has one, the nodes that it has direct paths to if it
+    /// may have any, and its report. See [`NodeFacts`].
     #[n(8)]
     Status(
         #[n(0)] NodeStatus,
         #[n(1)] Option<PairStatus>,
         #[n(2)] Option<Vec<String>>,
+        #[n(3)] Option<Box<NodeReport>>,
     ),
     /// "What does your own copy say of this key?"
     #[n(9)]

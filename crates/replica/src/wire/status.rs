@@ -1,11 +1,14 @@
 //! How a node is, and the proof that it is alive.
 
+use std::fmt;
+
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::NodeKey;
 
 use crate::channel::keys::Incarnation;
 use crate::name::Metric;
+use crate::pair::PairStatus;
 
 /// The status that a node reports to a client.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -74,6 +77,100 @@ impl NodeStatus {
     pub fn metric_if_set(&self) -> Option<f64> {
         let metric = Metric::received(self.metric).ok()?;
         metric.is_set().then(|| metric.value())
+    }
+}
+
+/// Everything that a node says when it is asked for its status.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeFacts {
+    /// Its role and the position of its log.
+    pub status: NodeStatus,
+    /// The status of its tiebreaker, if it has one.
+    pub pair: Option<PairStatus>,
+    /// The nodes that it has direct connections with; `None` without `--direct`.
+    pub direct_peers: Option<Vec<String>>,
+    /// `None` from an earlier release.
+    pub report: Option<NodeReport>,
+}
+
+/// A node's problems, and its place in the site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct NodeReport {
+    /// Its present problems, most serious first.
+    #[n(0)]
+    pub problems: Vec<Problem>,
+    /// A number that is equal for the nodes of one machine; `None` if the node cannot tell.
+    #[n(1)]
+    pub machine: Option<u64>,
+    /// How many brokers it was given.
+    #[n(2)]
+    pub brokers: u8,
+    /// How many of them it has a session with.
+    #[n(3)]
+    pub connected: u8,
+    /// How many of them run on its own machine.
+    #[n(4)]
+    pub local_brokers: u8,
+    /// The result of its test of the paths; `None` while the test is running.
+    #[n(5)]
+    pub paths: Option<Paths>,
+}
+
+/// The messages that have lately reached a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Paths {
+    /// One entry for each other member. Empty on a node that is no member.
+    #[n(0)]
+    pub peers: Vec<Path>,
+    /// The broker is the tiebreaker, and has not delivered this node's flag or its peer's.
+    #[n(1)]
+    pub misses_flag: bool,
+}
+
+/// The ways by which one member's messages reach a node.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Path {
+    /// The sender.
+    #[n(0)]
+    pub from: String,
+    /// The number of brokers that deliver them.
+    #[n(1)]
+    pub brokers: u8,
+    /// Whether a direct connection delivers them.
+    #[n(2)]
+    pub is_direct: bool,
+}
+
+/// Something that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Problem {
+    /// What is wrong.
+    #[n(0)]
+    pub summary: String,
+    /// What to do about it; empty if there is no advice.
+    #[n(1)]
+    pub remedy: String,
+}
+
+impl Problem {
+    /// Creates a problem. Neither part ends with a full stop.
+    pub fn new(summary: impl Into<String>, remedy: impl Into<String>) -> Problem {
+        Problem {
+            summary: summary.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+/// Both parts on one line.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = match self.remedy.chars().next() {
+            None => "",
+            Some(first) if first.is_uppercase() => ". ",
+            Some(_) => ": ",
+        };
+        write!(f, "{}{separator}{}", self.summary, self.remedy)
     }
 }
 

@@ -69,8 +69,8 @@ fn a_fault_comes_first_and_a_lost_server_makes_all_unknown() {
 
     let _fails = offer(&bench, "zigbee", "site-b", "false");
     browser.await_text(".service[data-level=down]:first-child", "zigbee", PATIENCE);
-    let verdict = "#verdict[data-level=down]";
-    browser.await_text(verdict, "Service zigbee is failing", PATIENCE);
+    let verdict = "#verdict[data-level=degraded]";
+    browser.await_text(verdict, "Service \"zigbee\" is failing", PATIENCE);
     let height = "return document.querySelector('#alert').offsetHeight";
     // Between its first crashes the program counts as running.
     let is_shown = || browser.run(height).as_u64() > Some(0);

@@ -174,6 +174,32 @@ fn status_tells_a_node_without_its_broker_from_a_cluster_that_is_down() {
 }
 
 #[test]
+fn status_tells_a_refused_login_from_a_broker_that_is_away() {
+    let mut bench = Bench::start();
+    let key = bench.keygen("key");
+    let through = |url: &str| format!("--broker {url} --cluster-key-file {key}");
+    let start = |bench: &Bench, connection: &str| {
+        ["a", "b"].map(|id| {
+            bench.process(&format!(
+                "node --id {id} --data-dir {id} --voters a,b {ANY_PORT} {connection}"
+            ))
+        })
+    };
+    let connection = through(&bench.url());
+    let mut nodes = start(&bench, &connection);
+    await_page(&bench, &connection, &["direct paths: a to b", "\nok: "]);
+    bench.broker().kill();
+    await_page(&bench, &connection, &["is away", "\ndegraded: "]);
+
+    nodes.iter_mut().for_each(Process::kill);
+    let guarded = testkit::Broker::builder().user("other", "word").start();
+    let connection = through(&guarded.url());
+    let _nodes = start(&bench, &connection);
+    let refused = "fails: the broker refused the connection";
+    await_page(&bench, &connection, &[refused, "password", "\ndegraded: "]);
+}
+
+#[test]
 fn one_address_is_enough_for_a_cluster_without_a_broker() {
     let bench = Bench::without_broker();
     let key = bench.keygen("key");

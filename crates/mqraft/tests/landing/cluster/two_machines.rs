@@ -129,7 +129,12 @@ fn one_line_each_and_either_can_vanish() {
         sites.iter().any(of_witness)
     };
     eventually!(warned, "{}", logs(&sites));
-    let is_told = || machines.ask("status").stdout.contains("writes stop");
+    let is_told = || {
+        machines
+            .ask("status")
+            .stdout
+            .contains("or add a third node or a witness")
+    };
     eventually!(is_told, "{:?}", machines.ask("status"));
 
     let witness = machines.witness();

@@ -15,7 +15,12 @@ fn a_voter_that_has_got_a_wrong_key_file_is_not_just_called_offline() {
     nodes[0].expect_soon(|| status().contains("3 of 3 voters online"));
 
     std::fs::rename(wrong, own).expect("the file is replaced");
-    nodes[2].expect_soon(|| status().contains("has gw-3 online with another cluster key"));
+    nodes[2].expect_soon(|| status().contains("degraded: gw-3 is online with another cluster key"));
+    let page = status();
+    assert!(
+        page.contains("gw-3  other key") && !page.contains("offline"),
+        "{page}"
+    );
 }
 
 #[test]

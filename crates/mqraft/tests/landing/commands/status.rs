@@ -25,13 +25,15 @@ fn the_verdict_is_told_to_people_and_scripts() {
     let mut voter = node(&bench, "a", "--voters a --metric 0");
     bench.await_leader();
     let _observers = [node(&bench, "b", ""), node(&bench, "c", "--metric 7")];
-    let stops = "ok: a is leader, 1 of 1 voters online; if it fails, writes stop: two more nodes";
+    let stops = "\nnote: if a fails, writes stop: two more nodes need a vote";
     // An observer that answers long after the voters is left out, so the whole answer is kept.
     let mut shown = String::new();
     let told = || {
         shown = page(&bench);
-        shown.contains(&format!("\ndoes not survive: the loss of a\n{stops}"))
-            && shown.lines().count() == 6
+        shown
+            .ends_with("\ndoes not survive: the loss of a\nok: a is leader, 1 of 1 voters online\n")
+            && shown.contains(stops)
+            && shown.lines().count() == 7
     };
     eventually!(told, "{shown}");
 

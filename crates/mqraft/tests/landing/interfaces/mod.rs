@@ -7,3 +7,4 @@ mod http_access;
 mod http_services;
 mod integrations;
 mod mqtt_api;
+mod one_verdict;

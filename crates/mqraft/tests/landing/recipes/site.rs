@@ -221,7 +221,8 @@ impl Site {
         self.power_on();
         self.await_healthy(|status| {
             let standby = &status["services"][0]["standbys"][0]["state"];
-            status["survives"]["loss_of"][2].is_string()
+            let may_fail = status["survives"]["loss_of"].as_array();
+            may_fail.is_some_and(|it| it.ends_with(&["gw-1".into(), "gw-2".into()]))
                 && (standby == "ready" || standby == "failed")
         })
     }

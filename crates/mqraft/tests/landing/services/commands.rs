@@ -85,7 +85,7 @@ fn a_service_that_runs_nowhere_is_named_with_its_remedy() {
     await_state(&bench, "down");
     let check = bench.ask("status --check -o json").expect_exit(1).json();
     assert_eq!(check["services"][0]["standbys"][0]["state"], "offline");
-    check["reason"]
+    check["problems"][0]["remedy"]
         .to_string()
         .assert_contains("`mqraft service remove pump`");
     bench.ask_ok("service remove pump");

@@ -40,11 +40,15 @@ fn a_standby_that_lacks_the_program_is_listed_with_its_reason_until_it_has_it() 
     for _ in 0..2 {
         expect_status(
             &bench,
-            "degraded: service \"door\" has no ready standby: gw-2 is unfit (",
+            "\nservice \"door\" has no ready standby: gw-2 is unfit (",
         );
         expect_status(&bench, "sleep: no such program");
         std::os::unix::fs::symlink("/bin/sleep", bench.path("sleep")).unwrap();
-        expect_status(&bench, "\nok: ");
+        // The standby is ready, and only the lack of a second voter is left.
+        expect_status(
+            &bench,
+            "\ndegraded: no standby can take over if gw-1 fails; ",
+        );
         std::fs::remove_file(bench.path("sleep")).unwrap();
     }
     let forget = format!("service remove door --machine gw-2 {}", bench.insecure());
@@ -101,7 +105,11 @@ fn a_difference_is_named_without_its_value_and_so_is_a_new_name() {
         "gw-2",
         &(section("door", "2") + "may-differ = 'command'\npriority = 7"),
     );
-    expect_status(&bench, "\nok: ");
+    // Only the lack of a second voter is left.
+    expect_status(
+        &bench,
+        "\ndegraded: no standby can take over if gw-1 fails; ",
+    );
     reload(&bench, &second, "gw-2", &section("gate", "1"));
     expect_status(
         &bench,

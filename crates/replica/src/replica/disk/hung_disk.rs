@@ -31,7 +31,7 @@ pub(crate) struct DiskProgress {
     is_hung: bool,
     transfer_at: Time,
     /// The last report of the runtime on the disk, such as little free space.
-    reported: Option<Trouble>,
+    pub(crate) warning: Option<String>,
 }
 
 impl DiskProgress {
@@ -72,35 +72,19 @@ impl DiskProgress {
 
     /// All troubles with the disk.
     pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> {
-        self.reported.clone().into_iter().chain(self.trouble())
+        let warning = self.warning.clone().map(Trouble::Disk);
+        warning.into_iter().chain(self.trouble())
     }
 }
 
 impl Replica {
-    /// Tells an operator what is wrong with the disk, and once that it has ended.
-    pub(crate) fn on_disk(&mut self, trouble: Option<Trouble>) {
-        if self.disk.reported == trouble {
-            return;
-        }
-        let before = std::mem::replace(&mut self.disk.reported, trouble.clone());
-        match (before, trouble) {
-            (_, Some(trouble)) => self.event(Event::Trouble(trouble)),
-            (Some(before), None) => self.event(Event::TroubleEnded(before)),
-            (None, None) => {}
-        }
-    }
-
-    /// Reports a disk that hangs or works again, and gives the lead to a voter whose disk works.
+    /// Notices a disk that hangs or works again, and gives the lead to a voter whose disk works.
     pub(crate) fn check_disk_progress(&mut self) {
         if self.disk.suspect_at().is_some_and(|at| self.now >= at) {
             self.disk.noticed_at.get_or_insert(self.now);
         }
         let is_hung = self.disk.hung_at().is_some_and(|at| self.now >= at);
         if is_hung != std::mem::replace(&mut self.disk.is_hung, is_hung) {
-            self.event(match is_hung {
-                true => Event::Trouble(Trouble::HungDisk),
-                false => Event::TroubleEnded(Trouble::HungDisk),
-            });
             self.event(Event::StatusChanged);
         }
         let leads = self.leads() && self.phase == Phase::Running;

@@ -72,8 +72,7 @@ impl Replica {
     }
 
     /// The conflicts that need an operator.
-    pub(crate) fn conflict_troubles(&self) -> Vec<Trouble> {
-        let name = self.endpoint.name.clone();
+    pub(crate) fn conflict_troubles(&self) -> impl Iterator<Item = Trouble> {
         let [other_cluster, yielding] = self.split_brain.troubles(&self.situation());
         let contest = self.duplicates.contest.as_ref();
         let duplicate = contest.map(|contest| contest.name.clone());
@@ -83,12 +82,12 @@ impl Replica {
             duplicate.map(|other| Trouble::Twin { other }),
             other_cluster,
             yielding,
-            namesake.then_some(Trouble::SharedName { name }),
-            self.wiped(),
+            namesake.then(|| Trouble::SharedName {
+                name: self.endpoint.name.clone(),
+            }),
         ]
         .into_iter()
         .flatten()
-        .collect()
     }
 
     // Fresh messages.
@@ -98,15 +97,7 @@ impl Replica {
         if key == self.endpoint.key {
             self.on_duplicate_lives(from, incarnation);
         } else if *from == self.endpoint.name {
-            self.on_namesake();
-        }
-    }
-
-    fn on_namesake(&mut self) {
-        let heard = self.duplicates.namesake.replace(self.now);
-        if heard.is_none_or(|at| self.now.since(at) >= NAMESAKE_SILENT) {
-            let name = self.endpoint.name.clone();
-            self.event(Event::Trouble(Trouble::SharedName { name }));
+            self.duplicates.namesake = Some(self.now);
         }
     }
 
@@ -126,8 +117,6 @@ impl Replica {
             until: Some(self.now + self.time_limit(DUPLICATE_SILENT, 3)),
         };
         self.duplicates.contest = Some(contest);
-        let other = name.clone();
-        self.event(Event::Trouble(Trouble::Twin { other }));
         self.event(Event::StatusChanged);
         self.notify_duplicate();
     }
@@ -207,7 +196,7 @@ impl Replica {
     // A wiped voter.
 
     /// Our name is that of a voter under another key: what we were before we lost our disk.
-    fn wiped(&self) -> Option<Trouble> {
+    pub(crate) fn wiped(&self) -> Option<Trouble> {
         // The remedy needs a leader.
         if !self.is_led() {
             return None;

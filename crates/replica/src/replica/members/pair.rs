@@ -64,7 +64,6 @@ pub(crate) struct Pair {
     /// No fence command runs before this.
     grace_until: Time,
     was_ready: bool,
-    told: Option<Trouble>,
     /// The fencing tokens that an operator has had this process skip.
     pub(crate) skipped_tokens: u64,
 }
@@ -81,7 +80,6 @@ impl Pair {
             is_gone: false,
             grace_until: Time(0),
             was_ready: false,
-            told: None,
             skipped_tokens: 0,
         }
     }
@@ -506,21 +504,16 @@ impl Replica {
     // Reports.
 
     fn report_pair(&mut self) {
-        let (is_ready, trouble) = (self.is_ready_to_go_alone(), self.tiebreaker_trouble());
+        let is_ready = self.is_ready_to_go_alone();
         let Some(pair) = &mut self.pair else { return };
-        let mut events = Vec::new();
-        if std::mem::replace(&mut pair.was_ready, is_ready) != is_ready {
-            let peer = pair.peer.as_ref().filter(|_| is_ready);
-            let peer = peer.map(|(_, name)| name.to_string());
-            events.extend(peer.map(|peer| Event::Pair(PairEvent::Ready { peer })));
-            events.push(Event::StatusChanged);
+        if std::mem::replace(&mut pair.was_ready, is_ready) == is_ready {
+            return;
         }
-        if pair.told != trouble {
-            let before = std::mem::replace(&mut pair.told, trouble.clone());
-            events.extend(before.map(Event::TroubleEnded));
-            events.extend(trouble.map(Event::Trouble));
+        if let Some((_, peer)) = pair.peer.as_ref().filter(|_| is_ready) {
+            let peer = peer.to_string();
+            self.event(Event::Pair(PairEvent::Ready { peer }));
         }
-        events.into_iter().for_each(|event| self.event(event));
+        self.event(Event::StatusChanged);
     }
 
     /// Why the tiebreaker cannot become ready.

@@ -10,26 +10,20 @@ use std::time::Duration;
 use raft::{NodeKey, Time};
 
 use crate::name::Name;
-use crate::replica::{Event, Replica};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 /// How long a majority is away before it is told: voters that restart side by side take less.
 const TOLD_AFTER: Duration = Duration::from_secs(2);
 
-/// Since when a majority is missing, and whether that was reported.
+/// Since when a majority is missing.
 #[derive(Default)]
 pub(crate) struct Quorum {
     missing_since: Option<Time>,
     /// The start of the outage by the reports on voters: a leader notices only after a while that it is alone.
     pub(super) offline_since: Option<Time>,
-    told: Option<Trouble>,
-}
-
-impl Quorum {
-    /// Whether the majority has been missing for long enough to be reported.
-    pub(super) fn is_lost(&self) -> bool {
-        self.told.is_some()
-    }
+    /// The majority has been missing for long enough to count as an outage.
+    pub(super) is_lost: bool,
 }
 
 impl Replica {
@@ -37,56 +31,56 @@ impl Replica {
     /// the search for one takes looks again.
     pub(crate) fn watch_quorum(&mut self) {
         if self.is_led() || self.has_quorum() {
-            self.quorum.missing_since = None;
-            if let Some(trouble) = self.quorum.told.take() {
-                self.event(Event::TroubleEnded(trouble));
-            }
+            (self.quorum.missing_since, self.quorum.is_lost) = (None, false);
             return;
         }
         let since = self.quorum.offline_since.unwrap_or(self.now);
         self.quorum.missing_since.get_or_insert(since);
-        if self.quorum.told.is_none()
-            && let Some(trouble) = self.no_quorum()
-        {
-            self.quorum.told = Some(trouble.clone());
-            self.event(Event::Trouble(trouble));
-        }
+        self.quorum.is_lost = self.quorum.is_lost || self.no_quorum().is_some();
     }
 
     /// When to tell: a node without a vote looks for no leader, and nothing else may happen to it.
     pub(crate) fn quorum_deadline(&self) -> Option<Time> {
         let since = self.quorum.missing_since.filter(|_| !self.is_fencing())?;
-        self.quorum
-            .told
-            .is_none()
-            .then_some(since + self.told_after())
+        (!self.quorum.is_lost).then_some(since + self.told_after())
     }
 
     /// This node was cut off from every broker: how long others were missing meanwhile is unknown.
     pub(crate) fn count_quorum_anew(&mut self) {
         self.quorum.offline_since = None;
-        if self.quorum.told.is_none() {
+        if !self.quorum.is_lost {
             self.quorum.missing_since = None;
         }
     }
 
-    /// The trouble, once it has lasted.
+    /// The present outage. It lasts until the majority is back, also while a fence command runs.
+    pub(crate) fn outage(&self) -> Option<Trouble> {
+        let since = self.quorum.missing_since.filter(|_| self.quorum.is_lost)?;
+        Some(self.missing_voters_since(since))
+    }
+
+    /// The trouble of a majority that is missing, unless it may be back in a moment.
     pub(crate) fn no_quorum(&self) -> Option<Trouble> {
         let since = self.quorum.missing_since?;
         if self.now.since(since) < self.told_after() || self.is_fencing() {
             return None;
         }
+        Some(self.missing_voters_since(since))
+    }
+
+    fn missing_voters_since(&self, since: Time) -> Trouble {
         let voters = self.voters();
         let missing = voters
             .iter()
             .filter(|(key, name)| !self.reaches(**key, name));
         let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
         let since = self.seconds(since);
-        self.undecided(&missing, since).or(Some(Trouble::NoQuorum {
-            voters: voters.len(),
-            missing,
-            since,
-        }))
+        self.undecided(&missing, since)
+            .unwrap_or(Trouble::NoQuorum {
+                voters: voters.len(),
+                missing,
+                since,
+            })
     }
 
     /// Voters that have just connected take two link times to prove that they are there.

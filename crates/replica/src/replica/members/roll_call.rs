@@ -149,7 +149,7 @@ impl Replica {
     }
 
     fn is_agreed_list_stuck(&self) -> bool {
-        self.quorum.is_lost() && self.roll_call.agreed.len() <= FEW
+        self.quorum.is_lost && self.roll_call.agreed.len() <= FEW
     }
 
     /// Counts the agreed nodes as online until those without a proof have been asked in vain.

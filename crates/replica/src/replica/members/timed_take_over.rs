@@ -15,7 +15,7 @@ use crate::name::Name;
 use crate::pair::silence::Silence;
 use crate::pair::{OutdateFiles, PairEvent};
 use crate::replica::status::hint::StoredHint;
-use crate::replica::{Effect, Event, Phase, Replica};
+use crate::replica::{Effect, Phase, Replica};
 use crate::topic::Topic;
 use crate::trouble::Trouble;
 use crate::wire::{Hello, PairReport, Report, Write, name};
@@ -40,7 +40,6 @@ pub(crate) struct TimedTakeOver {
     was_paired: bool,
     /// Since when this node cannot work without an answer or a take-over.
     waits_since: Option<Time>,
-    reported: Option<Trouble>,
 }
 
 impl TimedTakeOver {
@@ -53,7 +52,6 @@ impl TimedTakeOver {
             differing: None,
             was_paired: false,
             waits_since: None,
-            reported: None,
         }
     }
 }
@@ -286,7 +284,7 @@ impl Replica {
             self.ask_rivals();
         }
         self.record_old_files();
-        self.report_timed_take_over();
+        self.time_the_wait();
     }
 
     fn ask_rivals(&mut self) {
@@ -337,20 +335,11 @@ impl Replica {
 
     // Reports.
 
-    fn report_timed_take_over(&mut self) {
+    fn time_the_wait(&mut self) {
         let waits = self.awaited_peer().is_some();
         if let Some(timed) = &mut self.timed_take_over {
             timed.waits_since = waits.then(|| timed.waits_since.unwrap_or(self.now));
         }
-        let trouble = self.timed_take_over_trouble();
-        let timed = self.timed_take_over.as_mut();
-        let Some(timed) = timed.filter(|timed| timed.reported != trouble) else {
-            return;
-        };
-        let before = std::mem::replace(&mut timed.reported, trouble.clone());
-        let events = [before.map(Event::TroubleEnded), trouble.map(Event::Trouble)];
-        self.effects
-            .extend(events.into_iter().flatten().map(Effect::Event));
     }
 
     pub(crate) fn timed_take_over_trouble(&self) -> Option<Trouble> {

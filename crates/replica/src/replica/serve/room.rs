@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raft::{ClientId, RequestNumber};
 
-use crate::replica::{Event, Replica};
+use crate::replica::Replica;
 use crate::state::Action;
 use crate::state::pair::PAIR_OVERHEAD;
 use crate::state::store::draft::SizeChange;
@@ -36,13 +36,13 @@ const TOLD_AT: [u8; 2] = [80, 95];
 /// How far it must be below that before the trouble has ended, in percent.
 const SLACK: u8 = 5;
 
-/// The room that proposed writes will take, and the fill level that was last reported.
+/// The room that proposed writes will take, and the fill level that the state has reached.
 #[derive(Default)]
 pub(crate) struct Room {
     /// By how much a proposed write that is not applied yet may make the state larger.
     promised: BTreeMap<(ClientId, RequestNumber), usize>,
     total: usize,
-    told: Option<u8>,
+    level: Option<u8>,
 }
 
 /// Whether there is room for a write.
@@ -131,35 +131,23 @@ impl Replica {
         self.consensus.last_own
     }
 
-    /// Tells an operator before the state is full, once for each step, and once that it has ended.
+    /// Follows how full the state is.
     pub(crate) fn watch_room(&mut self) {
-        let told = self.room.told;
-        let now = self.filled(told);
-        if now == told {
-            return;
-        }
-        self.room.told = now;
-        match (told, now) {
-            (Some(percent), _) if now < told => {
-                self.event(Event::TroubleEnded(Trouble::Filling { percent }));
-            }
-            (_, Some(percent)) => self.event(Event::Trouble(Trouble::Filling { percent })),
-            (_, None) => {}
-        }
+        self.room.level = self.filled(self.room.level);
     }
 
     /// The step that the state has reached, or has not yet left.
-    fn filled(&self, told: Option<u8>) -> Option<u8> {
+    fn filled(&self, level: Option<u8>) -> Option<u8> {
         let (bytes, most) = (self.store.bytes(), self.store.bounds().user_bytes());
         let reached = |step: &u8| {
-            let slack = if told >= Some(*step) { SLACK } else { 0 };
+            let slack = if level >= Some(*step) { SLACK } else { 0 };
             100 * bytes >= usize::from(step - slack) * most && bytes > 0
         };
         TOLD_AT.into_iter().rev().find(reached)
     }
 
     pub(crate) fn filling(&self) -> Option<Trouble> {
-        let percent = self.room.told?;
+        let percent = self.room.level?;
         Some(Trouble::Filling { percent })
     }
 }

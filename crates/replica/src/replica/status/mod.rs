@@ -2,7 +2,10 @@
 
 pub(super) mod board;
 pub(super) mod hint;
+pub(super) mod paths;
+pub(super) mod poll;
 pub(super) mod sizes;
+mod troubles;
 
 use raft::{Lease, Raft, Role, Term, Time};
 
@@ -11,8 +14,7 @@ use crate::name::{Metric, Name};
 use crate::presence::ActiveNode;
 use crate::replica::{Phase, Replica};
 use crate::state::store::Store;
-use crate::trouble::Trouble;
-use crate::wire::NodeStatus;
+use crate::wire::{NodeFacts, NodeStatus};
 
 /// The roles of voters, as a status spells them.
 pub(super) const SOURCES: [&str; 5] = ["follower", "pre-candidate", "candidate", "leader", WITNESS];
@@ -172,6 +174,16 @@ impl Replica {
         }
     }
 
+    /// This node's answer to a status request.
+    pub(crate) fn facts(&self) -> NodeFacts {
+        NodeFacts {
+            status: self.status(),
+            pair: self.pair_status(),
+            direct_peers: self.direct.peers.clone(),
+            report: Some(self.report()),
+        }
+    }
+
     /// A status lists voters by name. So a witness that lost its disk is called a learner until it has its vote again,
     /// or it would be counted as the voter of its name. A node whose disk hangs cannot vote either.
     fn role_for_operators(&self) -> &'static str {
@@ -184,47 +196,10 @@ impl Replica {
         }
     }
 
-    /// All present troubles, in words.
+    /// All present troubles as one text, which is all that earlier releases read.
     fn trouble(&self) -> Option<String> {
-        let forming = self.lobby.standing_trouble().map(Trouble::to_string);
-        let met = self
-            .conflict_troubles()
-            .into_iter()
-            .map(|met| met.to_string());
-        let quorum = self.no_quorum().map(|trouble| trouble.to_string());
-        let filling = self.filling().map(|trouble| trouble.to_string());
-        let disk = self.disk.troubles().map(|trouble| trouble.to_string());
-        let troubles = quorum.into_iter().chain(forming).chain(met).chain(filling);
-        let pair = self.tiebreaker_trouble().map(|trouble| trouble.to_string());
-        let timed = self.timed_take_over_trouble().map(|it| it.to_string());
-        let troubles = troubles.chain(disk).chain(pair).chain(timed);
-        let troubles = troubles.chain(self.lost_brokers());
-        let troubles: Vec<String> = troubles.collect();
-        (!troubles.is_empty()).then(|| troubles.join("; also, "))
-    }
-
-    /// As long as one is left nothing else shows that the others are not there.
-    fn lost_brokers(&self) -> Option<String> {
-        let reached: Vec<usize> = self.live.iter().map(|up| up.link.place()).collect();
-        let all = self.board.brokers.len();
-        let brokers = self.board.brokers.iter().enumerate();
-        let lost = brokers.filter(|(place, _)| !reached.contains(place));
-        let mut lost: Vec<&str> = lost.map(|(_, broker)| broker.as_str()).collect();
-        // Nodes may list them in different orders, and a status shows equal words once.
-        lost.sort_unstable();
-        let has_other_way = !reached.is_empty() || self.direct.peers.is_some();
-        (has_other_way && !lost.is_empty()).then(|| {
-            let (count, lost) = (all - lost.len(), lost.join(" and "));
-            let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
-            let meanwhile = match self.is_in_pair() && has_partner {
-                true => ", and the pair survives no loss until it is back",
-                false => "",
-            };
-            match (count, all) {
-                (0, 1) => format!("the broker {lost} is away{meanwhile}"),
-                _ => format!("connected to {count} of {all} brokers, not to {lost}"),
-            }
-        })
+        let texts = self.troubles().into_iter().map(|it| it.to_string());
+        texts.reduce(|all, next| format!("{all}; also, {next}"))
     }
 
     pub(crate) fn is_leader_at(&self, now: Time) -> bool {

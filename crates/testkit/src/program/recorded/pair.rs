@@ -95,7 +95,10 @@ exec sleep 600";
     #[track_caller]
     pub fn await_whole(&self, build: &Path, machines: &[Process]) {
         let is_whole = || {
-            self.json(build, "status")["survives"]["loss_of"] == json!(RecordedPair::MACHINES)
+            // Nodes of earlier releases do not say where the broker runs.
+            let survives = &self.json(build, "status")["survives"];
+            [&survives["loss_of"], &survives["unconfirmed"]]
+                .contains(&&json!(RecordedPair::MACHINES))
                 && self.service(build)["standbys"][0]["state"] == "ready"
         };
         assert!(wait_for(2 * PATIENCE, is_whole), "{}", logs_of(machines));

@@ -1,0 +1,88 @@
+//! The list of a node's troubles, and the events for those that begin or end.
+//!
+//! Each part of the node only says what is wrong now. None remembers what it has reported.
+
+use std::mem::discriminant;
+
+use crate::channel::link::Link;
+use crate::replica::{Event, Phase, Replica};
+use crate::trouble::Trouble;
+
+impl Replica {
+    /// The present troubles, most serious first.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let mut troubles = self.logged_troubles();
+        // These two have log lines of their own: one for each connection attempt, and one for each lost disk.
+        troubles.extend(self.wiped());
+        troubles.extend(self.lost_brokers());
+        troubles
+    }
+
+    /// The troubles whose start and end are events. This allocates nothing while there are none.
+    fn logged_troubles(&self) -> Vec<Trouble> {
+        let troubles = self.outage().into_iter();
+        troubles
+            .chain(self.lobby.standing_trouble().cloned())
+            .chain(self.conflict_troubles())
+            .chain(self.filling())
+            .chain(self.disk.troubles())
+            .chain(self.tiebreaker_trouble())
+            .chain(self.timed_take_over_trouble())
+            .collect()
+    }
+
+    /// Emits an event for each trouble that has ended, begun or changed in this step.
+    pub(crate) fn report_troubles(&mut self) {
+        let present = self.logged_troubles();
+        if present == self.reported_troubles || self.phase == Phase::Stopped {
+            return;
+        }
+        let before = std::mem::replace(&mut self.reported_troubles, present.clone());
+        for old in &before {
+            if !present.iter().any(|new| continues(old, new)) {
+                self.event(Event::TroubleEnded(old.clone()));
+            }
+        }
+        for new in present {
+            if !before.iter().any(|old| covers(old, &new)) {
+                self.event(Event::Trouble(new));
+            }
+        }
+    }
+
+    /// The brokers without a session. A node that is cut off altogether has nobody to tell.
+    fn lost_brokers(&self) -> Vec<Trouble> {
+        let is_up = |place| self.live.iter().any(|up| Some(up.link) == Link::new(place));
+        let brokers = self.board.brokers.iter().enumerate();
+        let mut lost: Vec<_> = brokers.filter(|(place, _)| !is_up(*place)).collect();
+        // Nodes may list them in different orders, and a status shows equal words once.
+        lost.sort_by_key(|(_, url)| *url);
+        lost.retain(|_| !self.live.is_empty() || self.direct.peers.is_some());
+        let all = self.board.brokers.len();
+        let has_partner = self.raft.as_ref().is_some_and(|it| it.partner().is_some());
+        let trouble = |(place, url): &(usize, &String)| Trouble::NoBroker {
+            url: (*url).clone(),
+            cause: self.site.refusals.get(*place).cloned().flatten(),
+            connected: all - lost.len(),
+            all,
+            is_pair: self.is_in_pair() && has_partner,
+        };
+        lost.iter().map(trouble).collect()
+    }
+}
+
+/// Whether `old` has not ended while `new` is present.
+fn continues(old: &Trouble, new: &Trouble) -> bool {
+    match (old, new) {
+        (Trouble::Filling { percent: old }, Trouble::Filling { percent: new }) => new >= old,
+        _ => discriminant(old) == discriminant(new) || old.is_outage() && new.is_outage(),
+    }
+}
+
+/// Whether `new` is no news after `old`. An outage is reported once, however its details change.
+fn covers(old: &Trouble, new: &Trouble) -> bool {
+    match (old, new) {
+        (Trouble::Filling { percent: old }, Trouble::Filling { percent: new }) => new <= old,
+        _ => old == new || old.is_outage() && new.is_outage(),
+    }
+}
