@@ -54,6 +54,7 @@ mod shrink;
 mod sites;
 mod standby;
 mod state;
+mod topology;
 mod trace;
 mod world;
 
@@ -78,6 +79,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
            [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --elect | --bench]
        sim --plan FILE [--trace]
        sim --services --seeds A..B [--trace]
+       sim --topology --seeds A..B
 
   --seed N      lives through one seed
   --seeds A..B  lives through all seeds from A up to, not including, B
@@ -96,11 +98,13 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --take-over   a plant of two with --take-over-after: machines, paths and the broker are away for minutes
   --elect       nodes that only want a leader: any number of them fail, and so does their work
   --services    one service on a model of the agreed keys: broken programs, unfit machines, orders, late news
+  --topology    sites that vary, with firewalls and access lists: each loss that the verdict promises is tried
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
 
 struct Arguments {
     what: What,
     services: bool,
+    topology: bool,
     trace: bool,
     print: bool,
     shrink: bool,
@@ -121,6 +125,7 @@ fn main() -> ExitCode {
     };
     let plan = match &arguments.what {
         What::Seeds(seeds) if arguments.services => return run_services(seeds, arguments.trace),
+        What::Seeds(seeds) if arguments.topology => return run_topology(seeds),
         What::Seeds(seeds) => return run_campaign(seeds.clone(), &arguments),
         What::Seed(seed) => Plan::draw(*seed, arguments.scale),
         What::Plan(path) => match read(path) {
@@ -178,6 +183,21 @@ fn run_services(seeds: &Range<u64>, traces: bool) -> ExitCode {
     ExitCode::from(u8::from(!failed.is_empty()))
 }
 
+fn run_topology(seeds: &Range<u64>) -> ExitCode {
+    let topology::Outcome {
+        sound_sites,
+        losses,
+        failed,
+    } = topology::run(seeds.clone());
+    let held = seeds.clone().count() - failed.len();
+    println!(
+        "seeds        {held} held, {} failed {failed:?}",
+        failed.len()
+    );
+    println!("sites        {sound_sites} sound; {losses} promised losses survived");
+    ExitCode::from(u8::from(!failed.is_empty()))
+}
+
 fn run_campaign(seeds: Range<u64>, arguments: &Arguments) -> ExitCode {
     let began = Instant::now();
     let campaign = campaign::run(seeds, arguments.scale, &arguments.how);
@@ -197,6 +217,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
     let mut arguments = Arguments {
         what: What::Seed(0),
         services: false,
+        topology: false,
         trace: false,
         print: false,
         shrink: false,
@@ -224,6 +245,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--seconds" => arguments.scale.seconds = flags.next()?.parse().ok()?,
             "--trace" => arguments.trace = true,
             "--services" => arguments.services = true,
+            "--topology" => arguments.topology = true,
             "--print" => arguments.print = true,
             "--shrink" => arguments.shrink = true,
             "--minutes" => {

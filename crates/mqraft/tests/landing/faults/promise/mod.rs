@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod site;
+mod topology;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,0 +1,212 @@
+//! The line `survives` as a promise, on sites that vary: two or three nodes, each recommended setting present or missing,
+//! the broker on any machine, firewalls, and access lists.
+//!
+//! Real nodes form a cluster and run one service. Then the site is spoiled, and every node gives its verdict. For each
+//! promised loss the seed is lived again, that machine is removed with all that it hosts, and the service has to work.
+//!
+//! - `network.rs`: the nodes, the broker and the direct paths;
+//! - `program.rs`: a candidate of the service.
+
+mod network;
+mod program;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use replica::Tiebreaker;
+use service::{ClusterVerdict, Level};
+
+use crate::check::Checker::Convergence;
+use crate::rng::Rng;
+use network::Network;
+
+const FAILOVER: Duration = Duration::from_secs(5);
+
+/// The time in which a cluster forms and starts its service.
+const START: Duration = Duration::from_secs(20);
+
+/// The time from a fault until the status has to show it.
+const NOTICED: Duration = Duration::from_secs(4);
+
+/// The machine of a broker that shares none with a node.
+const OWN_MACHINE: usize = 9;
+
+#[derive(Clone, Debug)]
+struct Layout {
+    nodes: Vec<Settings>,
+    /// The machine of the broker.
+    broker: usize,
+    faults: Vec<Fault>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Settings {
+    machine: usize,
+    is_witness: bool,
+    tiebreaker: Option<Tiebreaker>,
+    has_direct: bool,
+    takes_over: bool,
+}
+
+/// The numbers are those of nodes, except in a firewall.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    /// Nothing passes between two machines.
+    Firewall(usize, usize),
+    /// A firewall closes only the port of `--direct`.
+    ClosedPort(usize, usize),
+    MayNotWrite(usize),
+    MayNotRead(usize),
+    MayNotWriteTo(usize, usize),
+    MayNotReadBroadcastsOf(usize, usize),
+    MayNotWriteFlag(usize),
+    MayNotReadFlagOf(usize, usize),
+}
+
+impl Layout {
+    fn draw(seed: u64) -> Layout {
+        let mut rng = Rng::new(seed);
+        let count = rng.between(2, 3) as usize;
+        let kinds = [Tiebreaker::Broker, Tiebreaker::Broker, Tiebreaker::Fence];
+        let tiebreaker = rng.pick(&kinds).copied().filter(|_| rng.chance(0.8));
+        let (has_direct, takes_over) = (rng.chance(0.6), rng.chance(0.5));
+        let node = |place| {
+            let is_witness = place == 2 && rng.chance(0.4);
+            Settings {
+                machine: if is_witness && rng.chance(0.3) {
+                    0
+                } else {
+                    place
+                },
+                is_witness,
+                tiebreaker: tiebreaker.filter(|_| rng.chance(0.95)),
+                has_direct: has_direct && rng.chance(0.9),
+                takes_over,
+            }
+        };
+        let nodes: Vec<Settings> = (0..count).map(node).collect();
+        let broker = match rng.chance(0.5) {
+            true => OWN_MACHINE,
+            false => rng.pick(&nodes).expect("some").machine,
+        };
+        let faults = *rng.pick(&[0, 0, 1, 1, 2]).expect("five");
+        let fault = |_| {
+            let a = rng.below(count as u64) as usize;
+            let b = (a + rng.between(1, count as u64 - 1) as usize) % count;
+            let faults = [
+                Fault::Firewall(a, b),
+                Fault::ClosedPort(a, b),
+                Fault::MayNotWrite(a),
+                Fault::MayNotRead(a),
+                Fault::MayNotWriteTo(a, b),
+                Fault::MayNotReadBroadcastsOf(a, b),
+                Fault::MayNotWriteFlag(a),
+                Fault::MayNotReadFlagOf(a, a),
+                Fault::MayNotReadFlagOf(a, b),
+            ];
+            *rng.pick(&faults).expect("some")
+        };
+        let faults = (0..faults).map(fault).collect();
+        Layout {
+            nodes,
+            broker,
+            faults,
+        }
+    }
+
+    /// Whether the site is built as the manual recommends.
+    fn is_sound(&self) -> bool {
+        let hosts_service = |it: &Settings| it.machine == self.broker && !it.is_witness;
+        let is_broker_apart = !self.nodes.iter().any(hosts_service);
+        let all = |has: fn(&Settings) -> bool| self.nodes.iter().all(has);
+        self.faults.is_empty()
+            && match self.nodes[..] {
+                [_, _, third] => third.machine == 2 && (is_broker_apart || all(|it| it.has_direct)),
+                _ => is_broker_apart && all(|it| it.tiebreaker.is_some()),
+            }
+    }
+}
+
+/// What the seeds have shown.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) sound_sites: usize,
+    pub(crate) losses: usize,
+    /// A panic has said why.
+    pub(crate) failed: Vec<u64>,
+}
+
+pub(crate) fn run(seeds: Range<u64>) -> Outcome {
+    let mut outcome = Outcome::default();
+    for seed in seeds {
+        outcome.sound_sites += usize::from(Layout::draw(seed).is_sound());
+        match std::panic::catch_unwind(|| try_promises(seed)) {
+            Ok(losses) => outcome.losses += losses,
+            Err(_) => outcome.failed.push(seed),
+        }
+    }
+    outcome
+}
+
+/// Returns the number of promised losses.
+fn try_promises(seed: u64) -> usize {
+    let layout = Layout::draw(seed);
+    let story = format!("{Convergence}: seed {seed}, {layout:?}");
+    let (network, verdicts) = spoiled(&layout, seed);
+    let mut promised = BTreeSet::new();
+    for verdict in &verdicts {
+        let may_fail = verdict.survival.iter().flat_map(|it| &it.may_fail);
+        let may_fail: Vec<usize> = may_fail.map(|name| network.place_of(name)).collect();
+        let is_ok = verdict.level == Level::Ok;
+        assert!(
+            is_ok || !layout.is_sound(),
+            "{story}: a sound site raises an alarm: {verdict:?}"
+        );
+        let is_covered = network.working().is_some_and(|it| may_fail.contains(&it));
+        assert!(
+            is_covered || !is_ok,
+            "{story}: it is ok, and promises no failover: {verdict:?}"
+        );
+        promised.extend(may_fail);
+    }
+    for lost in &promised {
+        let (mut network, _) = spoiled(&layout, seed);
+        network.remove(layout.nodes[*lost].machine);
+        network.run_for(4 * FAILOVER);
+        assert!(
+            network.working().is_some(),
+            "{story}: the loss of node {lost} was not survived: {verdicts:?}"
+        );
+    }
+    promised.len()
+}
+
+/// The site after its faults, and the verdict of each node.
+fn spoiled(layout: &Layout, seed: u64) -> (Network, Vec<ClusterVerdict>) {
+    let mut network = Network::new(layout, seed);
+    network.run_for(START);
+    assert!(
+        network.working().is_some(),
+        "{Convergence}: {layout:?} does not start"
+    );
+    // What the nodes learn while all is well must not outlast the faults.
+    network.verdicts();
+    network.spoil(&layout.faults);
+    network.run_for(NOTICED);
+    let verdicts = network.verdicts();
+    (network, verdicts)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_promised_loss_is_survived_and_no_sound_site_raises_an_alarm() {
+        let outcome = super::run(0..40);
+        assert_eq!(outcome.failed, [0; 0]);
+        assert!(
+            outcome.sound_sites > 0 && outcome.losses > 20,
+            "{outcome:?}"
+        );
+    }
+}
