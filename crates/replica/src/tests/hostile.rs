@@ -96,7 +96,10 @@ fn cut_and_bent_frames_are_refused() {
         // The frame itself is still good: none of its forgeries used it up.
         let outcome = world.inject("b", topic, payload);
         assert_eq!(outcome.refused(), None);
-        assert_eq!(outcome.published.len(), 1, "a status request is answered");
+        // The other messages test the paths between the members.
+        let published = outcome.published.iter();
+        let answers = published.filter(|it| it.topic.ends_with("/rpc/z/b"));
+        assert_eq!(answers.count(), 1, "a status request is answered");
         assert_eq!(refused(&mut world, "b", topic, payload), Refused::Replayed);
     }
     world.assert_alive("b");
