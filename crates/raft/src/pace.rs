@@ -39,6 +39,12 @@ const PROBE_GAP_TIMEOUTS: u32 = 2;
 /// How many probes in a row may follow each other because their results differ.
 const MAX_REPEATED_PROBES: u32 = 8;
 
+/// The interval at which an idle node measures a slow disk again.
+const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long after its last real write a node keeps probing. A disk that is still slow by then is simply a slow disk.
+const DISK_PROBE_PERIOD: Duration = Duration::from_secs(15 * 60);
+
 /// The measurements of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
@@ -47,6 +53,8 @@ pub(crate) struct Pace {
     disk: LastThree,
     /// The write that is being timed, and when it was handed to the disk.
     write: Option<(PersistSeq, Time)>,
+    /// When the last timed write completed.
+    synced_at: Option<Time>,
     /// Each member's answers, and when the last one came.
     members: BTreeMap<NodeKey, (LastThree, Time)>,
     /// The last term in which this node asked for votes, and when it first did.
@@ -325,7 +333,19 @@ impl Raft {
         if let Some((_, begun_at)) = self.pace.write.take_if(|(timed, _)| *timed <= seq) {
             let took = self.now.since(begun_at);
             sample_bounded(&mut self.pace.disk, took, self.options.election_timeout);
+            self.pace.synced_at = Some(self.now);
         }
+    }
+
+    /// Whether to write only to measure the disk. Disks are often slow while a machine boots, and an idle node would
+    /// otherwise keep the longer limits, and its warning about them, until the next election.
+    pub(crate) fn disk_probe_is_due(&self) -> bool {
+        let is_due = |at: Time| self.now.since(at) >= DISK_PROBE_INTERVAL;
+        let sync = || self.pace.disk.latest().max(self.pace.disk.usual());
+        self.pace.synced_at.is_some_and(is_due)
+            && !self.is_writing()
+            && self.now.since(self.wrote_at) < DISK_PROBE_PERIOD
+            && sync() > self.options.election_timeout / NEGLIGIBLE_SHARE
     }
 }
 

@@ -209,7 +209,8 @@ pub struct Raft {
     pending: Persist,
     /// The last write handed out.
     written: PersistSeq,
-    wrote_at: Time,
+    /// When the last write began, not counting probes of the disk.
+    pub(crate) wrote_at: Time,
     /// The last write confirmed.
     durable: PersistSeq,
     /// Messages that speak of writes not yet durable, by write, ascending.
@@ -744,11 +745,14 @@ impl Raft {
     fn flush_pending(&mut self) {
         self.store_commit_index();
         let pending = &self.pending;
-        if pending.hard_state.is_none() && pending.snapshot.is_none() && pending.entries.is_empty()
+        if pending.hard_state.is_some() || pending.snapshot.is_some() || !pending.entries.is_empty()
         {
+            self.wrote_at = self.now;
+        } else if self.disk_probe_is_due() {
+            self.pending.hard_state = Some(self.hard_state);
+        } else {
             return;
         }
-        self.wrote_at = self.now;
         let seq = self.pending_seq();
         self.written = seq;
         self.log.write_begun(seq);

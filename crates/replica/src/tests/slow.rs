@@ -345,6 +345,38 @@ fn voters_with_slow_disks_elect_a_leader() {
     }
 }
 
+/// A cluster that has just elected a leader on slow disks, and one of its nodes.
+fn idle_after_slow_writes() -> (World, &'static str) {
+    let mut world = World::formed(&ABC);
+    let (leader, node) = (world.leader().unwrap(), world.followers()[0]);
+    world.set_sync(&ABC, ms(1_200));
+    world.kill(leader.as_str());
+    world.run(secs(20));
+    assert!(world.node(node).replica.campaign_timeout() > secs(3));
+    (world, node)
+}
+
+#[test]
+fn an_idle_node_notices_that_its_disk_is_fast_again() {
+    let (mut world, node) = idle_after_slow_writes();
+    world.set_sync(&ABC, ms(1));
+    world.run(secs(90));
+    assert_eq!(world.node(node).replica.campaign_timeout(), secs(1));
+    let writes = world.node(node).writes;
+    world.assert_steady_for(secs(120));
+    assert_eq!(world.node(node).writes, writes);
+}
+
+#[test]
+fn an_idle_node_stops_probing_a_disk_that_stays_slow() {
+    let (mut world, node) = idle_after_slow_writes();
+    world.assert_steady_for(secs(15 * 60));
+    let writes = world.node(node).writes;
+    world.assert_steady_for(secs(120));
+    assert_eq!(world.node(node).writes, writes);
+    assert!(world.node(node).replica.campaign_timeout() > secs(3));
+}
+
 #[test]
 fn an_election_timeout_that_is_set_too_short_stays_and_is_named_with_one_that_does() {
     let mut world = with_election_timeout(secs(1));

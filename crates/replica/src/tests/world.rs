@@ -76,6 +76,8 @@ pub(super) struct Node {
     /// Writes that wait for a disk that hangs.
     hanging: Option<Vec<Persist>>,
     pub(super) durable: Durable,
+    /// The number of writes to the log since the node started.
+    pub(super) writes: usize,
     pub(super) events: Vec<Event>,
     done: BTreeMap<Token, Result<Answer, RequestError>>,
     pub(super) watched: BTreeMap<Token, Watched>,
@@ -200,6 +202,7 @@ impl World {
             saving: None,
             slow: false,
             hanging: None,
+            writes: 0,
             durable,
             events: Vec::new(),
             done: BTreeMap::new(),
@@ -457,6 +460,7 @@ impl World {
                     Effect::Persist(_) if stopped_at.is_some() => {}
                     Effect::Persist(persist) => {
                         let seq = persist.seq;
+                        node.writes += 1;
                         save(&mut node.durable, persist);
                         inputs.extend(self.delays.write(who, Input::Persisted(seq), self.now));
                     }
