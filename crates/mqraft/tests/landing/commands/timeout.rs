@@ -9,6 +9,9 @@ use testkit::{Answer, Bench, Process, Text, eventually};
 /// What a process needs beside on a busy machine.
 const SLACK: Duration = Duration::from_millis(1_500);
 
+/// How long after its timeout a command may look for the cause, if it has reached the broker.
+const DIAGNOSIS: Duration = Duration::from_secs(1);
+
 /// Every command that asks a cluster.
 const COMMANDS: [&str; 28] = [
     "status",
@@ -98,7 +101,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
         let code = command.exit_code();
         let took = begun.elapsed();
         assert!(
-            took < Duration::from_secs(6) + SLACK,
+            took < Duration::from_secs(6) + DIAGNOSIS + SLACK,
             "{took:?}: {}",
             command.words
         );
@@ -176,5 +179,8 @@ fn a_missing_majority_is_named_within_a_second_more() {
     let answer = bench.run(&format!("{put} --timeout 2s")).expect_exit(4);
     let took = begun.elapsed();
     answer.assert_stderr_has(told);
-    assert!(took < Duration::from_secs(2 + 1) + SLACK, "{took:?}");
+    assert!(
+        took < Duration::from_secs(2) + DIAGNOSIS + SLACK,
+        "{took:?}"
+    );
 }
