@@ -16,7 +16,6 @@ use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, Se
 use crate::data::Millis;
 use crate::failure::Failure;
 use crate::secrets;
-use crate::stall::STALL_TIMEOUT;
 
 /// One broker URL or several.
 #[derive(Clone, Debug, serde::Deserialize)]
@@ -362,7 +361,7 @@ impl Options {
     /// `None`: the program may hang for ever.
     pub(crate) fn stall_timeout(&self) -> Option<Duration> {
         match self.stall_timeout {
-            None | Some(SwitchOr::Switch(true)) => Some(STALL_TIMEOUT),
+            None | Some(SwitchOr::Switch(true)) => Some(raft_over_mqtt::STALL_TIMEOUT),
             Some(SwitchOr::Switch(false)) => None,
             Some(SwitchOr::Set(time)) => (!time.0.is_zero()).then_some(time.0),
         }

@@ -5,10 +5,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// How long a program may hang by default: as long as the followers of node-raft-over-mqtt 1.2.1 waited for a heartbeat
-/// that a hanging program did not send.
-pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(8);
-
 /// How often within the timeout it is looked whether the program is alive.
 const LOOKS: u32 = 8;
 

@@ -143,7 +143,7 @@ pub use crate::{
         NewCluster, Recovery, check_snapshot_path, is_unused_data_dir, read_snapshot, recover,
         replace_file, restore_snapshot, write_snapshot,
     },
-    handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, REQUEST_TIMEOUT},
+    handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, REQUEST_TIMEOUT, STALL_TIMEOUT},
     handle::observer::Observer,
     handle::presence::{PresenceChange, PresenceChanges, PresenceManager},
     handle::status::{Broker, LegacyLed, LegacyStatus},

@@ -25,8 +25,8 @@ pub const DEFAULT_CLUSTER: &str = "default";
 /// The default request timeout.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default of [`NodeBuilder::stall_timeout`].
-const STALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// The default of [`NodeBuilder::stall_timeout`]: as long as node-raft-over-mqtt 1.2.1 waited for a leader that hung.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The settings of a node, from [`RaftNode::elect`] or [`RaftNode::initialize`].
 ///
