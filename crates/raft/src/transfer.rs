@@ -43,8 +43,12 @@ enum Stage {
     Relinquishing { until: Time },
     /// The target is brought up to date.
     CatchingUp { until: Time },
-    /// It was asked, and will be again.
-    Asked { until: Time, again_at: Time },
+    /// It was asked, and will be again. `clock` is the target's own time that the last request echoed.
+    Asked {
+        until: Time,
+        again_at: Time,
+        clock: Time,
+    },
 }
 
 impl Transfer {
@@ -56,7 +60,9 @@ impl Transfer {
     pub(crate) fn deadline(&self) -> Time {
         match self.stage {
             Stage::Relinquishing { until } | Stage::CatchingUp { until } => until,
-            Stage::Asked { until, again_at } => until.min(again_at),
+            Stage::Asked {
+                until, again_at, ..
+            } => until.min(again_at),
         }
     }
 
@@ -147,6 +153,7 @@ impl Raft {
     pub(crate) fn continue_transfer(&mut self) {
         let (now, timeout) = (self.now, self.campaign_timeout());
         let again = (2 * self.rank_delay()).max(self.options.min_probe);
+        let stale_after = self.election_timeout() * 3 / 4;
         let last = self.log.last().index;
         let State::Leader(leadership) = &mut self.state else {
             return;
@@ -162,24 +169,33 @@ impl Raft {
         }
         let holds_all = leadership.match_index(transfer.to) == last;
         let (to, released) = (transfer.to, transfer.released());
+        let clock = leadership.clock(to);
         let asks = match &mut transfer.stage {
             Stage::Relinquishing { .. } => false,
             Stage::CatchingUp { until } if now >= *until => return self.end_transfer(to, None),
             Stage::CatchingUp { until } if holds_all => {
                 // Proposals have waited since the stage before: it is one time for both.
                 let (until, again_at) = (*until, now + again);
-                transfer.stage = Stage::Asked { until, again_at };
+                transfer.stage = Stage::Asked {
+                    until,
+                    again_at,
+                    clock,
+                };
                 true
             }
             Stage::CatchingUp { .. } => false,
             Stage::Asked { until, .. } if now >= *until => return self.end_transfer(to, released),
-            Stage::Asked { again_at, .. } if now >= *again_at => {
-                *again_at = now + again;
+            // The target ignores a request that echoes an old time, so a much newer one is worth sending at once.
+            Stage::Asked {
+                again_at,
+                clock: echoed,
+                ..
+            } if now >= *again_at || clock.since(*echoed) >= stale_after => {
+                (*again_at, *echoed) = (now + again, clock);
                 true
             }
             Stage::Asked { .. } => false,
         };
-        let clock = leadership.clock(to);
         leadership.transfer = Some(transfer);
         if asks {
             self.ask_to_take_over(to, clock, released);
