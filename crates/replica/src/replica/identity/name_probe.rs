@@ -24,6 +24,9 @@ pub(crate) const PROBE_GIVEN_UP: Duration = Duration::from_secs(2);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const MEASURE_TIMEOUTS: u32 = 30;
 
+/// The longest interval while a slow link lengthens the timeouts, so that they shrink soon after it has recovered.
+const SLOW_LINK_INTERVAL: Duration = Duration::from_secs(60);
+
 /// How many probes are awaited at once, and for how long. The oldest is given up first.
 const MAX_PROBES: usize = 4;
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
@@ -35,6 +38,8 @@ pub(crate) struct NameProbe {
     probes: VecDeque<(Bytes, Time)>,
     /// When to measure the round trip again.
     probe_at: Time,
+    /// When the last probe was sent.
+    probed_at: Time,
     /// The last measurement, until consensus has been told.
     round_trip: Option<Duration>,
     /// Until when another process of our name may answer the probe of a new session.
@@ -93,6 +98,7 @@ impl Replica {
         }
         let frame = self.endpoint.last_out().cloned().unwrap_or_default();
         self.name_probe.probes.push_back((frame, self.now));
+        self.name_probe.probed_at = self.now;
         self.name_probe.probe_at =
             self.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.options.election_timeout);
     }
@@ -107,7 +113,7 @@ impl Replica {
 
     /// Ranks are to be further apart than it takes to hear of each other, as it is now.
     pub(crate) fn measure(&mut self) {
-        if self.measures() && self.now >= self.name_probe.probe_at {
+        if self.probe_deadline().is_some_and(|at| self.now >= at) {
             self.probe();
             // An earlier announcement may have been lost.
             self.announce_addresses();
@@ -131,15 +137,21 @@ impl Replica {
     }
 
     pub(crate) fn probe_deadline(&self) -> Option<Time> {
-        self.measures().then_some(self.name_probe.probe_at)
-    }
-
-    fn measures(&self) -> bool {
-        let running = self.phase == Phase::Running && !self.live.is_empty();
-        // A node without a vote has to notice only that a slow link has become fast again.
+        if self.phase != Phase::Running || self.live.is_empty() {
+            return None;
+        }
+        let NameProbe {
+            probe_at,
+            probed_at,
+            ..
+        } = self.name_probe;
         let timeout = self.options.election_timeout;
         let is_slow = |raft: &Raft| 3 * raft.measured().longest_round_trip > timeout;
-        running && (self.is_voter(self.endpoint.key) || self.raft.as_ref().is_some_and(is_slow))
+        match self.raft.as_ref().is_some_and(is_slow) {
+            true => Some(probe_at.min(probed_at + SLOW_LINK_INTERVAL)),
+            // A node without a vote only has to notice that a slow link has recovered.
+            false => self.is_voter(self.endpoint.key).then_some(probe_at),
+        }
     }
 
     /// If this frame is one of our probes, it has made a round trip to the quickest broker. The first copy tells; a
