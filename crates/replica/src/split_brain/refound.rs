@@ -128,6 +128,13 @@ impl SplitBrain {
             return;
         }
         self.record_signs_of_life(node);
+        if node.leads() {
+            // A node that joins may remember a higher term than the founder could find.
+            let terms = node.presence.active().map(|other| Term(other.term));
+            if let Some(term) = terms.max().filter(|term| *term > node.term()) {
+                self.on_told(0, term);
+            }
+        }
         if !self.may_refound(node) {
             (self.refounding.due, self.refounding.majority_lost_at) = (None, None);
             return;

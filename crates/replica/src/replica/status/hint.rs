@@ -56,6 +56,8 @@ impl StoredHint {
 /// The fields of the hint that a node reads.
 #[derive(serde::Deserialize)]
 struct Tagged {
+    /// Not covered by the tag.
+    leader: Option<String>,
     term: u64,
     revision: u64,
     tag: String,
@@ -102,6 +104,7 @@ impl Replica {
     pub(crate) fn read_hint(&mut self, topic: &str, payload: &[u8], retained: bool) {
         let hint = (payload.len() <= MAX_HINT).then(|| serde_json::from_slice(payload).ok());
         let Some(Tagged {
+            leader,
             term,
             revision,
             tag,
@@ -114,9 +117,11 @@ impl Replica {
             .ring
             .verify(&tagged(topic, term, revision), &tag)
         {
-            // A node that has known a leader may find its successor's term there, and nothing is wrong.
-            // But where clusters replace each other, a higher term may be of one that came and went in its absence.
-            let may_be_foreign = self.split_brain.refounds() && Term(term) > self.term();
+            // Once a node has known a leader, the term is usually that of its own cluster. But where clusters replace
+            // each other, another node's hint may be of a cluster that came and went while this node was cut off.
+            let is_own = leader.as_deref() == Some(self.endpoint.name.as_str());
+            let may_be_foreign =
+                self.split_brain.refounds() && (Term(term) > self.term() || !is_own);
             let is_from_before = retained && (!self.has_known_leader() || may_be_foreign);
             let term = Term(if is_from_before { term } else { 0 });
             self.split_brain.on_told(revision, term);
@@ -141,6 +146,10 @@ impl Replica {
         }
         // The peer's hint may be the only evidence that it has gone on.
         if self.awaits_permit() {
+            return;
+        }
+        // This leader is about to skip terms. Until then, the hint may be the only record of the highest one.
+        if self.split_brain.refounds() && self.split_brain.told_term() >= self.term() {
             return;
         }
         if let Some(until) = self.board.hint.doubtful_until {
