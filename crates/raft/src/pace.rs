@@ -229,16 +229,14 @@ impl Raft {
     /// within three round trips.
     pub(crate) fn on_round_trip(&mut self, took: Duration) {
         let timeout_before = self.campaign_timeout();
-        let Pace {
-            broker,
-            awaits_probe,
-            repeated_probes,
-            ..
-        } = &mut self.pace;
-        broker.sample(took);
-        *awaits_probe = false;
-        // The lease is the first limit that a slower link changes.
-        let matters = LEASE_ROUND_TRIPS * 2 * broker.longest() > self.options.election_timeout;
+        self.pace.broker.sample(took);
+        self.pace.awaits_probe = false;
+        let broker = self.pace.broker;
+        // The lease is the first limit that a slower link changes, unless a slow disk adds to the commit time.
+        let limit = (LEASE_ROUND_TRIPS * 2 * broker.longest())
+            .max(TIMEOUT_ROUND_TRIPS * self.slow_commit_time());
+        let matters = limit > self.options.election_timeout;
+        let repeated_probes = &mut self.pace.repeated_probes;
         let differ = broker.longest() > 2 * broker.steady();
         let is_unsure = matters && (differ || broker.steady().is_zero());
         if is_unsure && *repeated_probes < MAX_REPEATED_PROBES {
