@@ -73,6 +73,7 @@ node.rs       get_stale           getStale
 node.rs       transfer            transfer
 node.rs       set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node.rs       metrics             - for operators: the HTTP server of `mqraft` has them
+node.rs       cluster_facts       - for operators: `mqraft status` and the dashboard give the verdict
 node.rs       allows_sessions     - as `opens_sessions`
 node.rs       election_timeout    electionTimeout
 node.rs       heartbeat_interval  heartbeatInterval

@@ -73,7 +73,7 @@ fn a_drill_tries_a_standby_that_has_lost_power_twice() {
     let bench = Bench::start();
     let _node = bench.lone_leader();
     let boot = |machine| site(&bench, machine, &["--failover", "4s"]);
-    let mut sites = vec![boot("a"), boot("b")];
+    let mut sites = [boot("a"), boot("b")];
     for (at, machine, successor) in [(0, "a", "b"), (1, "b", "a"), (0, "a", "b")] {
         // A frozen process announces no end.
         sites[at].signal(rustix::process::Signal::STOP);

@@ -118,7 +118,7 @@ fn a_stop_and_a_start_bring_the_copy_back_into_a_directory_that_was_replaced() {
     fs::rename(bench.path("a"), bench.path("unmounted")).unwrap();
     fs::create_dir(bench.path("a")).unwrap();
     bench.write("a/notes", "defaults\n");
-    expect_listed(&bench, &a, "it stays on a");
+    expect_listed(&bench, &a, "It stays on a");
     bench.ask_ok("service stop door");
     bench.ask_ok("service start door --no-wait");
     expect_found(&a, "first a");
