@@ -27,7 +27,7 @@ pub(super) struct ConfigFile {
 /// The result of a change.
 pub(super) struct Applied {
     pub(super) is_reloaded: bool,
-    /// What has changed, and warnings.
+    /// Lines for the operator: the applied changes and any warnings.
     pub(super) lines: Vec<String>,
 }
 

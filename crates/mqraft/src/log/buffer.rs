@@ -1,7 +1,7 @@
 //! The recent output of one service, on a machine where the node does not log to the journal.
 //!
-//! It is a ring in a file that exists only in memory, so a flood neither fills a disk nor competes with the log of the
-//! cluster. The node keeps the file and reads it. The service's `mqraft run` gets it as its stdout, and writes to it.
+//! The output is kept in a ring buffer in an in-memory file, so a flood neither fills a disk nor competes with the Raft
+//! log. The node keeps the file and reads it. The service's `mqraft run` gets it as its stdout, and writes to it.
 //!
 //! ```text
 //!  0          8                                    8 + CAPACITY

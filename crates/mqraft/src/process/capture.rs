@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 /// How much of the end of stderr is kept, in bytes.
 const TAIL: usize = 4096;
 
-/// No more is read while so many bytes wait to be passed on.
+/// Reading pauses while this many bytes are waiting to be forwarded.
 const MOST_WAITING: usize = 256 * 1024;
 
 /// How long the end of this process waits for a reader that hangs.

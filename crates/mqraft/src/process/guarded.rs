@@ -97,7 +97,7 @@ pub(crate) struct Guarded {
     is_taking_over: bool,
     /// Children of this process that were there before.
     earlier_children: Vec<Pid>,
-    /// Those with which the watchdog was started.
+    /// The surroundings that the running watchdog was started with.
     surroundings: Surroundings,
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn interpreter_of(script: &Path) -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// What stands behind `#!`.
+/// Returns the text after `#!` in a script's shebang line.
 fn first_line(script: &Path) -> Option<String> {
     let mut start = [0; 256];
     // A pipe could keep the reader waiting.

@@ -1,6 +1,6 @@
 //! The working directory and the variables that this process gives to the commands of its service.
 //!
-//! They change while mqraft runs, and a process with threads cannot change its own environment safely. So they are kept
+//! These values change at run time, and a multithreaded process cannot safely modify its environment. So they are stored
 //! here, and applied to each watchdog and check helper.
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use crate::settings::Section;
 /// The key of the program and its arguments.
 pub(crate) const COMMAND: &str = "command";
 
-/// What a change of a key does to a running program.
+/// The effect of changing a key while the program is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Nothing: the key only concerns where the service runs.
@@ -26,7 +26,7 @@ pub(crate) struct Key {
     pub(crate) effect: Effect,
     /// All machines of a service should have the same value. `service::comparison` spells it.
     pub(crate) is_compared: bool,
-    /// It gives the service a login, and thus a session, of its own.
+    /// Whether the key gives the service its own broker login, and thus its own MQTT session.
     pub(crate) is_login: bool,
     /// Its line in `mqraft run -h`, if it is listed there.
     pub(crate) summary: Option<&'static str>,

@@ -40,7 +40,7 @@ pub(crate) struct Definition {
     env_changed_at: Option<SystemTime>,
     /// Its `user`, as it is written.
     pub(super) user: Option<String>,
-    /// It is a unit or a container.
+    /// Whether the service is a systemd unit or a container.
     pub(super) is_outside: bool,
     pub(super) allows_unsafe_root: bool,
     /// Its addresses, unit, container and directory.

@@ -1,6 +1,6 @@
 //! The channel between the `mqraft run` of a section and its parent, which is the node or root's launcher.
 //!
-//! It is a socket, and the child's stdin. The parent sends notices as lines of JSON. The child sends a number to ask for
+//! The child's stdin is a socket. The parent sends notices over it as lines of JSON. The child sends a number to ask for
 //! its `env-file`, which only the parent may be allowed to read.
 
 use std::ffi::OsString;
