@@ -54,7 +54,7 @@ pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use hash::{digest, sha256};
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
-pub use pair::{Loss, OutdateFiles, PairEvent, PairStatus, Tiebreaker};
+pub use pair::{Loss, PairEvent, PairStatus, Tiebreaker};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
@@ -62,8 +62,8 @@ pub use presence::survey::Survey;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent, PresenceRole};
 pub use replica::{
     Autopilot, Availability, Bequest, Config, Effect, Event, Gatherings, HandOver, Input,
-    LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,
-    TooShort, TransferReason, VoterState, Work, WorkHistory, WriteId,
+    LeaderTask, Limit, Part, RecordLease, Replica, ServiceRecords, Sizes, StartError, StopReason,
+    TaskEnd, TooShort, TransferReason, VoterState, Work, WorkHistory, WriteId,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

@@ -81,3 +81,10 @@ pub use view::{ServiceKeys, ServiceView};
 
 /// The prefix of the keys of all services.
 pub const SERVICES: &str = replica::reserved::SERVICES;
+
+/// How a node reads and writes the records of services.
+pub const RECORDS: replica::ServiceRecords = replica::ServiceRecords {
+    count: count_services,
+    has_stopped_service: status::has_stopped_service,
+    outdate_files: files::outdate_files,
+};

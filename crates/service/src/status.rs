@@ -317,6 +317,13 @@ impl ServiceView {
     }
 }
 
+/// Whether an operator has ordered any service to run nowhere.
+pub(crate) fn has_stopped_service(store: &replica::Store) -> bool {
+    let keys = ServiceKeys::of(store);
+    let is_stopped = |service: &str| keys.view(service).order().0.stopped;
+    keys.names().into_iter().any(is_stopped)
+}
+
 /// The number of services that run on a machine, according to a node's copy of the state.
 pub fn count_services(store: &replica::Store, machine: &replica::Name) -> usize {
     let services = ServiceKeys::of(store).statuses();

@@ -226,7 +226,10 @@ impl World {
                 tiebreaker: self.plan.profile.tiebreaker(),
                 take_over_after: Some(Duration::from_micros(self.plan.profile.take_over_after))
                     .filter(|after| !after.is_zero()),
-                count_services: crate::standby::count_services,
+                services: replica::ServiceRecords {
+                    count: crate::standby::count_services,
+                    ..service::RECORDS
+                },
                 plan: match self.plan.profile.auto {
                     true if self.plan.profile.has_joiners && host > 0 => Plan::Join,
                     true => Plan::Auto,

@@ -288,9 +288,8 @@ impl NodeBuilder {
             witness: self.witness,
             brokers: self.broker_urls(),
             has_broker: !self.broker_urls().is_empty(),
-            count_services: service::count_services,
             take_over_after: self.take_over_after,
-            outdate_files: service::files::outdate_files,
+            services: service::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
         let formation = identity.formation.as_deref();

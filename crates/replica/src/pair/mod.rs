@@ -1,31 +1,189 @@
 //! Two voters and a tiebreaker, which lets at most one of them go on without the other (`spec/Pair.tla`).
 //!
-//! - `tiebreak.rs`: agreeing on an epoch, and getting permission in it;
-//! - `flag.rs`: the retained flag by which the broker decides;
-//! - `silence.rs`: going on after a time of silence, where the tiebreaker cannot decide.
-//!
-//! `replica/members/pair.rs` connects these to consensus.
+//! ```text
+//! both vote ── the peer is missing, and permission is given ──► one votes, the peer is a learner
+//!     ▲                                                                   │
+//!     └──────────── the peer is back, up to date, and in a new epoch ─────┘
+//! ```
 //!
 //! Both machines vote, and the tiebreaker allows only one change. So each holds every commit, and the survivor is an
-//! ordinary sole voter: leases, restarts and giving the vote back need nothing new.
+//! ordinary sole voter. With three voters or more the tiebreaker rests.
+//!
+//! - `peer.rs`: which member is the peer;
+//! - `missing.rs`: when the peer counts as missing;
+//! - `tiebreak.rs`, `flag.rs`: agreeing on an epoch, and getting permission in it;
+//! - `standby.rs`: keeping a standby's faults from the active machine;
+//! - `timed.rs`, `silence.rs`: going on after a time of silence, where the tiebreaker cannot decide;
+//! - `operator.rs`: going on by an operator's order;
+//! - `votes.rs`: giving the peer its vote back.
+//!
+//! [`Pair`] reads its node through a [`Situation`], and asks for [`Action`]s. `replica/pair.rs` connects the two.
 
 pub(crate) mod flag;
-pub(crate) mod silence;
+mod missing;
+mod operator;
+pub(crate) mod peer;
+mod silence;
+mod situation;
+mod standby;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tiebreak;
+mod timed;
+mod votes;
 
 use std::fmt;
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
+use raft::{NodeKey, Time};
 
+use crate::channel::peers::Peers;
 use crate::name::Name;
-use crate::state::Action;
-use crate::state::store::Store;
+use crate::replica::Event;
+use crate::trouble::Trouble;
+use missing::PeerContact;
+use standby::Standby;
+use tiebreak::Tiebreak;
+use timed::TimedTakeOver;
 
-/// Gives the writes that record a machine as the one with the newest files of all services, and none once they are applied.
-pub type OutdateFiles = fn(&Store, &Name) -> Vec<Action>;
+pub(crate) use missing::RECONNECT_GRACE;
+pub(crate) use situation::Situation;
+
+/// The state of a node that has a tiebreaker.
+pub(crate) struct Pair {
+    tiebreak: Tiebreak,
+    peer: Option<(NodeKey, Name)>,
+    contact: PeerContact,
+    standby: Standby,
+    timed: Option<TimedTakeOver>,
+    was_ready: bool,
+    /// The fencing tokens that a take-over has had this process skip.
+    skipped_tokens: u64,
+    actions: Vec<Action>,
+}
+
+/// What the node is to do.
+pub(crate) enum Action {
+    /// Carry out a step of the tiebreaker with this peer.
+    Tiebreak(tiebreak::Action, Option<(NodeKey, Name)>),
+    /// Stay leader for this long without the peer.
+    SetPatience(Duration),
+    HandOver(NodeKey),
+    /// Send these nodes a question, then a probe to the broker, and pass the probe to [`Pair::on_asked`].
+    Ask(Vec<(Name, NodeKey)>),
+    /// Read the retained message on the topic `leader`.
+    ReadHint,
+    /// Propose these as the leader's own writes.
+    Propose(Vec<crate::state::Action>),
+    /// Go on as the only voter without the tiebreaker's permission.
+    TakeOver(PairEvent),
+    Report(Event),
+}
+
+impl Pair {
+    pub(crate) fn new(kind: Tiebreaker, take_over_after: Option<Duration>) -> Pair {
+        Pair {
+            tiebreak: Tiebreak::new(kind),
+            peer: None,
+            contact: PeerContact::default(),
+            standby: Standby::default(),
+            timed: take_over_after.map(TimedTakeOver::new),
+            was_ready: false,
+            skipped_tokens: 0,
+            actions: Vec::new(),
+        }
+    }
+
+    pub(crate) fn take_actions(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.actions)
+    }
+
+    fn act(&mut self, action: Action) {
+        self.actions.push(action);
+    }
+
+    pub(crate) fn kind(&self) -> Tiebreaker {
+        self.tiebreak.kind()
+    }
+
+    pub(crate) fn has_peer(&self) -> bool {
+        self.peer.is_some()
+    }
+
+    fn is_peer(&self, key: NodeKey) -> bool {
+        self.peer.as_ref().is_some_and(|(peer, _)| *peer == key)
+    }
+
+    pub(crate) fn skipped_tokens(&self) -> u64 {
+        self.skipped_tokens
+    }
+
+    /// Whether another node's process was started with the same tiebreaker as this one.
+    pub(crate) fn shares_tiebreaker(&self, peers: &Peers, key: NodeKey) -> bool {
+        peers.tiebreaker(key) == Some(Some(self.kind() as u8))
+    }
+
+    pub(crate) fn deadline(&self, node: &Situation<'_>) -> Option<Time> {
+        let deadlines = [self.tiebreak_deadline(node), self.question_deadline(node)];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// `outage` is the trouble of a missing majority.
+    pub(crate) fn status(
+        &self,
+        node: &Situation<'_>,
+        outage: Option<&Trouble>,
+        set_aside: Option<String>,
+    ) -> PairStatus {
+        PairStatus {
+            tiebreaker: self.kind(),
+            peer: self.peer.as_ref().map(|(_, name)| name.to_string()),
+            is_ready: self.is_ready_to_go_alone(node),
+            awaits_operator: self.left_behind(node, outage).is_some(),
+            is_split: node.split_brain.is_split(),
+            set_aside,
+        }
+    }
+
+    /// Reports when this node becomes able, or unable, to go on alone.
+    pub(crate) fn report_readiness(&mut self, node: &Situation<'_>) {
+        let is_ready = self.is_ready_to_go_alone(node);
+        if std::mem::replace(&mut self.was_ready, is_ready) == is_ready {
+            return;
+        }
+        if let Some((_, peer)) = self.peer.as_ref().filter(|_| is_ready) {
+            let peer = peer.to_string();
+            self.act(Action::Report(Event::Pair(PairEvent::Ready { peer })));
+        }
+        self.act(Action::Report(Event::StatusChanged));
+    }
+
+    /// Why the tiebreaker cannot become ready. `is_silent` tells whether the leader has lost contact with a member.
+    pub(crate) fn tiebreaker_trouble(
+        &self,
+        node: &Situation<'_>,
+        root: &str,
+        is_silent: impl Fn(NodeKey) -> bool,
+    ) -> Option<Trouble> {
+        let (configuration, ours) = (node.raft?.configuration(), self.kind());
+        if ours == Tiebreaker::Broker && self.tiebreak.fails() && self.has_peer() {
+            let topics = format!("{root}/pair/+");
+            return Some(Trouble::NoFlags { topics });
+        }
+        if configuration.member_count() != 2 || !configuration.is_member(node.key) {
+            return None;
+        }
+        let key = configuration.all_members().find(|key| *key != node.key)?;
+        let other = node.name_of(key)?;
+        if is_silent(key) && !configuration.is_voter(key) && !node.is_online(key) {
+            let peer = other.to_string();
+            return Some(Trouble::Alone { peer });
+        }
+        let differs = node.peers.tiebreaker(key)? != Some(ours as u8);
+        differs.then_some(Trouble::OtherTiebreaker { other, ours })
+    }
+}
 
 /// The mechanism that decides which of two voters continues when they lose contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

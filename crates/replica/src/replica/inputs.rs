@@ -41,7 +41,7 @@ impl Replica {
             }
             Input::Persisted(seq) => self.on_persisted(seq),
             Input::FormationSaved => self.on_formation_saved(),
-            Input::Fenced(is_off) => self.on_fenced(is_off),
+            Input::Fenced(is_off) => self.with_pair(|pair, node, _| pair.on_fenced(node, is_off)),
             Input::Disk(trouble) => self.disk.warning = trouble,
             Input::Request {
                 token,
@@ -100,7 +100,7 @@ impl Replica {
         if self.is_broker(session.link) {
             self.on_pair_session(!had_broker);
         }
-        self.on_take_over_session(session.link);
+        self.with_pair(|pair, _, _| pair.on_connected(session.link));
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
@@ -192,7 +192,7 @@ impl Replica {
             return Ok(()); // A node that starts under our name tests whether the broker carries it.
         }
         self.time_probe(payload, over);
-        self.watch_for_peer(over, &topic, payload);
+        self.with_pair(|pair, node, _| pair.on_frame(node, over, &topic, payload));
         let received = self.endpoint.receive(&topic, payload, self.now);
         if matches!(received, Ok(_) | Err(Refused::Replayed)) {
             self.site.on_frame(over, &topic, self.now);
@@ -358,10 +358,14 @@ impl Replica {
                 if let raft::message::Body::TimeoutNow(_) = message.body {
                     self.hand_over.offered(key);
                 }
-                self.note_peer_heard(key);
+                if let Some(pair) = &mut self.pair {
+                    pair.on_heard(key, self.now);
+                }
                 self.on_consensus(&from, (key, incarnation), message);
             }
-            (Body::Pairing(pairing), false) => self.on_pairing(key, pairing),
+            (Body::Pairing(pairing), false) => {
+                self.with_pair(|pair, node, nonces| pair.on_pairing(node, key, pairing, nonces));
+            }
             (Body::TakeOver(order), true) => self.on_take_over(order),
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),
             (Body::Reply(reply), false) => {

@@ -19,6 +19,7 @@ mod inputs;
 mod interface;
 mod leadership;
 mod members;
+mod pair;
 mod serve;
 mod split_brain;
 mod status;
@@ -32,8 +33,9 @@ use crate::client::requests::Requests;
 use crate::failover::Failover;
 use crate::formation::Lobby;
 use crate::name::{Metric, Name};
-use crate::presence::Presence;
+use crate::pair::Pair;
 use crate::presence::session_plan::SessionPlan;
+use crate::presence::{Presence, PresenceEvent};
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::state::store::Store;
 use crate::topic::Topics;
@@ -53,10 +55,8 @@ use members::Membership;
 use members::autopilot::AutopilotState;
 use members::growth::Growth;
 use members::metric_votes::MetricVotes;
-use members::pair::Pair;
 use members::quorum::Quorum;
 use members::roll_call::RollCall;
-use members::timed_take_over::TimedTakeOver;
 use members::voters::VoterReports;
 use serve::Serving;
 use serve::lease_clock::LeaseClock;
@@ -71,12 +71,14 @@ use status::poll::Poll;
 pub use identity::founding::Bequest;
 pub use interface::config::{Autopilot, Config, HandOver, StartError};
 pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferReason, VoterState};
+pub use interface::services::ServiceRecords;
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
 pub use interface::{Effect, Input};
 pub use leadership::availability::{Availability, WorkHistory};
 pub use serve::gathering::Gatherings;
 pub use serve::tasks::RecordLease;
+pub(crate) use status::hint::StoredHint;
 pub use status::sizes::Sizes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +97,7 @@ pub struct Replica {
     /// The requests of callers in this process.
     requests: Requests,
     store: Store,
+    services: ServiceRecords,
     raft: Option<Raft>,
     consensus: ConsensusState,
     options: raft::Options,
@@ -120,14 +123,13 @@ pub struct Replica {
     autopilot: AutopilotState,
     growth: Growth,
     metric_votes: MetricVotes,
-    pair: Option<Pair>,
-    count_services: fn(&Store, &Name) -> usize,
-    timed_take_over: Option<TimedTakeOver>,
-    /// The newest file in which this node's state was kept after it lost to a take-over.
-    set_aside: Option<String>,
     quorum: Quorum,
     roll_call: RollCall,
     voter_reports: VoterReports,
+    // `pair`
+    pair: Option<Pair>,
+    /// The newest file in which this node's state was kept after it lost to a take-over.
+    set_aside: Option<String>,
     // `leadership`
     preference: Preference,
     /// The lease as it stood when a session last ended.
@@ -199,9 +201,8 @@ impl Replica {
             raft: options,
             failover,
             tiebreaker,
-            count_services,
+            services,
             take_over_after,
-            outdate_files,
             ring,
             version,
             hand_over,
@@ -274,11 +275,8 @@ impl Replica {
             autopilot: AutopilotState::new(autopilot),
             growth: Growth::default(),
             metric_votes: MetricVotes::new(hand_over.unwrap_or_default().hold),
-            pair: tiebreaker.map(Pair::new),
-            count_services,
-            timed_take_over: tiebreaker
-                .and(take_over_after)
-                .map(|after| TimedTakeOver::new(after, outdate_files)),
+            pair: tiebreaker.map(|kind| Pair::new(kind, take_over_after)),
+            services,
             set_aside: None,
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
@@ -355,8 +353,7 @@ impl Replica {
             self.autopilot_deadline(),
             self.leaving_deadline(),
             self.growth_deadline(),
-            self.pair_deadline(),
-            self.timed_take_over_deadline(),
+            self.ask_pair(Pair::deadline),
             self.leases_deadline(),
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
@@ -411,7 +408,9 @@ impl Replica {
         self.follow_agreed();
         for event in self.presence.take_events() {
             self.note_stopped_voter(&event);
-            self.note_peer_gone(&event);
+            if let (Some(pair), PresenceEvent::Departed(node)) = (&mut self.pair, &event) {
+                pair.on_departed(node.key);
+            }
             let of_voter = self.is_voter(event.node().key);
             self.outdated.rank |= of_voter;
             self.voter_reports.is_stale |= of_voter;

@@ -6,7 +6,7 @@ use raft::{Message, NodeKey};
 
 use crate::channel::keys::{Incarnation, Nonces};
 use crate::name::Name;
-use crate::pair::PairEvent;
+use crate::pair::{Pair, PairEvent};
 use crate::replica::{Event, Phase, Replica};
 use crate::split_brain::{Action, Situation, SplitBrain};
 use crate::topic::Topic;
@@ -15,7 +15,7 @@ use crate::wire::Write;
 /// A macro borrows single fields where a method would borrow the node, so `split_brain` can be changed meanwhile.
 macro_rules! situation {
     ($node:ident) => {
-        Situation {
+        $crate::split_brain::Situation {
             now: $node.now,
             clock: $node.wall_clock(),
             name: &$node.endpoint.name,
@@ -28,6 +28,7 @@ macro_rules! situation {
             formation: $node.lobby.formation(),
             raft: $node.raft.as_ref(),
             store: &$node.store,
+            services: &$node.services,
             summary: &$node.log_summary,
             presence: &$node.presence,
             agreed: &$node.roll_call.agreed,
@@ -40,13 +41,14 @@ macro_rules! situation {
             can_raise_tokens: $node.split_brain.has_token_floor()
                 && $node.all_speak(Write::RAISE_VERSION),
             pair_skipped_tokens: $node.pair_skipped_tokens(),
-            rejoins: $node.timed_take_over.is_some(),
+            rejoins: $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),
             awaits_permit: $node.awaits_permit(),
             election_timeout: $node.options.election_timeout,
             first_link_time: $node.first_link_time(),
         }
     };
 }
+pub(super) use situation;
 
 impl Replica {
     pub(super) fn situation(&self) -> Situation<'_> {
@@ -115,12 +117,12 @@ impl Replica {
         }
     }
 
-    fn pair_skipped_tokens(&self) -> Option<u64> {
+    pub(super) fn pair_skipped_tokens(&self) -> Option<u64> {
         // A node that is alone may be an image from before its peer joined.
         let is_alone = |raft: &raft::Raft| raft.configuration().member_count() == 1;
         let is_ranked = || self.is_in_pair() || self.raft.as_ref().is_some_and(is_alone);
         let pair = self.pair.as_ref().filter(|_| is_ranked());
-        pair.map(|pair| pair.skipped_tokens)
+        pair.map(Pair::skipped_tokens)
     }
 
     pub(super) fn yields(&self) -> bool {

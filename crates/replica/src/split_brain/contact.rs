@@ -68,7 +68,9 @@ impl Contact {
             (self.since, self.confirmed) = (None, None);
         }
         let with_members = node.raft.and_then(Raft::contact_at);
-        let contact = self.echoed.max(with_members.filter(|_| !votes_alone(node)));
+        let contact = self
+            .echoed
+            .max(with_members.filter(|_| !node.votes_alone()));
         if contact > self.latest {
             self.latest = contact;
             self.since.get_or_insert(node.now);
@@ -111,7 +113,7 @@ impl Contact {
         let renewal = self
             .latest
             .map_or(retry_at, |at| retry_at.max(at + interval));
-        let renewal = votes_alone(node).then_some(renewal);
+        let renewal = node.votes_alone().then_some(renewal);
         awaited.into_iter().chain(renewal).min()
     }
 }
@@ -127,11 +129,6 @@ fn lease(node: &Situation<'_>) -> Duration {
 
 fn round_trip(node: &Situation<'_>) -> Duration {
     node.raft.map_or(Duration::ZERO, Raft::broker_round_trip)
-}
-
-fn votes_alone(node: &Situation<'_>) -> bool {
-    let raft = node.raft;
-    raft.is_some_and(|raft| raft.configuration().all_voters().eq([node.key]))
 }
 
 impl SplitBrain {

@@ -20,6 +20,7 @@ use super::situation::Situation;
 use super::{Action, SplitBrain};
 use crate::name::Name;
 use crate::pair::Loss;
+use crate::pair::peer::needed_peer;
 use crate::presence::OBSERVER;
 use crate::wire::{Hello, Holds, Report, name};
 
@@ -33,12 +34,8 @@ impl Situation<'_> {
     /// For a node of a pair: the other voter, without which it cannot lead. No third machine is a member.
     pub(super) fn needed_peer(&self) -> Option<(Name, NodeKey)> {
         let configuration = self.pair_skipped_tokens.and(self.raft)?.configuration();
-        let key = configuration.all_voters().find(|key| *key != self.key)?;
-        let peer = configuration.name(key)?;
-        let is_of_pair =
-            |member| [Some(self.name.as_str()), Some(peer)].contains(&configuration.name(member));
-        let is_pair = self.is_member(self.key) && configuration.all_members().all(is_of_pair);
-        Some((name(peer).filter(|_| is_pair)?, key))
+        let (key, peer) = needed_peer(configuration, self.key)?;
+        Some((name(peer)?, key))
     }
 
     /// The node id of the node that is online under this name.

@@ -8,8 +8,10 @@ use raft::{NodeKey, Raft, Term, Time};
 use super::summary::{LogSummary, SummaryCache};
 use crate::channel::keys::Incarnation;
 use crate::name::Name;
+use crate::pair::peer::votes_alone;
 use crate::presence::Presence;
 use crate::presence::agreed::Agreed;
+use crate::replica::ServiceRecords;
 use crate::state::store::Store;
 use crate::state::tokens::WallClock;
 use crate::wire::{Formation, name};
@@ -30,6 +32,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) formation: Option<&'a Formation>,
     pub(crate) raft: Option<&'a Raft>,
     pub(crate) store: &'a Store,
+    pub(crate) services: &'a ServiceRecords,
     pub(crate) summary: &'a SummaryCache,
     pub(crate) presence: &'a Presence,
     pub(crate) agreed: &'a Agreed,
@@ -58,11 +61,11 @@ pub(crate) struct Situation<'a> {
 }
 
 impl Situation<'_> {
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.raft.is_some_and(Raft::leads)
     }
 
-    pub(super) fn term(&self) -> Term {
+    pub(crate) fn term(&self) -> Term {
         self.raft.map(Raft::term).unwrap_or_default()
     }
 
@@ -71,17 +74,23 @@ impl Situation<'_> {
             .is_some_and(|raft| raft.configuration().is_member(key))
     }
 
-    pub(super) fn is_voter(&self, key: NodeKey) -> bool {
+    pub(crate) fn is_voter(&self, key: NodeKey) -> bool {
         self.raft
             .is_some_and(|raft| raft.configuration().is_voter(key))
     }
 
-    pub(super) fn voters(&self) -> BTreeMap<NodeKey, String> {
+    /// Whether this node is the only voter.
+    pub(crate) fn votes_alone(&self) -> bool {
+        let raft = self.raft;
+        raft.is_some_and(|raft| votes_alone(raft.configuration(), self.key))
+    }
+
+    pub(crate) fn voters(&self) -> BTreeMap<NodeKey, String> {
         crate::formation::voters(self.raft, self.formation)
     }
 
     /// Whether this member is online, or is this node.
-    pub(super) fn reaches(&self, key: NodeKey, member: &str) -> bool {
+    pub(crate) fn reaches(&self, key: NodeKey, member: &str) -> bool {
         let other = name(member).and_then(|member| self.presence.get(&member));
         key == self.key || other.is_some_and(|other| other.key == key)
     }
@@ -92,7 +101,7 @@ impl Situation<'_> {
     }
 
     /// `least`, or the time of so many commits if that is longer.
-    pub(super) fn time_limit(&self, least: Duration, commits: u32) -> Duration {
+    pub(crate) fn time_limit(&self, least: Duration, commits: u32) -> Duration {
         least.max(commits * self.raft.map_or(self.first_link_time, Raft::commit_time))
     }
 
@@ -214,8 +223,9 @@ impl Situation<'_> {
     /// applied nothing of it, and a witness never does.
     pub(super) fn log_summary(&self) -> LogSummary {
         let Some(raft) = self.raft else {
-            return LogSummary::of(self.store);
+            return LogSummary::of(self.store, self.services);
         };
-        self.summary.of_log(raft, || self.saved_state())
+        self.summary
+            .of_log(raft, self.services, || self.saved_state())
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{LogPosition, Payload, Raft};
 
-use crate::state::reserved::{PAIRED, RETIRED, SERVICES, TOKEN_CLOCK, TOKEN_FLOOR};
+use crate::replica::ServiceRecords;
+use crate::state::NODES;
+use crate::state::reserved::{PAIRED, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR};
 use crate::state::store::Store;
-use crate::state::{KeyRange, NODES};
 use crate::wire::command;
 
 /// Keys that a cluster keeps about itself. Its end deletes them, since older releases take them for a reason to stay.
@@ -38,18 +39,6 @@ pub(super) fn retired_for(store: &Store) -> Option<Bytes> {
     (end.modified == store.revision() && holds_only_presence(store)).then_some(other)
 }
 
-/// Whether an order says that a service is to run nowhere. `crates/service/src/record.rs` has the format.
-fn has_stopped_service(store: &Store) -> bool {
-    let services = KeyRange::Prefix(SERVICES.into());
-    let mut orders = store
-        .pairs_of(&services)
-        .filter(|(key, _)| key.ends_with(b"/order"));
-    orders.any(|(_, order)| {
-        let order = serde_json::from_slice::<serde_json::Value>(&order.value);
-        order.is_ok_and(|order| order["stopped"] == true)
-    })
-}
-
 /// A summary of the state after all entries of the log, committed or not.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LogSummary {
@@ -64,14 +53,14 @@ pub(super) struct LogSummary {
 }
 
 impl LogSummary {
-    pub(super) fn of(store: &Store) -> LogSummary {
+    pub(super) fn of(store: &Store, services: &ServiceRecords) -> LogSummary {
         let longest = store.leases().iter().map(|(_, held)| held.ttl_ms).max();
         LogSummary {
             longest_claim: store.longest_claim(),
             highest_token: store.highest_token(),
             token_floor: store.token_floor(),
             pairings: store.pairings(),
-            has_stopped_service: has_stopped_service(store),
+            has_stopped_service: (services.has_stopped_service)(store),
             is_free_of_keys: store.is_free_of_user_keys(),
             longest_lease: Duration::from_millis(longest.unwrap_or(0)),
         }
@@ -86,6 +75,7 @@ impl SummaryCache {
     pub(super) fn of_log(
         &self,
         raft: &Raft,
+        services: &ServiceRecords,
         saved_state: impl FnOnce() -> Option<Store>,
     ) -> LogSummary {
         let end = raft.last();
@@ -107,7 +97,7 @@ impl SummaryCache {
                         break;
                     }
                 }
-                LogSummary::of(&store)
+                LogSummary::of(&store, services)
             }
             // An unreadable snapshot may be the last copy of the users' keys.
             None => LogSummary::default(),

@@ -7,8 +7,6 @@ use super::world::name;
 use crate::Plan;
 use crate::state::reserved::TOKEN_FLOOR;
 use crate::state::store::Store;
-use crate::state::{Action, Transaction};
-use crate::wire::{Operation, Write};
 
 /// After a power cut `newcomer` boots with an empty disk, and runs the program.
 fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {
@@ -334,15 +332,12 @@ fn a_new_disk_joins_no_leaderless_cluster_beside_one_that_has_a_leader() {
 fn no_cluster_is_founded_in_the_place_of_one_with_a_stopped_service() {
     for stopped in [false, true] {
         let mut plant = Plant::of(&["a", "b"]);
-        let order = Action::put(
-            "_/service/pump/order",
-            format!(r#"{{"stopped":{stopped}}}"#),
-        );
-        let order = Operation::Write(Write::Transaction(Transaction::of(vec![order])));
-        plant.world.ask("a", order, SECOND).expect("an order");
-        plant.run(SECOND);
         plant.cut_power();
-        plant.boot("b");
+        let mut disk = plant.disk("b");
+        if stopped {
+            disk.config.services.has_stopped_service = |_| true;
+        }
+        plant.boot_from(disk);
         plant.run(3 * SECOND);
         plant.boot_empty("a");
         plant.run(40 * SECOND);

@@ -20,7 +20,7 @@ fn the_lead_stays_while_claims_from_before_a_power_cut_run_out() {
         plant.cut_power();
         for who in ["a", "b"] {
             let mut disk = plant.disk(who);
-            disk.config.count_services = count_services;
+            disk.config.services.count = count_services;
             plant.boot_from(disk);
         }
         plant.run(12 * SECOND);

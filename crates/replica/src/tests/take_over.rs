@@ -30,7 +30,7 @@ fn pair_with(kind: Tiebreaker, is_listed: bool, times: [Option<Duration>; 2]) ->
     for (who, time) in ["a", "b"].into_iter().zip(times) {
         let disk = plant.empty_disk(who, |config| {
             (config.tiebreaker, config.take_over_after) = (Some(kind), time);
-            config.outdate_files = outdate_files;
+            config.services.outdate_files = outdate_files;
             if is_listed {
                 config.plan = Plan::Voters(vec![name("a"), name("b")]);
             }

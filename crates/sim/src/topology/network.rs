@@ -58,7 +58,7 @@ impl Network {
                 failover: Some(failover),
                 tiebreaker: settings.tiebreaker,
                 take_over_after: settings.takes_over.then_some(2 * FAILOVER),
-                count_services: service::count_services,
+                services: service::RECORDS,
                 witness: settings.is_witness,
                 brokers: vec!["mqtt://broker".to_owned()],
                 ..Config::new(

@@ -19,7 +19,7 @@ impl Replica {
         let has_state = self.is_formed() && !self.witness;
         let report = self.raft.is_some().then(|| Report {
             awaited: node.awaited_voters(name, key, self.leader().as_ref()),
-            pair: self.pair_report(question.then_some(self.now)),
+            pair: self.ask_pair(|pair, node| Some(pair.report(node, question.then_some(self.now)))),
             ..self.split_brain.report(&node, key)
         });
         Hello {
@@ -56,7 +56,7 @@ impl Replica {
             let mut answer = self.hello(from, key, false);
             if let Some(report) = &mut answer.report {
                 report.has_compared = has_compared;
-                report.pair = self.pair_report(asked_at);
+                report.pair = self.ask_pair(|pair, node| Some(pair.report(node, asked_at)));
                 report.lacks = lacks;
             }
             self.endpoint.send_in_lobby(from, &Body::Hello(answer));

@@ -179,7 +179,7 @@ impl Replica {
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
             if self.is_broker(over) {
-                self.on_broker_answered();
+                self.with_pair(|pair, node, _| pair.on_broker_answered(node));
             }
         }
     }

@@ -9,9 +9,9 @@ use crate::channel::keys::{ClusterKey, KeyRing};
 use crate::failover::Failover;
 use crate::formation::Plan;
 use crate::name::{Metric, Name};
-use crate::pair::{OutdateFiles, Tiebreaker};
+use crate::pair::Tiebreaker;
+use crate::replica::ServiceRecords;
 use crate::state::bounds::Bounds;
-use crate::state::store::Store;
 use crate::tags::Tags;
 use crate::topic::PrefixError;
 
@@ -44,12 +44,10 @@ pub struct Config {
     pub failover: Option<Failover>,
     /// What lets one of two voters go on without the other. [`Tiebreaker::Broker`] needs one broker, and no more.
     pub tiebreaker: Option<Tiebreaker>,
-    /// Counts the services that a machine runs. In a pair, the machine with more services fences first. Default: none.
-    pub count_services: fn(&Store, &Name) -> usize,
     /// With a tiebreaker and one broker: after so long a silence of its peer on that broker, this node takes over.
     pub take_over_after: Option<Duration>,
-    /// Used after such a take-over, if the peer is known to have gone on without this node. Default: no writes.
-    pub outdate_files: OutdateFiles,
+    /// How to read the records of services. Default: there are none.
+    pub services: ServiceRecords,
     /// The cluster keys.
     pub ring: KeyRing,
     /// The program's version, shown in its status.
@@ -98,9 +96,8 @@ impl Config {
             },
             failover: None,
             tiebreaker: None,
-            count_services: |_, _| 0,
             take_over_after: None,
-            outdate_files: |_, _| Vec::new(),
+            services: ServiceRecords::NONE,
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),

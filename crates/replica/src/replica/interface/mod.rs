@@ -2,6 +2,7 @@
 
 pub(super) mod config;
 pub(super) mod event;
+pub(super) mod services;
 pub(super) mod task;
 pub(super) mod write_id;
 

@@ -50,7 +50,7 @@ impl AutopilotState {
     }
 
     /// Whether it has been so for the dwell time.
-    pub(super) fn has_been(&self, key: NodeKey, well: bool, dwell: Duration, now: Time) -> bool {
+    pub(crate) fn has_been(&self, key: NodeKey, well: bool, dwell: Duration, now: Time) -> bool {
         let seen = self.seen.get(&key);
         seen.is_some_and(|(was, since)| *was == well && now.since(*since) >= dwell)
     }

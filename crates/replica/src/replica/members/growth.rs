@@ -223,7 +223,7 @@ impl Replica {
     }
 
     /// Whether a learner could take a vote, and has been there for long enough.
-    pub(super) fn is_spare(&self, key: NodeKey) -> bool {
+    pub(crate) fn is_spare(&self, key: NodeKey) -> bool {
         let could_vote = |raft| self.could_take_vote(raft, key);
         let steady = match self.split_brain.refounds() {
             true => STEADY_IF_REFOUNDING,
@@ -273,8 +273,10 @@ impl Replica {
             leave: leave.into_iter().filter(|key| !is_replaced(*key)).collect(),
         };
         let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
+        let may_pair =
+            |key| self.ask_pair(|pair, node| pair.may_pair_with(node, configuration, key));
         let next = match here[..] {
-            [me, other] if self.may_pair_with(configuration, other) => BTreeSet::from([me, other]),
+            [me, other] if may_pair(other) => BTreeSet::from([me, other]),
             _ => votes.next(target),
         };
         let mut changes = Vec::new();
@@ -451,7 +453,7 @@ impl Replica {
     }
 
     /// Whether a node is about to stop, as far as this one knows.
-    pub(super) fn is_stopping(&self, key: NodeKey) -> bool {
+    pub(crate) fn is_stopping(&self, key: NodeKey) -> bool {
         let farewell = self.growth.farewell;
         farewell
             .is_some_and(|(stops, at)| stops == key && self.now.since(at) < 2 * self.leaving_time())

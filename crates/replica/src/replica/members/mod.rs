@@ -4,15 +4,10 @@
 pub(super) mod autopilot;
 pub(super) mod growth;
 mod limits;
-mod lost_disk;
 mod metric_updates;
 pub(super) mod metric_votes;
-pub(super) mod pair;
 pub(super) mod quorum;
 pub(super) mod roll_call;
-mod standby;
-mod take_over;
-pub(super) mod timed_take_over;
 mod versions;
 pub(super) mod voters;
 

@@ -75,7 +75,7 @@ impl Replica {
             .filter(|(key, name)| !self.reaches(**key, name));
         let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
         let since = self.seconds(since);
-        self.undecided(&missing, since)
+        self.ask_pair(|pair, node| pair.undecided(node, &missing, since))
             .unwrap_or(Trouble::NoQuorum {
                 voters: voters.len(),
                 missing,

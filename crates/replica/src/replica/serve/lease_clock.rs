@@ -5,7 +5,7 @@
 //!
 //! - a keep-alive is answered only after a quorum confirmed this leader, like a read, so that no
 //!   leader that has been replaced promises anything. (A sole voter knows that without asking, and so does the leader
-//!   of a pair with a fence: `members/pair.rs`.)
+//!   of a pair with a fence: `pair/missing.rs`.)
 //! - a new leader gives every lease its whole time again, from when it has applied an entry of its
 //!   own term. Whatever the one before it promised was asked for earlier. (With lease reads the one
 //!   before may answer until then, and no longer.)
@@ -157,8 +157,9 @@ impl Replica {
         let Some(grant) = self.store.grant_of(lease) else {
             return Answer::NoSuchLease;
         };
+        let ttl = Duration::from_millis(grant.ttl_ms);
         let must_run_out = self.split_brain.has_outdated_claims(&self.situation())
-            || self.lacks_permit_for(Duration::from_millis(grant.ttl_ms));
+            || self.ask_pair(|pair, node| pair.lacks_permit_for(ttl, node.raft, node.now));
         // The lease's end is on its way into the log: whether it gets there is to be seen.
         if self.lease_clock.term != Some(self.term())
             || self.lease_clock.is_ending(lease)

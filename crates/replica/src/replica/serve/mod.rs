@@ -91,7 +91,9 @@ impl Replica {
             },
             Operation::Change(change, lease) => self.on_change(asked, &change, lease),
             Operation::Transfer(to) => self.on_transfer(asked, &to),
-            Operation::KeepAlive(lease) if self.renews_alone(lease) => {
+            Operation::KeepAlive(lease)
+                if self.ask_pair(|pair, node| pair.renews_alone(node, lease)) =>
+            {
                 let answer = self.keep_alive(lease);
                 self.reply(&asked, answer);
             }

@@ -166,7 +166,7 @@ impl Replica {
             .map(|condition| condition.metric);
         let has_peer = |raft: &&Raft| raft.configuration().member_count() > 1;
         let alone = self.raft.as_ref().filter(has_peer);
-        let alone = alone.filter(|_| self.tiebreaker().is_some() && self.votes_alone());
+        let alone = alone.filter(|_| self.tiebreaker().is_some() && self.situation().votes_alone());
         let hint = Hint {
             alone: alone.map(|raft| raft.configuration_index().0),
             term: self.term(),

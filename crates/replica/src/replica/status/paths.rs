@@ -147,7 +147,7 @@ impl Replica {
             self.site.arrivals.entry(member).or_default();
         }
         let mut shows_flag = false;
-        self.with_tiebreak(|pair, _, _| shows_flag = pair.tiebreak.show_flag());
+        self.with_pair(|pair, node, _| shows_flag = pair.show_flag(node));
         if !shows_flag {
             self.site.flags = [Some(now); 2];
         }

@@ -26,8 +26,7 @@ impl Replica {
             .chain(self.conflict_troubles())
             .chain(self.filling())
             .chain(self.disk.troubles())
-            .chain(self.tiebreaker_trouble())
-            .chain(self.timed_take_over_trouble())
+            .chain(self.pair_troubles().into_iter().flatten())
             .collect()
     }
 

@@ -1,0 +1,294 @@
+//! The node's side of `pair/`: describing its situation, and carrying out the actions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::{MemberChange, NodeKey, Raft};
+
+use super::split_brain::situation;
+use crate::channel::endpoint::{Endpoint, Publish};
+use crate::channel::keys::Nonces;
+use crate::channel::link::Link;
+use crate::name::Name;
+use crate::pair::flag::Flag;
+use crate::pair::tiebreak::{self, Owner};
+use crate::pair::{Action, Loss, Pair, PairEvent, PairStatus, Situation, Tiebreaker};
+use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
+use crate::trouble::Trouble;
+use crate::wire::{Body, Hello, TakeOver, Write};
+
+macro_rules! pair_situation {
+    ($node:ident) => {
+        Situation {
+            node: situation!($node),
+            split_brain: &$node.split_brain,
+            peers: &$node.endpoint.peers,
+            requests: &$node.requests,
+            reaches_broker: $node.reaches_broker(),
+            is_leaving: $node.leaving.is_some(),
+            is_transferring: !$node.transfers.is_idle(),
+            has_hung_disk: $node.disk.trouble().is_some(),
+            disk_wait: $node.disk.wait($node.now),
+        }
+    };
+}
+
+impl Replica {
+    /// The tiebreaker that this node was started with.
+    pub fn tiebreaker(&self) -> Option<Tiebreaker> {
+        self.pair.as_ref().map(Pair::kind)
+    }
+
+    /// The status of this node's tiebreaker, if it has one.
+    pub fn pair_status(&self) -> Option<PairStatus> {
+        self.ask_pair(|pair, node| {
+            Some(pair.status(node, self.no_quorum().as_ref(), self.set_aside.clone()))
+        })
+    }
+
+    /// Tells the node of the newest file in which its state was kept after it lost to a take-over, for its status.
+    pub fn note_set_aside(&mut self, file: Option<String>) {
+        self.set_aside = file;
+    }
+
+    /// Returns the pair's answer, or the default for a node without a tiebreaker.
+    pub(super) fn ask_pair<T: Default>(
+        &self,
+        question: impl FnOnce(&Pair, &Situation<'_>) -> T,
+    ) -> T {
+        match &self.pair {
+            Some(pair) => question(pair, &pair_situation!(self)),
+            None => T::default(),
+        }
+    }
+
+    /// Gives the pair an input, and carries out the actions that follow.
+    pub(super) fn with_pair(&mut self, input: impl FnOnce(&mut Pair, &Situation<'_>, &mut Nonces)) {
+        if self.pair.is_none() {
+            return;
+        }
+        let node = pair_situation!(self);
+        let Some(pair) = &mut self.pair else { return };
+        input(pair, &node, &mut self.endpoint.nonces);
+        for action in pair.take_actions() {
+            self.carry_out_for_pair(action);
+        }
+    }
+
+    /// Whether another node's process was started with the same tiebreaker as this one.
+    pub(super) fn shares_tiebreaker(&self, key: NodeKey) -> bool {
+        let pair = self.pair.as_ref();
+        pair.is_some_and(|pair| pair.shares_tiebreaker(&self.endpoint.peers, key))
+    }
+
+    /// Whether this node has a tiebreaker, and the cluster has too few voters to do without.
+    pub(super) fn is_in_pair(&self) -> bool {
+        self.pair.as_ref().is_some_and(Pair::has_peer)
+    }
+
+    pub(super) fn is_fencing(&self) -> bool {
+        self.pair.as_ref().is_some_and(Pair::is_fencing)
+    }
+
+    pub(crate) fn awaits_permit(&self) -> bool {
+        let pair = self.pair.as_ref();
+        pair.is_some_and(|pair| pair.awaits_permit(self.raft.as_ref(), self.now))
+    }
+
+    /// Whether this node is to be silent, so that its peer goes on: with a disk that hangs it would hold up every write.
+    pub(super) fn stands_back(&self) -> bool {
+        self.disk.trouble().is_some() && self.ask_pair(Pair::is_ready_to_go_alone)
+    }
+
+    pub(super) fn pair_troubles(&self) -> [Option<Trouble>; 2] {
+        let is_silent = |key| {
+            self.autopilot
+                .has_been(key, false, Duration::ZERO, self.now)
+        };
+        self.ask_pair(|pair, node| {
+            [
+                pair.tiebreaker_trouble(node, self.endpoint.topics.root(), is_silent),
+                pair.take_over_trouble(node, self.no_quorum().as_ref()),
+            ]
+        })
+    }
+
+    // Votes.
+
+    pub(super) fn next_pair_vote(&self) -> Option<(Vec<MemberChange>, String)> {
+        let next = self.ask_pair(|pair, node| pair.next_vote(node, |key| self.is_spare(key)));
+        next.filter(|_| self.may_change_voters())
+    }
+
+    pub(super) fn forget_former_self(&self) -> Option<(Vec<MemberChange>, String)> {
+        let next = self.ask_pair(|_, node| node.forget_former_self());
+        next.filter(|_| self.may_change_voters())
+    }
+
+    pub(super) fn replaces_peer(&self) -> bool {
+        self.ask_pair(|_, node| node.replaces_peer())
+    }
+
+    pub(super) fn count_pairing(&mut self, changes: &[MemberChange]) {
+        if let Some(count) = self.ask_pair(|pair, node| pair.count_pairing(node, changes)) {
+            self.propose_own(Write::Own(vec![count]));
+            let proposals = std::mem::take(&mut self.consensus.proposals);
+            self.consensus(raft::Input::Propose(proposals));
+        }
+    }
+
+    // Inputs.
+
+    /// A session with a broker has begun or ended, or the cluster key has changed.
+    pub(super) fn on_pair_session(&mut self, was_cut_off: bool) {
+        if let Some(pair) = &mut self.pair {
+            pair.on_session(was_cut_off, self.now);
+        }
+    }
+
+    pub(crate) fn on_peer_hello(&mut self, from: &Name, key: NodeKey, hello: &Hello) {
+        self.with_pair(|pair, node, _| pair.on_hello(node, from, key, hello));
+    }
+
+    pub(super) fn on_flag(&mut self, owner: &Name, payload: &[u8], is_read: bool) {
+        let Endpoint { ring, topics, .. } = &self.endpoint;
+        let flag = Flag::parse(ring, &topics.flag(owner), payload);
+        self.with_pair(|pair, node, _| pair.on_flag(node, owner, flag, is_read));
+    }
+
+    /// Shows the pair a message on the topic `leader`, and returns whether it has taken it.
+    pub(super) fn note_leader_hint(&mut self, topic: &str, payload: &Bytes) -> bool {
+        let is_hint = topic.strip_prefix(self.endpoint.topics.root()) == Some("/leader");
+        let pair = self.pair.as_mut().filter(|_| is_hint);
+        pair.is_some_and(|pair| pair.on_leader_hint(payload))
+    }
+
+    pub(crate) fn on_take_over(&mut self, order: TakeOver) {
+        let outage = self.no_quorum();
+        self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
+    }
+
+    /// Takes over from a peer that is back without its data, unless this node could not go on anyway.
+    pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
+        if self.leaving.is_none() && self.disk.trouble().is_none() && !self.is_fencing() {
+            let peer = peer.to_string();
+            self.take_over(PairEvent::Outlasts { peer, loss });
+        }
+    }
+
+    // Each step. Each part sees what the actions of the one before have changed.
+
+    pub(super) fn keep_timed_take_over(&mut self) {
+        if self.phase == Phase::Running {
+            self.with_pair(|pair, node, _| pair.keep_timed_take_over(node));
+        }
+    }
+
+    pub(super) fn keep_pair(&mut self) {
+        if self.raft.is_none() {
+            return;
+        }
+        self.with_pair(|pair, node, _| pair.follow_peer(node));
+        self.with_pair(|pair, node, _| pair.watch_standby(node));
+        let active = self.ask_pair(Pair::active_peer);
+        let successor = active.filter(|key| self.may_hand_over_to(*key));
+        self.with_pair(|pair, node, _| pair.follow_services(node, successor));
+        self.with_pair(Pair::advance_tiebreak);
+        self.with_pair(|pair, node, _| pair.report_readiness(node));
+    }
+
+    /// Metrics that differ decide by themselves who leads.
+    fn may_hand_over_to(&self, key: NodeKey) -> bool {
+        self.hand_over.is_allowed()
+            && !self.has_doubtful_claim()
+            && self.metric_of(key) == Some(self.metric)
+            && !self.is_stopping(key)
+            && self.may_change_voters()
+    }
+
+    // Actions.
+
+    fn carry_out_for_pair(&mut self, action: Action) {
+        match action {
+            Action::Tiebreak(action, peer) => self.carry_out_tiebreak(action, peer),
+            Action::SetPatience(patience) => {
+                let Some(raft) = &mut self.raft else { return };
+                let before = raft.quorum_timeout();
+                raft.set_quorum_patience(patience);
+                // The patience shrinks when the link turns out to be fast again, and may then be over already.
+                if raft.leads() && raft.quorum_timeout() < before {
+                    self.consensus(raft::Input::Tick);
+                }
+            }
+            Action::HandOver(to) => self.hand_over(to, TransferReason::Services),
+            Action::Ask(rivals) => {
+                for (rival, key) in rivals {
+                    self.send_hello(&rival, key, true);
+                }
+                self.probe();
+                let probe = self.endpoint.last_out().cloned().unwrap_or_default();
+                self.with_pair(|pair, node, _| pair.on_asked(node, probe));
+            }
+            Action::ReadHint => self
+                .effects
+                .push(Effect::Read(self.endpoint.topics.leader())),
+            Action::Propose(writes) => drop(self.propose_own(Write::Own(writes))),
+            Action::TakeOver(event) => self.take_over(event),
+            Action::Report(event) => self.event(event),
+        }
+    }
+
+    fn carry_out_tiebreak(&mut self, action: tiebreak::Action, peer: Option<(NodeKey, Name)>) {
+        use tiebreak::Action;
+        let Endpoint {
+            topics, name, ring, ..
+        } = &self.endpoint;
+        match (action, peer) {
+            (Action::Write(flag), _) => {
+                let topic = topics.flag(name);
+                let payload = flag.sign(ring, &topic);
+                let publish = Publish::retained(topic, payload);
+                self.effects.push(Effect::PublishOver(Link::FIRST, publish));
+            }
+            (Action::Read(Owner::Own), _) => self.effects.push(Effect::Read(topics.flag(name))),
+            (Action::Probe, _) => self.probe(),
+            (Action::CancelFence, _) => self.effects.push(Effect::CancelFence),
+            (_, None) => {}
+            (Action::Read(Owner::Peer), Some((_, peer))) => {
+                self.effects.push(Effect::Read(topics.flag(&peer)));
+            }
+            (Action::Send(pairing), Some((_, peer))) => {
+                self.endpoint.send(&peer, &Body::Pairing(pairing));
+            }
+            (Action::Fence { is_repeated }, Some((_, peer))) => {
+                let delay = u32::from(is_repeated) * crate::pair::RECONNECT_GRACE;
+                self.effects.push(Effect::Fence(peer, delay));
+            }
+            (Action::GoAlone, Some((key, peer))) => {
+                let (peer, by) = (peer.to_string(), self.tiebreaker());
+                self.go_alone(raft::Input::GoAlone(key), PairEvent::GoesAlone { peer, by });
+            }
+        }
+    }
+
+    /// Goes on as the only voter, with terms and tokens far ahead, and reports that as `event`.
+    fn take_over(&mut self, event: PairEvent) {
+        let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
+        self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
+        let terms = self.split_brain.take_over_term(&self.situation());
+        self.go_alone(raft::Input::TakeOver(terms), event);
+    }
+
+    /// Has consensus drop the other votes, and reports `event` if it did.
+    fn go_alone(&mut self, input: raft::Input, event: PairEvent) {
+        let configured_at = |node: &Replica| node.raft.as_ref().map(Raft::configuration_index);
+        let before = configured_at(self);
+        self.consensus(input);
+        if configured_at(self) != before {
+            self.split_brain.on_gone_alone();
+            self.voter_reports.is_stale = true;
+            self.event(Event::Pair(event));
+            self.event(Event::StatusChanged);
+        }
+    }
+}
