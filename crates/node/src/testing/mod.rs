@@ -94,7 +94,7 @@ struct Process {
 impl TestCluster {
     /// Starts one voter for each name, and waits until they have elected a leader.
     ///
-    /// The nodes have no metrics, so any of them may lead. Their election timeout is 150 ms.
+    /// The nodes have no metrics, so any of them may lead. Their election timeout is 150 ms, or more on a slow machine.
     pub async fn start(names: impl IntoIterator<Item = impl Into<String>>) -> TestCluster {
         TestCluster::start_with(names, |url, name| {
             Ok(RaftNode::initialize(Mqtt::new(url)?, name))
@@ -285,7 +285,8 @@ impl TestCluster {
             node = node.insecure();
         }
         if node.follows_link && node.failover.is_none() && node.heartbeat_interval.is_none() {
-            node = node.election_timeout(ELECTION_TIMEOUT);
+            // It still follows the link, so that it grows on an overloaded machine.
+            node.election_timeout = ELECTION_TIMEOUT;
         }
         node.mqtt = reconnecting_quickly(node.mqtt);
         node
