@@ -21,6 +21,9 @@ use serde::{Deserialize, Serialize};
 const CAPACITY: u64 = 256 * 1024;
 const HEADER: u64 = 8;
 
+/// How much is shown of a line that is longer than the buffer, in bytes.
+const LONG_LINE_TAIL: usize = 1024;
+
 pub(crate) struct Buffer(pub(crate) File);
 
 /// A part of the output.
@@ -69,6 +72,16 @@ impl Buffer {
             .position(is_line_end)
             .filter(|_| start > from)
             .map_or(0, |at| at + 1);
+        // A line that has filled the buffer would otherwise hide all output.
+        if first == last && end - start == CAPACITY {
+            let tail = String::from_utf8_lossy(&bytes[bytes.len() - LONG_LINE_TAIL..]);
+            let text = format!("…{}\n", tail.trim_end());
+            return Ok(Piece {
+                text,
+                next: end,
+                has_gap: true,
+            });
+        }
         Ok(Piece {
             text: String::from_utf8_lossy(&bytes[first..last]).into_owned(),
             next: start + last as u64,
@@ -108,4 +121,7 @@ fn the_newest_whole_lines_are_kept() {
         last.has_gap && last.text.starts_with("flood\n") && last.text.ends_with("flood\nend\n")
     );
     assert_eq!(buffer.0.metadata().unwrap().len(), HEADER + CAPACITY);
+
+    buffer.append(&[b'x'; 300_000]).unwrap();
+    assert!(buffer.read(0).unwrap().text.starts_with("…xxx"));
 }

@@ -68,7 +68,7 @@ impl Surroundings {
         let hidden = secrets.fold(output.to_owned(), |text, (_, value)| {
             text.replace(&value, "<hidden>")
         });
-        raft_over_mqtt::input::redact(&hidden).into_owned()
+        hide_assigned(&raft_over_mqtt::input::redact(&hidden))
     }
 
     /// The flag that passes the directory to a hidden command.
@@ -95,4 +95,33 @@ pub(crate) fn directory_flag(directory: &Path) -> OsString {
 /// Stays in the inherited directory if this one is gone: a demotion or a check has to run all the same.
 pub(crate) fn try_enter(directory: Option<&Path>) {
     let _ = directory.map(std::env::set_current_dir);
+}
+
+/// Hides the value in `password=…`, as connection strings have it.
+fn hide_assigned(text: &str) -> String {
+    let hide = |word: &str| {
+        let (name, value) = word.split_once('=')?;
+        let name_in_capitals = name.to_uppercase();
+        let is_secret = ["PASSWORD", "PASSWD", "PWD", "SECRET", "TOKEN"]
+            .iter()
+            .any(|it| name_in_capitals.ends_with(it));
+        let kept = value.trim_end_matches(is_separator);
+        (is_secret && !kept.is_empty()).then(|| format!("{name}=<hidden>{}", &value[kept.len()..]))
+    };
+    let words = text.split_inclusive(is_separator);
+    words
+        .map(|word| hide(word).unwrap_or_else(|| word.to_owned()))
+        .collect()
+}
+
+fn is_separator(letter: char) -> bool {
+    letter.is_whitespace() || ";&".contains(letter)
+}
+
+#[test]
+fn a_password_in_a_connection_string_is_hidden() {
+    assert_eq!(
+        hide_assigned("host=db password=s3cret user=x\nUid=x;Pwd=s3cret;key=door"),
+        "host=db password=<hidden> user=x\nUid=x;Pwd=<hidden>;key=door"
+    );
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::args::RunArgs;
@@ -24,6 +25,8 @@ pub(crate) struct Resolver {
     /// The section's user, as it was when this process became that user.
     user: Option<User>,
     last_read: Mutex<LastRead>,
+    /// Only root could change what the service runs, at some time since this process started.
+    pub(super) was_safe: AtomicBool,
 }
 
 /// What was wrong with the `env-file` when it was last read.
@@ -58,6 +61,7 @@ impl Resolver {
             account,
             parent,
             last_read: Mutex::default(),
+            was_safe: AtomicBool::new(false),
         }))
     }
 

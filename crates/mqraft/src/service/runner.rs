@@ -15,7 +15,7 @@ use super::kind;
 use super::on_event::OnEvent;
 use super::output::ProgramOutput;
 use super::promotion::Promotion;
-use super::readiness::{Examiner, Finding, must_be_startable};
+use super::readiness::{Examiner, Finding, must_be_startable, newly_unsafe};
 use super::resources::{Activity, Resources};
 use super::revision::{self, Revisions};
 use super::settings::{Settings, USUAL_DRIFT_PPM, Wanted};
@@ -560,7 +560,8 @@ impl Runner {
         if resolver.has_user_changed() {
             return Some(vec![self.end_for_new_user(), Input::Exited(0)]);
         }
-        let why = resolver.refresh().await.err()?.message;
+        let fault = resolver.refresh().await.err().map(|it| it.message);
+        let why = fault.or_else(|| newly_unsafe(&self.settings))?;
         tracing::error!("cannot start the program: {why}");
         Some(vec![Input::StepFailed(why), Input::Exited(1)])
     }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use raft_over_mqtt::input;
 use rustix::process::geteuid;
@@ -35,6 +36,15 @@ pub(super) fn find(settings: &Settings, of_units: &[String]) -> Vec<Hazard> {
         unsafe_root(settings, of_units),
     ];
     found.into_iter().flatten().collect()
+}
+
+/// Why root must not start the program, if another user has become able to change it. A section that was unsafe when
+/// its node started keeps running, so that an upgrade stops no service. May block.
+pub(crate) fn newly_unsafe(settings: &Settings) -> Option<String> {
+    let was_safe = &settings.resolver.as_ref()?.was_safe;
+    let found = unsafe_root(settings, &[]);
+    let was_safe = was_safe.fetch_or(found.is_none(), Ordering::Relaxed);
+    found.filter(|_| was_safe).map(|hazard| hazard.why)
 }
 
 fn ambiguous_sync_dir(settings: &Settings) -> Option<Hazard> {

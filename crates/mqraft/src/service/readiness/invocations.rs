@@ -18,6 +18,17 @@ const SHELLS: [&str; 3] = ["sh", "bash", "dash"];
 /// Programs that run code from the working directory.
 const RUN_DIRECTORY: [&str; 6] = ["npm", "npx", "yarn", "make", "uv", "poetry"];
 
+/// The options of interpreters whose value is the next word, and whether that value names code.
+const OPTIONS_WITH_VALUE: [(&str, &str, bool); 7] = [
+    ("python", "-W -X --check-hash-based-pycs", false),
+    ("node", "-r --require --import --loader --env-file", true),
+    ("perl", "-I", true),
+    ("ruby", "-I -r", true),
+    ("php", "-d", false),
+    ("java", "-cp -classpath --class-path -p --module-path", true),
+    ("bash", "--rcfile --init-file", true),
+];
+
 /// One command, without the words before it.
 #[derive(Debug)]
 pub(super) struct Invocation {
@@ -71,13 +82,18 @@ impl Reader {
             words = rest;
         }
         let is_line_flag =
-            |word: &String| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+            |word: &str| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
+        let shell_line = || {
+            let shell = base_name(words.first()?);
+            let Arguments {
+                options, script, ..
+            } = Arguments::of(shell, &words[1..]);
+            script.filter(|_| SHELLS.contains(&shell) && options.into_iter().any(is_line_flag))
+        };
         match words {
             [] => {}
             [cd, to, ..] if cd == "cd" => self.dir.push(to),
-            [shell, flag, line, ..] if SHELLS.contains(&base_name(shell)) && is_line_flag(flag) => {
-                self.read_line(line)
-            }
+            _ if let Some(line) = shell_line() => self.read_line(line),
             _ => self.found.push(Invocation {
                 dir: self.dir.clone(),
                 words: words.to_vec(),
@@ -124,6 +140,44 @@ fn base_name(word: &str) -> &str {
     word.rsplit('/').next().unwrap_or(word)
 }
 
+/// The arguments of an interpreter, up to its script.
+#[derive(Default)]
+struct Arguments<'a> {
+    options: Vec<&'a str>,
+    /// The values of options that name code.
+    code: Vec<&'a str>,
+    script: Option<&'a str>,
+}
+
+impl<'a> Arguments<'a> {
+    fn of(interpreter: &str, words: &'a [String]) -> Arguments<'a> {
+        let (mut found, mut words) = (Arguments::default(), words.iter().map(String::as_str));
+        while let Some(word) = words.next() {
+            if !word.starts_with(['-', '+']) {
+                found.script = Some(word);
+                break;
+            }
+            found.options.push(word);
+            let is_listed = |(name, options, _): &&(&str, &str, bool)| {
+                *name == interpreter && options.split(' ').any(|option| option == word)
+            };
+            // As in `bash -euo pipefail`.
+            let names_setting = SHELLS.contains(&interpreter)
+                && !word.starts_with("--")
+                && word.ends_with(['o', 'O']);
+            match OPTIONS_WITH_VALUE.iter().find(is_listed) {
+                Some((.., true)) => found
+                    .code
+                    .extend(words.next().into_iter().flat_map(|it| it.split(':'))),
+                Some(_) => drop(words.next()),
+                None if names_setting => drop(words.next()),
+                None => {}
+            }
+        }
+        found
+    }
+}
+
 impl Invocation {
     /// The files and directories whose contents decide what it does: its program, script and configuration.
     pub(super) fn code(&self) -> Vec<PathBuf> {
@@ -135,19 +189,20 @@ impl Invocation {
             false => locate(program.as_ref()),
         };
         let interpreter = file.as_deref().and_then(interpreter_of);
-        let mut options = arguments.iter().take_while(|word| word.starts_with('-'));
+        let Arguments {
+            options,
+            code,
+            script,
+        } = Arguments::of(name, arguments);
         let script = if RUN_DIRECTORY.contains(&name)
-            || name == "python" && options.any(|it| it == "-m" || it == "-c")
+            || name == "python" && options.iter().any(|it| ["-m", "-c"].contains(it))
         {
             Some(".")
         } else if INTERPRETERS.contains(&name)
             || ["java", "source"].contains(&name)
             || program == "."
         {
-            arguments
-                .iter()
-                .map(String::as_str)
-                .find(|word| !word.starts_with('-'))
+            script
         } else {
             None
         };
@@ -156,7 +211,10 @@ impl Invocation {
             ["-c", "--config"].contains(&pair[0])
                 && CONFIGURATIONS.iter().any(|end| pair[1].ends_with(end))
         });
-        let named = script.into_iter().chain(configurations.map(|pair| pair[1]));
+        let named = code
+            .into_iter()
+            .chain(script)
+            .chain(configurations.map(|pair| pair[1]));
         let named = named.filter(|word| !word.contains('$'));
         let named = named.map(|word| self.dir.join(word));
         file.into_iter().chain(interpreter).chain(named).collect()
@@ -176,6 +234,16 @@ fn code_is_found_behind_operators_variables_and_wrappers() {
         (
             "/x/bash -ec 'cd /d; /x/python3.11 -u -m app'",
             "/x/python3.11 /d/.",
+        ),
+        (
+            "/x/python3 -W ignore -X utf8 /d/app.py /d/data",
+            "/x/python3 /d/app.py",
+        ),
+        ("/x/bash -euo pipefail /d/run.sh", "/x/bash /d/run.sh"),
+        ("/x/bash -o pipefail -c /d/app", "/d/app"),
+        (
+            "/x/node -r /d/hook.js /d/app.js",
+            "/x/node /d/hook.js /d/app.js",
         ),
         ("/x/java -jar /d/app.jar", "/x/java /d/app.jar"),
         ("/x/app --config=app.yml", "/x/app app.yml"),

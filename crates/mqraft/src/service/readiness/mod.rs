@@ -32,6 +32,7 @@ use crate::process::surroundings::Surroundings;
 use needs::Need;
 
 pub(crate) use examination::examine;
+pub(crate) use hazards::newly_unsafe;
 pub(crate) use waiting::{await_found, await_usable};
 
 /// The pause between two examinations.
@@ -300,7 +301,9 @@ impl Subject {
             .map_or(Ok(()), Resolver::enter_directory)
             .and_then(|()| must_be_startable(&self.settings))
             .err()
-            .map(|failure| Obstacle::Certain(failure.message));
+            .map(|failure| failure.message)
+            .or_else(|| newly_unsafe(&self.settings))
+            .map(Obstacle::Certain);
         let missing = || {
             self.needs.iter().find_map(|(key, need)| {
                 let why = format!("`{key}`: {}", need.fault()?);

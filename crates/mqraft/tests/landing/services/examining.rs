@@ -181,6 +181,20 @@ fn only_root_decides_what_root_runs() {
     assert_eq!(notes(&bench, "b"), ["start 1 on gw-1"]);
     bench.run_ok("service set b --config gw-1.toml allow-unsafe-root=true");
     expect_in_status(&bench, &node, "\nok: ");
+
+    // A deployment gives the program to another user.
+    chown(bench.path("program"), Some(NOBODY), None).expect("a file");
+    let starts = || {
+        notes(&bench, "a")
+            .iter()
+            .filter(|it| it.starts_with("start"))
+            .count()
+    };
+    let before = starts();
+    bench.run("service restart a --no-wait --config gw-1.toml");
+    node.expect_log("this machine is not ready for a start: `command`: root uses");
+    expect_in_status(&bench, &node, "the user nobody can change");
+    assert_eq!(starts(), before);
 }
 
 #[test]
