@@ -17,11 +17,21 @@
 (* The tiebreaker (Pair.tla) lets one node go on alone at any moment, even *)
 (* beside a take-over. The handshake of two histories (Meeting.tla) is     *)
 (* reduced to a node that yields, and answers once its claims have ended.  *)
+(*                                                                         *)
+(* A renewal needs no session, so a lone node works without the broker for *)
+(* as long as its permit lasts. With adds what may happen to such a node:  *)
+(*                                                                         *)
+(*   "store"  Its permit is on its disk, and outlasts a restart (lone.rs). *)
+(*   "move"   Each node may be pointed at a second broker at any time      *)
+(*            (meeting_place.rs). Both nodes note a meeting, or neither.   *)
+(*   "vouch"  An operator declares the peer off, and keeps it off until it *)
+(*            can reach this node (operator.rs).                           *)
 (***************************************************************************)
 EXTENDS Integers, Sequences
 
 CONSTANTS
     After,    \* the time of --take-over-after, in ticks
+    With,     \* the further events that can happen
     Without   \* the guards that are taken away
 
 Node == {1, 2}
@@ -37,7 +47,12 @@ VARIABLES
 vars == <<node, decided>>
 
 Booted == [
-    alone |-> FALSE,    \* it is the only voter in its own log; all else is lost at a restart
+    alone |-> FALSE,    \* it is the only voter in its own log
+    stored |-> 0,       \* ticks that are left of the permit on its disk
+    vouched |-> FALSE,  \* an operator has declared its peer off
+    off |-> FALSE,      \* the operator keeps it off
+    broker |-> 1,       \* the broker that it uses
+    met |-> 1,          \* the broker through which it last met its peer; all that follows is lost at a restart
     permit |-> 0,       \* ticks that are left of its permit
     claim |-> FALSE,    \* it has renewed a claim, which lasts until the next tick
     silence |-> None,   \* ticks since the first echo after the last sign
@@ -53,9 +68,11 @@ Older(ticks) == IF ticks = None \/ ticks > After THEN ticks ELSE ticks + 1
 Has(queue, message) == \E i \in 1..Len(queue) : queue[i] = message
 Without1(queue, message) == SelectSeq(queue, LAMBDA other : other # message)
 Set(n, state) == node' = [node EXCEPT ![n] = state] /\ UNCHANGED decided
+IsListening(n) == ~node[n].off /\ node[n].broker = node[Peer(n)].broker
 
 Tick ==
     /\ node' = [n \in Node |-> [node[n] EXCEPT
+            !.stored = IF Guard("same_boot") THEN Max(@ - 1, 0) ELSE @,
             !.permit = Max(@ - 1, 0), !.claim = FALSE, !.silence = Older(@), !.age = Older(@)]]
     /\ UNCHANGED decided
 
@@ -68,7 +85,7 @@ Broker(n) ==
     /\ \E isDelivered \in {TRUE, Guard("broker_delivers")} :
          node' = [node EXCEPT
             ![n].up = FALSE, ![n].down = Append(@, "echo"),
-            ![Peer(n)].down = IF isDelivered /\ ~Has(@, "sign") THEN Append(@, "sign") ELSE @]
+            ![Peer(n)].down = IF isDelivered /\ IsListening(Peer(n)) /\ ~Has(@, "sign") THEN Append(@, "sign") ELSE @]
     /\ UNCHANGED decided
 
 TakeSign(n) ==
@@ -78,8 +95,9 @@ TakeSign(n) ==
 \* The peer takes the question from either path. A peer that votes alone is harmless only once it has yielded.
 Answer(n) ==
     LET peer == node[Peer(n)]
-        yields == peer.alone /\ node[n].alone /\ ~peer.claim
-    IN  /\ node[n].age # None
+        mayResume == Guard("yielder_clears_disk") /\ (peer.stored > 0 \/ peer.vouched)
+        yields == peer.alone /\ node[n].alone /\ ~peer.claim /\ ~mayResume
+    IN  /\ node[n].age # None /\ ~peer.off
         /\ ~peer.alone \/ yields \/ ~Guard("peer_not_alone")
         /\ node' = [node EXCEPT
                 ![n].answer = TRUE,
@@ -95,26 +113,60 @@ TakeAnswer(n) == node[n].answer /\ Set(n, [node[n] EXCEPT !.answer = FALSE, !.pe
 TakeEcho(n) ==
     LET state == node[n]
         waited == IF Guard("probe_after_silence") THEN state.silence - state.age ELSE state.silence
+        isElsewhere(guard) == state.broker # state.met /\ Guard(guard)
         takesOver == state.silence # None /\ waited >= After /\ (~state.alone \/ state.permit = 0)
-        isProlonged == state.permit > 0 \/ ~Guard("echo_revives_nothing")
+        isProlonged == (state.permit > 0 \/ ~Guard("echo_revives_nothing")) /\ ~isElsewhere("prolonged_where_met")
     IN  /\ state.down # <<>> /\ (Head(state.down) = "echo" \/ ~Guard("broker_keeps_order"))
         /\ Has(state.down, "echo")
         /\ Set(n, [state EXCEPT
                 !.down = Without1(@, "echo"),
                 !.alone = @ \/ takesOver,
                 !.permit = IF takesOver \/ isProlonged THEN FromQuestion(state) ELSE @,
-                !.silence = IF takesOver THEN None ELSE Max(@, 0)])
+                !.silence = IF takesOver \/ isElsewhere("silence_where_met") THEN None ELSE Max(@, 0)])
 
 Renew(n) ==
-    /\ node[n].alone /\ (Guard("needs_permit") => node[n].permit > 0)
+    /\ node[n].alone /\ (Guard("needs_permit") => node[n].permit > 0 \/ node[n].vouched)
     /\ Set(n, [node[n] EXCEPT !.claim = TRUE])
 
 \* A new session lacks what the broker had for the old one.
 Reconnect(n) ==
     Set(n, [node[n] EXCEPT !.down = <<>>, !.silence = IF Guard("session_unbroken") THEN None ELSE @])
 
-\* A program may outlive its node until its claim ends.
-Restart(n) == Set(n, [Booted EXCEPT !.alone = node[n].alone, !.claim = node[n].claim])
+\* A program may outlive its node until its claim ends. Without the guard "same_boot", the clock may have stood still.
+Restarted(state) == [state EXCEPT
+    !.permit = state.stored, !.silence = None, !.age = None, !.up = FALSE, !.down = <<>>, !.answer = FALSE]
+Restart(n) == Set(n, Restarted(node[n]))
+
+\* The disk follows the permit with any delay.
+Store(n) == "store" \in With /\ node[n].alone /\ Set(n, [node[n] EXCEPT !.stored = node[n].permit])
+
+Move(n) ==
+    /\ "move" \in With
+    /\ Set(n, [node[n] EXCEPT !.broker = 3 - @, !.up = FALSE, !.down = <<>>, !.silence = None])
+
+Meet ==
+    /\ node[1].broker = node[2].broker /\ node[1].met # node[1].broker
+    /\ node' = [n \in Node |-> [node[n] EXCEPT !.met = node[n].broker]]
+    /\ UNCHANGED decided
+
+Vouch(n) ==
+    /\ "vouch" \in With /\ ~node[Peer(n)].claim
+    /\ node' = [node EXCEPT
+            ![n].alone = TRUE, ![n].vouched = TRUE, ![n].answer = FALSE,
+            ![Peer(n)] = [Restarted(@) EXCEPT !.off = TRUE]]
+    /\ UNCHANGED decided
+
+\* The two hear each other. The node that was at work keeps a permit, and the other may have had an order of its own.
+Return(n) ==
+    LET isHeard == Guard("returns_in_reach")
+        ends == isHeard /\ Guard("return_ends_order")
+    IN  /\ node[n].off
+        /\ node' = [node EXCEPT
+                ![n].off = FALSE, ![n].vouched = FALSE,
+                ![n].permit = IF node[n].vouched /\ ~Guard("idle_order_leaves_no_permit") THEN Permit ELSE @,
+                ![Peer(n)].vouched = @ /\ ~ends,
+                ![Peer(n)].permit = IF ends THEN Permit ELSE @]
+        /\ UNCHANGED decided
 
 Tiebreak(n) ==
     /\ ~decided /\ ~node[n].alone
@@ -123,14 +175,19 @@ Tiebreak(n) ==
 \* The node that lost empties its directory, or it had never gone on; then it gets its vote back.
 Rejoin(n) ==
     /\ node[Peer(n)].alone /\ ~node[n].claim
-    /\ node' = [node EXCEPT ![n] = Booted, ![Peer(n)].alone = FALSE, ![Peer(n)].claim = FALSE]
+    /\ ~node[Peer(n)].vouched /\ ~node[Peer(n)].off
+    /\ node' = [node EXCEPT
+            ![n] = [Booted EXCEPT !.broker = node[n].broker, !.met = node[n].met],
+            ![Peer(n)].alone = FALSE, ![Peer(n)].claim = FALSE, ![Peer(n)].stored = 0]
     /\ decided' = FALSE
 
 Next ==
-    \/ Tick
-    \/ \E n \in Node :
+    \/ Tick \/ Meet
+    \/ \E n \in Node : Return(n)
+    \/ \E n \in {m \in Node : ~node[m].off} :
          \/ Ask(n) \/ Broker(n) \/ TakeSign(n) \/ TakeEcho(n) \/ Answer(n) \/ TakeAnswer(n)
          \/ Renew(n) \/ Reconnect(n) \/ Restart(n) \/ Tiebreak(n) \/ Rejoin(n)
+         \/ Store(n) \/ Move(n) \/ Vouch(n)
 
 Spec == Init /\ [][Next]_vars
 
