@@ -33,7 +33,7 @@ impl Avoided {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(address);
     }
 
-    fn put_last(&self, addresses: &mut [SocketAddr]) {
+    pub(crate) fn put_last(&self, addresses: &mut [SocketAddr]) {
         let avoided = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         addresses.sort_by_key(|address| Some(*address) == avoided);
     }

@@ -350,6 +350,11 @@ impl Publisher {
         self.link.is_local.load(Ordering::Relaxed)
     }
 
+    /// Returns the addresses that the name of the broker, or of its proxy, led to for the latest session.
+    pub fn broker_addresses(&self) -> Vec<std::net::SocketAddr> {
+        self.link.addresses.borrow().clone()
+    }
+
     /// How many messages wait to be sent.
     pub fn queued(&self) -> usize {
         self.link.outbound.len() + self.link.background.len()
@@ -653,6 +658,7 @@ impl Runner {
         self.link
             .is_local
             .store(session.is_local, Ordering::Relaxed);
+        self.link.addresses.send_replace(session.addresses.clone());
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);
         let epoch = self.last_epoch;
         self.link.inbound.push_over(Event::Connected { epoch });

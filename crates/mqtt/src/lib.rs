@@ -47,6 +47,7 @@
 #![forbid(unsafe_code)]
 
 mod acks;
+mod address_cache;
 mod addresses;
 mod answer;
 #[cfg(feature = "broker")]
@@ -81,6 +82,7 @@ mod url;
 mod verifier;
 mod window;
 
+pub use address_cache::AddressCache;
 pub use answer::Answer;
 pub use bytes::Bytes;
 pub use client::{

@@ -130,6 +130,8 @@ pub(crate) struct Link {
     pub(crate) max_outgoing: AtomicUsize,
     /// The broker of the latest session runs on this machine.
     pub(crate) is_local: AtomicBool,
+    /// The addresses that the latest session was opened with.
+    pub(crate) addresses: watch::Sender<Vec<std::net::SocketAddr>>,
     /// How long the broker last took to answer, in nanoseconds; 0: it was not measured.
     round_trip: AtomicU64,
     pub(crate) encoding: Encoding,
@@ -150,6 +152,7 @@ impl Link {
             epoch: AtomicU64::new(0),
             max_outgoing: AtomicUsize::new(options.max_packet),
             is_local: AtomicBool::new(false),
+            addresses: watch::Sender::default(),
             round_trip: AtomicU64::new(0),
             encoding: Encoding::new(options.encode_dots, options.prefix_map.clone()),
             adopts_encoding: options.adopt_encoding,

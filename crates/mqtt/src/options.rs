@@ -110,6 +110,8 @@ pub struct Options {
     /// The proxy of the environment has failed, and the broker answers without it. Shared by all copies, so that a
     /// process finds it out once.
     pub(crate) bypasses_proxy: Arc<AtomicBool>,
+    /// The addresses to use while a name cannot be looked up.
+    pub address_cache: crate::AddressCache,
     /// Default: [`Version::Auto`].
     pub version: Version,
     /// The keep alive promised to the broker, in whole seconds rounded up; 1 s to 65,535 s.
@@ -230,6 +232,7 @@ impl Options {
             alpn: None,
             proxy: Proxy::Environment,
             bypasses_proxy: Arc::default(),
+            address_cache: crate::AddressCache::default(),
             version: Version::Auto,
             keep_alive: Duration::from_secs(5),
             progress_timeout: None,

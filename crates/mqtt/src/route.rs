@@ -51,12 +51,16 @@ impl<'a> Route<'a> {
         }
     }
 
+    pub(crate) fn first_hop(&self) -> &BrokerUrl {
+        self.proxy().map_or(self.broker, ProxyUrl::address)
+    }
+
     /// The addresses of the first hop.
     pub(crate) async fn resolve(
         &self,
         avoided: &Avoided,
     ) -> Result<Vec<SocketAddr>, DisconnectReason> {
-        resolve(self.proxy().map_or(self.broker, ProxyUrl::address), avoided).await
+        resolve(self.first_hop(), avoided).await
     }
 
     /// Takes that no connection to the broker came about, and returns the reason with the proxy's part in it. `None`: the

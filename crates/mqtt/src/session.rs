@@ -26,7 +26,7 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::addresses::Avoided;
+use crate::addresses::{Avoided, resolve};
 use crate::answer::Answer;
 use crate::codec::{Accepted, Codec, Connect, Properties, Protocol, Publish, Received};
 use crate::direct::dial::as_client;
@@ -37,7 +37,7 @@ use crate::negotiation::{Features, Objection};
 use crate::options::{Options, Qos};
 use crate::oversize::{Head, Oversize};
 use crate::queue::Queue;
-use crate::reason::{DisconnectReason, LOOKING_UP};
+use crate::reason::DisconnectReason;
 use crate::repeats::{Repeats, Serial};
 use crate::route::Route;
 use crate::secrets::Secrets;
@@ -166,7 +166,9 @@ impl Attempt<'_> {
         progress: &mut Opening,
     ) -> Result<Session, OpenError> {
         let addresses = self.look_up(route).await?;
-        let result = self.open_in_time(route, setup, addresses, progress).await;
+        let result = self
+            .open_in_time(route, setup, addresses.clone(), progress)
+            .await;
         let Opening {
             doing,
             address,
@@ -184,6 +186,9 @@ impl Attempt<'_> {
                 },
             })
         });
+        if let Ok(session) = &mut result {
+            session.addresses = addresses;
+        }
         match (&mut result, address) {
             (Err(_), Some(address)) => self.avoided.set(address),
             // A proxy on the loopback interface serves only this machine, and says nothing of the broker.
@@ -239,12 +244,15 @@ impl Attempt<'_> {
     }
 
     async fn look_up(&self, route: &Route<'_>) -> Result<Vec<SocketAddr>, DisconnectReason> {
-        let patience = self.options.lookup_timeout;
-        let found = timeout(patience, route.resolve(self.avoided)).await;
-        found.unwrap_or(Err(DisconnectReason::ConnectTimeout {
-            timeout: patience,
-            doing: LOOKING_UP,
-        }))
+        let (hop, options) = (route.first_hop().clone(), self.options);
+        let name = hop.authority();
+        let lookup = async move { resolve(&hop, &Avoided::default()).await };
+        let found = options
+            .address_cache
+            .look_up(name, lookup, options.lookup_timeout);
+        let mut addresses = found.await?;
+        self.avoided.put_last(&mut addresses);
+        Ok(addresses)
     }
 }
 
@@ -262,6 +270,8 @@ pub(crate) struct Session {
     host: String,
     /// The broker runs on this machine.
     pub(crate) is_local: bool,
+    /// All addresses that the name of the broker, or of its proxy, has led to.
+    pub(crate) addresses: Vec<SocketAddr>,
     reader: ReadHalf<Box<dyn ByteStream>>,
     writer: WriteHalf<Box<dyn ByteStream>>,
     codec: Codec,
@@ -334,6 +344,7 @@ impl Session {
             epoch,
             host: options.broker.host().to_owned(),
             is_local: false,
+            addresses: Vec::new(),
             reader,
             writer,
             codec: Codec {

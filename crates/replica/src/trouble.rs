@@ -192,6 +192,36 @@ pub enum Trouble {
         /// The time of `--take-over-after`.
         after: Duration,
     },
+    /// A node with `--take-over-after` has not met its peer through its present broker.
+    OtherBroker {
+        /// This node.
+        node: Name,
+        /// The other node.
+        peer: Name,
+    },
+    /// A node of a pair cannot work, because its peer runs with another cluster key.
+    PeerHasOtherKey {
+        /// This node.
+        node: Name,
+        /// The other node.
+        peer: Name,
+        /// Whether the other node says that it leads.
+        peer_leads: bool,
+    },
+    /// A node of a pair has no session.
+    CutOff {
+        /// This node.
+        node: Name,
+        /// The other node.
+        peer: Name,
+    },
+    /// A node of a pair works on an operator's word that its peer is off.
+    Vouched {
+        /// This node.
+        node: Name,
+        /// The other node.
+        peer: Name,
+    },
     /// The other node of a pair has another `--take-over-after`, or none.
     OtherTakeOverTime {
         /// The other node.
@@ -470,7 +500,44 @@ impl Trouble {
             Trouble::NoPermit { node, peer, after } => Problem::new(
                 format!("{node} runs no services, because {peer} may have taken over"),
                 format!(
-                    "it goes on when {peer} answers, or once it has reached the broker for {after:?} without a sign of {peer}. If {peer} is off, `mqraft take-over {node}` ends the wait; if it is gone for good, `mqraft member remove {peer}` does: docs/pair.md"
+                    "it goes on when {peer} answers, or once it has reached the broker for {after:?} without a sign of {peer}. If {peer} is off, `mqraft take-over {node}` ends the wait: docs/pair.md"
+                ),
+            ),
+            Trouble::OtherBroker { node, peer } => Problem::new(
+                format!(
+                    "{node} has not met {peer} through this broker, so it does not go on alone by itself"
+                ),
+                format!(
+                    "give both machines the same broker. If {peer} is off, run `mqraft take-over {node}`: docs/brokers.md"
+                ),
+            ),
+            Trouble::PeerHasOtherKey {
+                node,
+                peer,
+                peer_leads,
+            } => Problem::new(
+                format!(
+                    "{node} runs no services, because {peer} is online with another cluster key"
+                ),
+                match peer_leads {
+                    true => format!(
+                        "give both machines the same key file. {peer} leads and may be running the services, so {node} cannot take over while it runs"
+                    ),
+                    false => format!(
+                        "give both machines the same key file. Until then, `mqraft take-over {node}` lets {node} go on alone"
+                    ),
+                },
+            ),
+            Trouble::CutOff { node, peer } => Problem::new(
+                format!("{node} reaches neither the broker nor {peer}"),
+                format!(
+                    "if {peer} is off, `mqraft take-over {node}` on {node} runs the services without them: docs/pair.md"
+                ),
+            ),
+            Trouble::Vouched { node, peer } => Problem::new(
+                format!("{node} works on an operator's word that {peer} is off"),
+                format!(
+                    "start {peer} only where it can reach {node}, through the broker or a direct path"
                 ),
             ),
             Trouble::OtherTakeOverTime { other, after } => Problem::new(

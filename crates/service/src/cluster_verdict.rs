@@ -291,7 +291,7 @@ impl ClusterFacts {
     fn findings(&self, voters: &Voters<'_>, site: &Site<'_>, now_ms: u64) -> Vec<Finding> {
         let services = self.services.iter().flatten();
         let (faulty, others): (Vec<_>, Vec<_>) = services.partition(|it| it.state.is_fault());
-        let of_service = |service: &ServiceStatus| service.findings(&self.other_key, now_ms);
+        let of_service = |service: &ServiceStatus| service.findings(self, now_ms);
         let mut findings: Vec<Finding> = faulty.into_iter().flat_map(of_service).collect();
         findings.extend(self.node_findings(voters, true));
         findings.extend(site.broken_paths());

@@ -86,5 +86,6 @@ pub const SERVICES: &str = replica::reserved::SERVICES;
 pub const RECORDS: replica::ServiceRecords = replica::ServiceRecords {
     count: count_services,
     has_stopped_service: status::has_stopped_service,
+    copies: files::copies,
     outdate_files: files::outdate_files,
 };

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use replica::{Input, Publish};
 
 use crate::event::{Delivery, Event, MS, Micros, SECOND};
+use crate::node::Process;
 use crate::pair::{PairEvent, is_flag};
 use crate::trace;
 use crate::world::World;
@@ -52,6 +53,8 @@ pub(crate) struct Brokers {
 #[derive(Debug, Default)]
 pub(crate) struct Broker {
     pub(crate) is_down: bool,
+    /// Counts the changes of its address.
+    pub(crate) address: u64,
     /// Until then it takes nothing and says nothing, and its sessions live on.
     stopped_until: Micros,
     /// How much longer than its links a message takes through it.
@@ -92,6 +95,17 @@ impl Brokers {
             all: slow.into_iter().zip(packets).map(broker).collect(),
             ..Brokers::default()
         }
+    }
+
+    /// Adds an empty broker like the first, and returns its number.
+    pub(crate) fn add(&mut self) -> usize {
+        let (slow, packets) = (self.all[0].slow, self.all[0].packets);
+        self.all.push(Broker {
+            slow,
+            packets,
+            ..Broker::default()
+        });
+        self.all.len() - 1
     }
 
     fn open(&mut self, session: Session) -> u64 {
@@ -277,6 +291,10 @@ impl World {
         self.trace(host, || {
             format!("session {id} with broker {broker}, epoch {epoch}")
         });
+        let address = format!("{broker}.{}", self.brokers.all[broker].address);
+        if let Some(Process::Node(replica, _)) = &mut self.hosts[host].process {
+            replica.set_broker_addresses(session.link, vec![address]);
+        }
         self.send_down(id, Delivery::Connected { epoch });
         let session = &self.brokers.sessions[&id];
         let kept = self.brokers.all[broker].retained.iter();

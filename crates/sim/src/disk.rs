@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     pub(crate) key: NodeKey,
     /// The formation record, as confirmed.
     pub(crate) formation: Option<Bytes>,
+    /// The notes of a pair, which are replaced in one step.
+    pub(crate) pair_notes: Option<Bytes>,
     /// Term, vote, log and snapshot, as confirmed.
     pub(crate) durable: Durable,
     /// Snapshots of what the log holds, which are saved by and by: `durable` is without them.
@@ -63,6 +65,7 @@ pub(crate) struct Disk {
 pub(crate) enum Write {
     Log(Box<Persist>),
     Formation(Bytes),
+    PairNotes(Bytes),
 }
 
 /// What has become durable.
@@ -71,6 +74,7 @@ pub(crate) enum Written {
     /// All log writes up to this one.
     Log(PersistSeq),
     Formation,
+    PairNotes,
 }
 
 /// What came of a batch.
@@ -105,6 +109,7 @@ impl Disk {
         Disk {
             key,
             formation: None,
+            pair_notes: None,
             durable: Durable::default(),
             saving: Vec::new(),
             doubtful: 0,
@@ -258,6 +263,10 @@ impl Disk {
         for write in self.queue.drain(..std::mem::take(&mut self.under_way)) {
             match write {
                 Write::Log(persist) => log.push(*persist),
+                Write::PairNotes(file) => {
+                    self.pair_notes = Some(file);
+                    written.push(Written::PairNotes);
+                }
                 Write::Formation(record) => {
                     if let Err(error) = store.set_formation(record.clone()) {
                         self.attempted = vec![Write::Formation(record)];
@@ -382,6 +391,7 @@ impl Disk {
     pub(crate) fn copy(&self) -> Option<Disk> {
         let copy = Disk {
             formation: self.formation.clone(),
+            pair_notes: self.pair_notes.clone(),
             durable: self.durable.clone(),
             saving: self.saving.clone(),
             configurations: self.configurations.clone(),
@@ -408,6 +418,7 @@ impl Disk {
     fn confirm(&mut self, write: Write) {
         match write {
             Write::Formation(record) => self.formation = Some(record),
+            Write::PairNotes(file) => self.pair_notes = Some(file),
             Write::Log(persist) => self.confirm_log(*persist),
         }
     }

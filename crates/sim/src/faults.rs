@@ -138,6 +138,8 @@ pub(crate) enum Fault {
     LongPause,
     LongCut,
     LongBrokerOutage,
+    BrokerMove,
+    DeclaredOff,
     UserWrites,
     UserWritesLate,
     UserHoldsLease,
@@ -268,9 +270,12 @@ impl Fault {
     ];
 
     /// The faults of a pair that takes over by time.
-    pub(crate) const OF_TAKE_OVERS: [Fault; 12] = [
+    pub(crate) const OF_TAKE_OVERS: [Fault; 15] = [
         Fault::Kill,
         Fault::Leave,
+        Fault::BrokerMove,
+        Fault::BrokerMove,
+        Fault::DeclaredOff,
         Fault::LongAbsence,
         Fault::LongAbsence,
         Fault::BlackoutOfOne,
@@ -413,6 +418,8 @@ impl Fault {
             Fault::LongPause => "long pause",
             Fault::LongCut => "path cut for long",
             Fault::LongBrokerOutage => "broker away for long",
+            Fault::BrokerMove => "one node moves to another broker",
+            Fault::DeclaredOff => "peer declared off",
             Fault::UserWrites => "user writes a key",
             Fault::UserWritesLate => "user writes as a cluster retires",
             Fault::UserHoldsLease => "user holds a lease",
@@ -528,6 +535,8 @@ impl World {
             | Fault::BlackoutOfOne
             | Fault::LongPause
             | Fault::LongCut
+            | Fault::BrokerMove
+            | Fault::DeclaredOff
             | Fault::LongBrokerOutage => return self.strike_for_long(fault, node),
             Fault::WorkFails => {
                 let pause = self.rng.below(20 * SECOND);

@@ -79,6 +79,7 @@ impl World {
                 Effect::Event(_)
                 | Effect::Persist(_)
                 | Effect::SaveFormation(_)
+                | Effect::SavePairNotes(_)
                 | Effect::Read(_)
                 | Effect::Fence(..)
                 | Effect::CancelFence

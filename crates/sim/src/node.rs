@@ -65,6 +65,8 @@ pub(crate) struct Host {
     pub(crate) links: Vec<Link>,
     /// Counts the processes that ran here: events of an earlier one are void.
     pub(crate) life: u64,
+    /// The first process since the machine was switched on.
+    boot: Option<u64>,
     pub(crate) process: Option<Process>,
     pub(crate) started_at: Micros,
     /// When the last process ended.
@@ -121,6 +123,7 @@ impl Host {
             cluster: 0,
             links: Vec::new(),
             life: 0,
+            boot: None,
             process: None,
             started_at: 0,
             died_at: None,
@@ -205,7 +208,11 @@ impl World {
         let witness = self.is_witness(host);
         let h = &mut self.hosts[host];
         h.life += 1;
-        h.clock = Clock::new(now, begins_at, ppm, slew_ppm);
+        // Only a stored permit depends on a clock that outlasts the process.
+        if h.boot.is_none() || self.plan.profile.take_over_after == 0 {
+            h.clock = Clock::new(now, begins_at, ppm, slew_ppm);
+            h.boot = Some(h.life);
+        }
         h.started_at = now;
         let local = h.clock.read(now);
         let process = if h.kind == Kind::Client {
@@ -226,6 +233,8 @@ impl World {
                 tiebreaker: self.plan.profile.tiebreaker(),
                 take_over_after: Some(Duration::from_micros(self.plan.profile.take_over_after))
                     .filter(|after| !after.is_zero()),
+                pair_notes: h.disk.pair_notes.clone(),
+                boot: h.boot,
                 services: replica::ServiceRecords {
                     count: crate::standby::count_services,
                     ..service::RECORDS
@@ -272,6 +281,7 @@ impl World {
     pub(crate) fn die(&mut self, host: usize, death: Death) {
         let now = self.now;
         let h = &mut self.hosts[host];
+        h.boot.take_if(|_| death == Death::Host);
         if h.process.take().is_none() {
             return;
         }
@@ -567,6 +577,7 @@ impl World {
             Effect::Read(topic) => self.subscribe(host, topic),
             Effect::Fence(peer, delay) => self.fence(host, &peer, delay),
             Effect::CancelFence => self.cancel_fence(host),
+            Effect::SavePairNotes(file) => self.write(host, Write::PairNotes(file)),
             Effect::SaveFormation(record) => self.write(host, Write::Formation(record)),
             Effect::Done { token, result } => {
                 self.trace(host, || format!("request {} done: {result:?}", token.0));
@@ -724,6 +735,7 @@ impl World {
         let inputs = batch.written.into_iter().map(|written| match written {
             Written::Log(seq) => Input::Persisted(seq),
             Written::Formation => Input::FormationSaved,
+            Written::PairNotes => Input::PairNotesSaved(true),
         });
         self.arrive_together(host, inputs);
     }
@@ -895,6 +907,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::Forbidden(..)
         | Input::Persisted(_)
         | Input::FormationSaved
+        | Input::PairNotesSaved(_)
         | Input::Fenced(_)
         | Input::Disk(_)
         | Input::SetMetric(_)

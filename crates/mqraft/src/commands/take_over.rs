@@ -14,7 +14,7 @@ use crate::settings::ConnectionArgs;
 use crate::status::statuses::ask_all;
 
 /// Lets one node of a pair continue alone when the tiebreaker cannot decide. It first explains what may be lost,
-/// and asks for confirmation.
+/// and asks for confirmation. Without a broker, run it on the node's machine.
 #[derive(Args)]
 pub(crate) struct TakeOver {
     /// The node that is to go on.
@@ -54,13 +54,16 @@ impl TakeOver {
 fn waiting(seen: &NodeStatus, pair: Option<PairStatus>) -> Result<PairStatus, Failure> {
     let node = &seen.node;
     let why = match (pair, &seen.leader) {
-        (Some(pair), _) if pair.awaits_operator => return Ok(pair),
+        (Some(pair), _) if pair.awaits_operator || pair.is_vouched => return Ok(pair),
         (None, _) => format!(
             "{node} was started without --tiebreaker or --fence: for a lost majority see `mqraft recover`"
         ),
         (_, Some(leader)) => format!(
             "{leader} is leader, so there is nothing to take over: `mqraft service move` moves a service"
         ),
+        (_, None) if let Some(trouble) = &seen.trouble => {
+            format!("{node} does not wait for an operator: {trouble}")
+        }
         (_, None) => format!(
             "{node} does not wait for an operator: it is electing a leader, fencing its peer, or one of three voters or more. See `mqraft status`"
         ),
@@ -76,8 +79,9 @@ fn warning(node: &str, pair: &PairStatus) -> String {
              there; they stay in the data directory of {peer}, which will run no services."
         ),
         false => format!(
-            "{node} will go on without {peer}. Make sure that {peer} is off: if it still runs and {node} cannot hear it, \
-             services will run twice.\nIf {peer} had gone on alone, the writes that it acknowledged meanwhile will be \
+            "{node} will go on without {peer}, also without a broker and after a restart, until it hears from {peer}.\n\
+             Make sure that {peer} is off, and that it stays off until it can reach {node} through the broker or a direct \
+             path. Otherwise services will run twice.\nIf {peer} had gone on alone, the writes that it acknowledged meanwhile will be \
              missing on {node}. They stay in the data directory of {peer}."
         ),
     }

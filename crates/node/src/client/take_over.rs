@@ -22,6 +22,9 @@ impl Client {
     /// Lets the node that reported `seen` continue without its peer, and returns once it leads. Use this when the
     /// tiebreaker cannot decide ([`PairStatus::awaits_operator`]).
     ///
+    /// The node then needs no broker, also after a restart, until it hears from its peer again
+    /// ([`PairStatus::is_vouched`]). Without a broker, the client must run on the node's machine.
+    ///
     /// **Writes that only the peer has are lost. If the peer is still running, services may run twice.**
     ///
     /// # Errors
@@ -42,10 +45,12 @@ impl Client {
                 break;
             };
             let has_skipped = status.term >= seen.term + replica::LEAST_TERM_RAISE;
-            let awaits = self.pair_status(&seen.node);
-            let awaits = awaits.is_some_and(|pair| pair.awaits_operator);
+            let pair = self.pair_status(&seen.node);
+            let (awaits, is_vouched) =
+                pair.map_or((false, false), |it| (it.awaits_operator, it.is_vouched));
             let is_same = (status.process(), status.term) == (seen.process(), seen.term);
-            if has_skipped && status.role == "leader" && !awaits {
+            // A node that was still working keeps its term.
+            if (has_skipped || is_vouched) && status.role == "leader" && !awaits {
                 return Ok(());
             }
             if !(has_skipped || (is_same && awaits)) {

@@ -85,6 +85,7 @@ impl Prepared {
             tokio::task::spawn_blocking(move || (Book::read(&data_dir, writer), data_dir));
         let (mut book, data_dir) = reading.await.map_err(|_| Error::Closed)?;
         book.owner = owner.key;
+        book.nodes.retain(|_, _| !setting.is_local_only);
         let port = setting.listen.map(|address| Port::open(address, book.port));
         Ok(Prepared {
             port: port.transpose()?,
@@ -120,13 +121,17 @@ impl Prepared {
             tasks.spawn(call_given(hub.clone(), given, log.clone()));
         }
         let (state, mut listening) = watch::channel(Listening::default());
-        listening.mark_changed();
+        if !setting.is_local_only {
+            listening.mark_changed();
+        }
         if let Some(port) = port {
             tasks.spawn(port.serve(hub.clone(), setting.clone(), state.clone(), log.clone()));
         }
         let (book, mut changes) = watch::channel(book);
         // Its owner may be new.
-        changes.mark_changed();
+        if !setting.is_local_only {
+            changes.mark_changed();
+        }
         let mut paths = DirectPaths {
             has_broker: setting.mqtt.nodes().count() < setting.mqtt.brokers.len(),
             writer: tokio::spawn(book::keep(data_dir, changes, log.clone())),
@@ -315,6 +320,9 @@ impl DirectPaths {
     pub(crate) fn inform(&mut self, replica: &mut Replica, round_trip: Option<Duration>) {
         let wait = round_trip.map(|took| BROKER_WAIT + BROKER_WAIT_ROUND_TRIPS * took);
         self.hub.set_broker_wait(wait.unwrap_or_default());
+        if self.setting.is_local_only {
+            return replica.expect_local_clients();
+        }
         if self.listening.1.has_changed().unwrap_or(false) {
             let Listening { port, addresses } = self.listening.1.borrow_and_update().clone();
             replica.set_direct_addresses(addresses.iter().map(ToString::to_string).collect());

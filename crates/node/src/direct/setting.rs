@@ -20,6 +20,8 @@ pub(crate) struct Setting {
     pub(crate) mqtt: Mqtt,
     /// Without a key nothing may leave the machine.
     pub(crate) is_insecure: bool,
+    /// The node has no paths to other nodes, and only serves clients on its machine.
+    pub(crate) is_local_only: bool,
 }
 
 /// The value of `--direct`, unless it turns the listener off.
@@ -62,7 +64,19 @@ impl Setting {
             list_addresses,
             mqtt: mqtt.clone(),
             is_insecure,
+            is_local_only: false,
         }))
+    }
+
+    /// `None` without a cluster key, since any user of the machine could then get past the broker's login.
+    pub(crate) fn for_local_clients(mqtt: &Mqtt, ring: &KeyRing) -> Option<Setting> {
+        (!ring.is_insecure() && mqtt.brokers.len() < Link::MAX).then(|| Setting {
+            listen: None,
+            list_addresses: None,
+            mqtt: mqtt.clone(),
+            is_insecure: false,
+            is_local_only: true,
+        })
     }
 
     /// Whether all brokers are on this machine, so that a loopback address means the same to the other nodes.

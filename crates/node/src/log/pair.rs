@@ -76,7 +76,7 @@ impl ClusterLog {
             } => {
                 let missing = match has_missed_writes {
                     true => {
-                        "It had gone on alone: its writes are missing, and services with files wait for it or for `mqraft service accept-copy`"
+                        "It had gone on alone: its writes are missing, and services whose files may have changed wait for it or for `mqraft service accept-copy`"
                     }
                     false => "If it had gone on alone, its writes are missing",
                 };

@@ -38,6 +38,7 @@ use crate::log::{self, Claim, ClusterLog, Log, Seen};
 use crate::metrics::{BrokerMetrics, CommitTimer, Metrics};
 use crate::runtime::fence::Fence;
 use crate::runtime::from_clients::FromClients;
+use crate::runtime::side_files::SideFile;
 use crate::runtime::writer::{Writer, Written};
 use crate::state::agreed::AgreedMembers;
 use crate::state::command::{Ask, Command, TaskEnds};
@@ -61,6 +62,8 @@ const CONTEST_TOLD: Duration = Duration::from_secs(600);
 pub(crate) struct Driver {
     pub(crate) replica: Replica,
     pub(crate) links: Links,
+    /// The brokers' addresses, and the text of them that was last written to the data directory.
+    pub(crate) addresses: (mqtt::AddressCache, String),
     pub(crate) direct: Option<DirectPaths>,
     /// By the place of their broker, where they may have to carry requests and the mirror; else empty.
     pub(crate) own_sessions: Vec<Arc<OwnSession>>,
@@ -394,9 +397,13 @@ impl Driver {
         Ok(found)
     }
 
-    /// Whether the node reaches neither a broker nor another node.
+    /// Whether the node reaches neither a broker nor another node, and cannot work without them.
     fn is_cut_off(&self) -> bool {
-        self.state.reached.is_empty() && !self.direct.as_ref().is_some_and(DirectPaths::is_up)
+        self.state.reached.is_empty() && !self.has_direct_path() && !self.replica.may_work_offline()
+    }
+
+    fn has_direct_path(&self) -> bool {
+        self.direct.as_ref().is_some_and(DirectPaths::is_up)
     }
 
     // What came in.
@@ -439,9 +446,7 @@ impl Driver {
             mqtt::Event::Connected { epoch } => {
                 self.on_packet_limit();
                 self.state.reached.connected(link);
-                let mut sessions = self.links.publishers();
-                let is_local = sessions.any(|(its, it)| its == link && it.is_broker_local());
-                self.replica.set_broker_local(link, is_local);
+                self.locate_broker(link);
                 self.state.was_connected = true;
                 self.state.changed = true;
                 let is_news = self.state.contacts.entry(link).or_default().connected();
@@ -504,6 +509,24 @@ impl Driver {
         Ok(())
     }
 
+    /// Tells the node where a new session has found its broker, and stores that for a start without a name server.
+    fn locate_broker(&mut self, link: Link) {
+        let Some((_, session)) = self.links.publishers().find(|(its, _)| *its == link) else {
+            return;
+        };
+        self.replica
+            .set_broker_local(link, session.is_broker_local());
+        let url = self.urls.get(link.place()).map_or("", String::as_str);
+        let addresses = session.broker_addresses().into_iter();
+        let addresses = addresses.map(|address| format!("{url} {address}"));
+        self.replica.set_broker_addresses(link, addresses.collect());
+        let text = self.addresses.0.to_text();
+        if text != self.addresses.1 {
+            self.writer.replace(SideFile::Brokers, text.clone().into());
+            self.addresses.1 = text;
+        }
+    }
+
     fn on_packet_limit(&mut self) {
         let limit = self.links.max_packet();
         self.state.inputs.extend(limit.map(Input::PacketLimit));
@@ -535,7 +558,10 @@ impl Driver {
         self.state.inputs.push(Input::Disconnected(link));
         if self.state.reached.disconnected(link, for_good) && self.state.reached.is_empty() {
             self.integrations.on_disconnected();
-            meaning = "; this node goes on over its direct paths";
+            meaning = match self.has_direct_path() {
+                true => "; this node goes on over its direct paths",
+                false => "; this node goes on alone for as long as that is safe",
+            };
             if self.is_cut_off() {
                 self.cluster_log.cut_off();
                 meaning = "; until it is connected, this node cannot write, and leads no longer than its lease";
@@ -593,6 +619,17 @@ impl Driver {
         match written {
             Some(Written::Persisted(seq)) => self.state.inputs.push(Input::Persisted(seq)),
             Some(Written::Formation) => self.state.inputs.push(Input::FormationSaved),
+            Some(Written::Side(file, written)) => {
+                if let Err(error) = &written {
+                    self.tell_once(format!(
+                        "{error}; after a restart this node may have to wait"
+                    ));
+                }
+                let saved = Input::PairNotesSaved(written.is_ok());
+                self.state
+                    .inputs
+                    .extend((file == SideFile::Pair).then_some(saved));
+            }
             Some(Written::SetAside(file)) => self.replica.note_set_aside(file),
             Some(Written::Trouble(trouble)) => {
                 self.state.file_troubles.disk = trouble;
@@ -685,7 +722,8 @@ impl Driver {
             Command::Wake(caller) => return self.state.woken_by.extend(caller),
             Command::Shutdown => {
                 self.state.stopping = true;
-                if self.replica.misses_voter() && crate::runtime::system_state::is_stopping() {
+                if self.replica.heeds_system_state() && crate::runtime::system_state::is_stopping()
+                {
                     self.replica.set_system_stopping();
                 }
                 Input::Leave
@@ -710,6 +748,7 @@ impl Driver {
                     self.writer.persist(std::mem::take(&mut writes));
                     self.writer.save_formation(record);
                 }
+                Effect::SavePairNotes(notes) => self.writer.replace(SideFile::Pair, notes),
                 Effect::Read(topic) => self.links.subscribe(&topic),
                 Effect::Fence(peer, delay) => {
                     self.cluster_log.fencing(peer.as_str(), clock::now());

@@ -6,6 +6,7 @@ pub(crate) mod driver;
 pub(crate) mod fence;
 pub(crate) mod from_clients;
 mod idle_runtime;
+mod side_files;
 pub(crate) mod start;
 pub(crate) mod system_state;
 mod timing;

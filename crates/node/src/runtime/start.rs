@@ -37,6 +37,7 @@ use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
 use crate::runtime::idle_runtime;
+use crate::runtime::side_files::SideFile;
 use crate::runtime::timing::Timing;
 use crate::runtime::volatile_dir;
 use crate::runtime::writer::{Writer, Written};
@@ -81,6 +82,8 @@ struct Opened {
 /// The sessions with the brokers.
 struct Connected {
     links: Links,
+    /// The brokers' addresses, and the text of them that the data directory holds.
+    addresses: (mqtt::AddressCache, String),
     plan: SharedPlan,
     /// The options of further sessions with the same brokers.
     brokers: Vec<mqtt::Options>,
@@ -143,8 +146,14 @@ impl NodeBuilder {
             // Whether a cluster that is stopped may come back.
             others.push((checked.topics.leader(), mqtt::Qos::AtLeastOnce));
         }
+        let stored = SideFile::Brokers
+            .read(&checked.data_dir)
+            .await
+            .unwrap_or_default();
+        let cache = mqtt::AddressCache::from_text(&String::from_utf8_lossy(&stored));
         let connected = connect(
             checked.timing.mqtt.clone().without_nodes(),
+            cache,
             opened.replica.session_plan(),
             others,
         )?;
@@ -195,6 +204,10 @@ impl NodeBuilder {
         };
         let (listen, mqtt) = (self.direct.as_deref(), &checked.timing.mqtt);
         checked.direct = Setting::check(listen, self.list_addresses, mqtt, &checked.ring)?;
+        // An operator must reach a node of a pair while the broker is away.
+        if checked.direct.is_none() && checked.tiebreaker.is_some() && !self.witness {
+            checked.direct = Setting::for_local_clients(mqtt, &checked.ring);
+        }
         self.check_without_broker()?;
         let newest = self.frame_version;
         if !(1..=replica::VERSION).contains(&newest) {
@@ -289,6 +302,8 @@ impl NodeBuilder {
             brokers: self.broker_urls(),
             has_broker: !self.broker_urls().is_empty(),
             take_over_after: self.take_over_after,
+            pair_notes: SideFile::Pair.read(&checked.data_dir).await,
+            boot: super::system_state::boot(),
             services: service::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
@@ -415,6 +430,7 @@ impl NodeBuilder {
         let mut driver = Driver {
             replica: opened.replica,
             links: connected.links,
+            addresses: connected.addresses,
             own_sessions: apis.iter().map(|one| Arc::clone(&one.own)).collect(),
             urls: self.broker_urls(),
             direct: direct.map(|direct| direct.begin(connected.drawn_ids, log.clone())),
@@ -614,10 +630,15 @@ fn duplicate(voters: &[Name]) -> Option<&Name> {
 
 /// Starts a session with each broker; `others` is subscribed to beside what the node itself needs.
 fn connect(
-    mqtt: Mqtt,
+    mut mqtt: Mqtt,
+    addresses: mqtt::AddressCache,
     session_plan: SessionPlan,
     others: Vec<(String, mqtt::Qos)>,
 ) -> Result<Connected> {
+    let stored = addresses.to_text();
+    for options in &mut mqtt.brokers {
+        options.address_cache = addresses.clone();
+    }
     let mut mqtt = mqtt.heard_on(&session_plan.own_topic());
     let brokers = mqtt.brokers.clone();
     let client_id = mqtt.client_id.clone();
@@ -635,6 +656,7 @@ fn connect(
     })?;
     Ok(Connected {
         links,
+        addresses: (addresses, stored),
         plan,
         brokers,
         client_id,

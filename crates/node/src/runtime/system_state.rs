@@ -10,9 +10,18 @@ const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// A number that is equal for all processes of one boot and network namespace. Host names and machine ids would not do,
 /// since cloned disks share them.
 pub(crate) fn machine() -> Option<u64> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let network = std::fs::read_link("/proc/self/ns/net").ok()?;
-    let digest = replica::sha256(format!("{boot}{}", network.display()).as_bytes());
+    of_boot(&network.display().to_string())
+}
+
+/// A number that is equal for all processes whose [`clock::now`](crate::clock::now) can be compared.
+pub(crate) fn boot() -> Option<u64> {
+    of_boot(&std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default())
+}
+
+fn of_boot(detail: &str) -> Option<u64> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let digest = replica::sha256(format!("{boot}{detail}").as_bytes());
     digest.first_chunk().copied().map(u64::from_be_bytes)
 }
 

@@ -23,6 +23,9 @@ const REFOUNDING_KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// The longest pause between such a node's attempts to connect. After an outage, the others wait only 5 s for it.
 const REFOUNDING_BACKOFF: Duration = Duration::from_secs(1);
 
+/// The same for a node with a take-over time, which has to be back at the broker before its permit ends.
+const TAKE_OVER_BACKOFF: Duration = Duration::from_millis(500);
+
 /// The timing of a node, checked.
 pub(super) struct Timing {
     pub(super) raft: raft::Options,
@@ -67,6 +70,9 @@ impl Timing {
             check_take_over(after, failover, raft.election_timeout)?;
         }
         let mut mqtt = failover.into_iter().fold(node.mqtt.clone(), Mqtt::failover);
+        if node.take_over_after.is_some() {
+            mqtt = mqtt.limit_backoff(TAKE_OVER_BACKOFF);
+        }
         if node.refounds {
             mqtt = mqtt.limit_backoff(REFOUNDING_BACKOFF);
             if failover.is_none() && node.follows_link {

@@ -11,13 +11,16 @@ use raft::{Persist, PersistSeq};
 use store::{RealDisk, Store, WriteError};
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::files::archive::replace_file;
 use crate::metrics::Histogram;
 use crate::runtime::disk_watch::DiskWatch;
+use crate::runtime::side_files::SideFile;
 
 /// A job for the thread.
 enum Job {
     Persist(Vec<Persist>),
     Formation(Bytes),
+    Side(SideFile, Bytes),
 }
 
 /// A report of the thread.
@@ -26,6 +29,8 @@ pub(crate) enum Written {
     Persisted(PersistSeq),
     /// The formation record is.
     Formation,
+    /// A file beside the log was replaced, or could not be.
+    Side(SideFile, crate::Result<()>),
     /// The disk's problem has changed; `None`: there is none any more.
     Trouble(Option<String>),
     /// The newest snapshot that was set aside in the directory has changed; `None`: there is none any more.
@@ -63,10 +68,10 @@ impl Writer {
         let (jobs, queue) = mpsc::channel();
         let load = Arc::<DiskLoad>::default();
         let counted = Arc::clone(&load);
-        let watch = DiskWatch::new(dir);
+        let (watch, dir) = (DiskWatch::new(dir), dir.to_owned());
         let thread = std::thread::Builder::new()
             .name("mqraft-disk".to_owned())
-            .spawn(move || run(store, watch, &queue, &reports, &counted))?;
+            .spawn(move || run(store, &dir, watch, &queue, &reports, &counted))?;
         Ok(Writer {
             jobs: Some(jobs),
             thread: Some(thread),
@@ -80,6 +85,10 @@ impl Writer {
 
     pub(crate) fn save_formation(&self, record: Bytes) {
         self.send(Job::Formation(record));
+    }
+
+    pub(crate) fn replace(&self, file: SideFile, bytes: Bytes) {
+        self.send(Job::Side(file, bytes));
     }
 
     fn send(&self, job: Job) {
@@ -104,6 +113,7 @@ impl Drop for Writer {
 
 fn run(
     mut store: Store<RealDisk>,
+    dir: &Path,
     mut watch: DiskWatch,
     queue: &mpsc::Receiver<Job>,
     reports: &UnboundedSender<Written>,
@@ -120,6 +130,10 @@ fn run(
                     continue;
                 }
                 Job::Formation(record) => store.set_formation(record).map(|()| Written::Formation),
+                Job::Side(file, bytes) => Ok(Written::Side(
+                    file,
+                    replace_file(dir.join(file.name()), &bytes),
+                )),
             };
             if !send(reports, report) {
                 return;

@@ -63,7 +63,7 @@ impl Pair {
 
     pub(crate) fn is_ready_to_go_alone(&self, node: &Situation<'_>) -> bool {
         let partner = node.raft.and_then(Raft::partner);
-        let has_only_direct_paths = node.is_connected && !node.reaches_broker;
+        let has_only_direct_paths = !node.is_cut_off && !node.reaches_broker;
         !self.tiebreak.fails()
             && !has_only_direct_paths
             && self.is_permitted_for(Duration::ZERO, node.now)

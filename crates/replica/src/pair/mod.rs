@@ -14,13 +14,19 @@
 //! - `tiebreak.rs`, `flag.rs`: agreeing on an epoch, and getting permission in it;
 //! - `standby.rs`: keeping a standby's faults from the active machine;
 //! - `timed.rs`, `silence.rs`: going on after a time of silence, where the tiebreaker cannot decide;
+//! - `meeting_place.rs`, `old_files.rs`: on which broker that silence counts, and which files are old afterwards;
+//! - `lone.rs`, `notes.rs`: working without a broker, and what outlasts a restart;
 //! - `operator.rs`: going on by an operator's order;
 //! - `votes.rs`: giving the peer its vote back.
 //!
 //! [`Pair`] reads its node through a [`Situation`], and asks for [`Action`]s. `replica/pair.rs` connects the two.
 
 pub(crate) mod flag;
+mod lone;
+mod meeting_place;
 mod missing;
+mod notes;
+mod old_files;
 mod operator;
 pub(crate) mod peer;
 mod silence;
@@ -35,14 +41,16 @@ mod votes;
 use std::fmt;
 use std::time::Duration;
 
+use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::{NodeKey, Time};
 
 use crate::channel::peers::Peers;
 use crate::name::Name;
-use crate::replica::Event;
+use crate::replica::{Config, Event};
 use crate::trouble::Trouble;
 use missing::PeerContact;
+use notes::Notebook;
 use standby::Standby;
 use tiebreak::Tiebreak;
 use timed::TimedTakeOver;
@@ -57,6 +65,12 @@ pub(crate) struct Pair {
     contact: PeerContact,
     standby: Standby,
     timed: Option<TimedTakeOver>,
+    notebook: Notebook,
+    starts_at: Time,
+    may_work_offline: bool,
+    is_system_stopping: bool,
+    /// When a frame last came under the name of a rival, whichever key had sealed it.
+    sign_at: Option<Time>,
     was_ready: bool,
     /// The fencing tokens that a take-over has had this process skip.
     skipped_tokens: u64,
@@ -78,21 +92,49 @@ pub(crate) enum Action {
     Propose(Vec<crate::state::Action>),
     /// Go on as the only voter without the tiebreaker's permission.
     TakeOver(PairEvent),
+    /// Replace the file of notes, and pass the outcome to [`Pair::on_notes_written`].
+    SaveNotes(Bytes),
     Report(Event),
 }
 
 impl Pair {
-    pub(crate) fn new(kind: Tiebreaker, take_over_after: Option<Duration>) -> Pair {
-        Pair {
+    /// `None` for a node without a tiebreaker. `has_log` tells whether the data directory was in use before.
+    pub(crate) fn new(config: &Config, has_log: bool, now: Time) -> Option<Pair> {
+        let kind = config.tiebreaker.filter(|_| !config.witness)?;
+        let mut notebook = Notebook::open(config.key, config.pair_notes.as_deref());
+        let has_file = config.pair_notes.is_some();
+        let timed = config.take_over_after.map(|after| {
+            TimedTakeOver::new(
+                after,
+                config.boot,
+                &notebook.notes,
+                has_log && !has_file,
+                now,
+            )
+        });
+        if timed.is_some() && !has_log {
+            notebook.create();
+        }
+        let permit = notebook.notes.permit;
+        let wait = match timed.as_ref().is_some_and(|it| it.is_usable(permit, now)) {
+            true => lone::RESUME_WAIT,
+            false => lone::START_WAIT,
+        };
+        Some(Pair {
             tiebreak: Tiebreak::new(kind),
             peer: None,
             contact: PeerContact::default(),
             standby: Standby::default(),
-            timed: take_over_after.map(TimedTakeOver::new),
+            timed,
+            notebook,
+            starts_at: now + wait,
+            may_work_offline: false,
+            is_system_stopping: false,
+            sign_at: None,
             was_ready: false,
             skipped_tokens: 0,
             actions: Vec::new(),
-        }
+        })
     }
 
     pub(crate) fn take_actions(&mut self) -> Vec<Action> {
@@ -125,7 +167,12 @@ impl Pair {
     }
 
     pub(crate) fn deadline(&self, node: &Situation<'_>) -> Option<Time> {
-        let deadlines = [self.tiebreak_deadline(node), self.question_deadline(node)];
+        let write_at = self.notes_deadline(node).filter(|_| node.is_running);
+        let deadlines = [
+            self.tiebreak_deadline(node),
+            self.question_deadline(node),
+            write_at,
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -136,13 +183,15 @@ impl Pair {
         outage: Option<&Trouble>,
         set_aside: Option<String>,
     ) -> PairStatus {
+        let is_storing_order = self.is_vouched() && !self.notebook.durable().is_vouched;
         PairStatus {
             tiebreaker: self.kind(),
             peer: self.peer.as_ref().map(|(_, name)| name.to_string()),
             is_ready: self.is_ready_to_go_alone(node),
-            awaits_operator: self.left_behind(node, outage).is_some(),
+            awaits_operator: is_storing_order || self.left_behind(node, outage).is_some(),
             is_split: node.split_brain.is_split(),
             set_aside,
+            is_vouched: self.is_vouched() && !is_storing_order,
         }
     }
 
@@ -159,8 +208,24 @@ impl Pair {
         self.act(Action::Report(Event::StatusChanged));
     }
 
-    /// Why the tiebreaker cannot become ready. `is_silent` tells whether the leader has lost contact with a member.
-    pub(crate) fn tiebreaker_trouble(
+    /// `outage` is the trouble of a missing majority, and `is_silent` tells whether the leader has lost contact with a
+    /// member.
+    pub(crate) fn troubles(
+        &self,
+        node: &Situation<'_>,
+        outage: Option<&Trouble>,
+        root: &str,
+        is_silent: impl Fn(NodeKey) -> bool,
+    ) -> [Option<Trouble>; 3] {
+        [
+            self.tiebreaker_trouble(node, root, is_silent),
+            self.take_over_trouble(node, outage),
+            self.vouched_trouble(node),
+        ]
+    }
+
+    /// Why the tiebreaker cannot become ready.
+    fn tiebreaker_trouble(
         &self,
         node: &Situation<'_>,
         root: &str,
@@ -178,7 +243,8 @@ impl Pair {
         let other = node.name_of(key)?;
         if is_silent(key) && !configuration.is_voter(key) && !node.is_online(key) {
             let peer = other.to_string();
-            return Some(Trouble::Alone { peer });
+            let is_explained = self.peer_with_other_key(node).is_some();
+            return (!is_explained).then_some(Trouble::Alone { peer });
         }
         let differs = node.peers.tiebreaker(key)? != Some(ours as u8);
         differs.then_some(Trouble::OtherTiebreaker { other, ours })
@@ -240,6 +306,9 @@ pub struct PairStatus {
     /// The latest file in which this node saved its state after the other one took over.
     #[n(5)]
     pub set_aside: Option<String>,
+    /// Whether the node works on an operator's word that its peer is off. This outlasts restarts and needs no broker.
+    #[cbor(n(6), with = "raft::codec::unless_default", has_nil)]
+    pub is_vouched: bool,
 }
 
 /// How the peer has lost what it had stored.

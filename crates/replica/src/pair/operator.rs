@@ -3,12 +3,58 @@
 //! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
 //! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
+use std::time::Duration;
+
+use raft::Raft;
+
 use super::peer::missing_peer;
 use super::{Action, Pair, PairEvent, Situation, Tiebreaker};
+use crate::name::Name;
 use crate::trouble::{Trouble, Undecided};
 use crate::wire::TakeOver;
 
+/// A peer with another key counts as running for this long after its last frame, or for two election timeouts.
+const SIGN_LASTS: Duration = Duration::from_secs(10);
+
 impl Pair {
+    /// The peer, if it runs with another cluster key, and whether it says that it leads.
+    pub(super) fn peer_with_other_key(&self, node: &Situation<'_>) -> Option<(Name, bool)> {
+        if node.other_key.is_empty() {
+            return None;
+        }
+        // The status alone may be left from a process that died together with the broker.
+        let timeout = node.raft.map_or(Duration::ZERO, Raft::election_timeout);
+        self.sign_at
+            .filter(|at| node.now.since(*at) < SIGN_LASTS.max(2 * timeout))?;
+        let peer = node.rival()?;
+        let leads = *node.other_key.get(peer.as_str())?;
+        Some((peer, leads))
+    }
+
+    pub(super) fn other_key_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
+        let (peer, peer_leads) = self.peer_with_other_key(node)?;
+        let node = node.name.clone();
+        Some(Trouble::PeerHasOtherKey {
+            node,
+            peer,
+            peer_leads,
+        })
+    }
+
+    /// The trouble of a node that has no session, unless it can go on like this for ever.
+    pub(crate) fn cut_off_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
+        let is_unlimited = self.may_work_offline && (self.timed.is_none() || self.is_vouched());
+        let peer = node.rival().filter(|_| node.is_cut_off && !is_unlimited)?;
+        let node = node.name.clone();
+        Some(Trouble::CutOff { node, peer })
+    }
+
+    pub(super) fn vouched_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
+        let peer = self.is_vouched().then(|| node.rival()).flatten()?;
+        let node = node.name.clone();
+        Some(Trouble::Vouched { node, peer })
+    }
+
     /// The trouble of a node that misses the one other node that it needs, in place of [`Trouble::NoQuorum`].
     pub(crate) fn undecided(
         &self,
@@ -18,6 +64,9 @@ impl Pair {
     ) -> Option<Trouble> {
         let raft = node.raft?;
         let peer = missing_peer(raft.configuration(), node.key, missing)?;
+        if let Some(trouble) = self.other_key_trouble(node) {
+            return Some(trouble);
+        }
         let why = match self.kind() {
             _ if raft.partner().is_none() => Undecided::Behind,
             Tiebreaker::Fence if self.tiebreak.fails() => Undecided::FenceFails,
@@ -38,11 +87,22 @@ impl Pair {
         node: &Situation<'_>,
         outage: Option<&Trouble>,
     ) -> Option<String> {
-        match (outage, self.take_over_trouble(node, outage)) {
-            (Some(Trouble::Undecided { peer, .. }), _) => Some(peer.clone()),
-            (_, Some(Trouble::NoPermit { peer, .. })) => Some(peer.to_string()),
-            _ => node.split_brain.split_from().map(ToString::to_string),
+        // Such a peer may be running the services, and would never learn of the take-over.
+        if self
+            .peer_with_other_key(node)
+            .is_some_and(|(_, leads)| leads)
+        {
+            return None;
         }
+        let is_cut_off = node.is_cut_off && node.is_running && !self.is_vouched();
+        let peer = match outage {
+            Some(Trouble::Undecided { peer, .. }) => return Some(peer.clone()),
+            Some(Trouble::PeerHasOtherKey { peer, .. }) => Some(peer.clone()),
+            _ if is_cut_off => node.rival(),
+            _ => self.overdue_peer(node).filter(|_| node.votes_alone()),
+        };
+        let peer = peer.or_else(|| node.split_brain.split_from().cloned());
+        peer.map(|peer| peer.to_string())
     }
 
     pub(crate) fn on_order(
@@ -52,8 +112,14 @@ impl Pair {
         outage: Option<&Trouble>,
     ) {
         let is_meant = order.incarnation == node.incarnation.0 && order.term == node.term();
-        if let Some(peer) = self.left_behind(node, outage).filter(|_| is_meant) {
-            self.permit_by_operator(node);
+        let Some(peer) = self.left_behind(node, outage).filter(|_| is_meant) else {
+            return;
+        };
+        // A take-over would end the claims of a node that still works.
+        let is_working = self.may_work_offline && node.is_exclusive();
+        self.notebook.notes.is_vouched = true;
+        self.permit_by_operator(node);
+        if !is_working {
             self.act(Action::TakeOver(PairEvent::GoesAlone { peer, by: None }));
         }
     }

@@ -25,7 +25,8 @@ use raft::Time;
 /// How many questions are asked within the time.
 const QUESTIONS: u32 = 16;
 
-/// The longest pause between two questions of a node without a permit, whose services may be waiting.
+/// The longest pause between two questions of a node that votes alone, whose permit is to last as long as it can, or of
+/// one without a permit, whose services may be waiting.
 const HURRIED: Duration = Duration::from_secs(1);
 
 /// How many probes are awaited at once. The oldest is given up first.
@@ -71,8 +72,16 @@ impl Silence {
     /// Whether a claim that is renewed now ends within the permit. A time to live above half the time counts as half of
     /// it, or such a claim could never be renewed.
     pub(crate) fn permits(&self, ttl: Duration, now: Time) -> bool {
-        let ends_at = self.permitted_at.map(|at| at + self.after * 3 / 4);
+        let ends_at = self.permitted_at.map(|at| self.end_of_permit(at));
         ends_at.is_some_and(|ends_at| now + ttl.min(self.after / 2) <= ends_at)
+    }
+
+    pub(crate) fn permitted_at(&self) -> Option<Time> {
+        self.permitted_at
+    }
+
+    pub(crate) fn end_of_permit(&self, permitted_at: Time) -> Time {
+        permitted_at + self.after * 3 / 4
     }
 
     pub(crate) fn has_lapsed(&self, now: Time) -> bool {
@@ -91,11 +100,11 @@ impl Silence {
     // Questions.
 
     /// When to ask the peer and to probe the broker again.
-    pub(crate) fn ask_at(&self, now: Time) -> Time {
+    pub(crate) fn ask_at(&self, votes_alone: bool, now: Time) -> Time {
         let Some(asked_at) = self.asked_at else {
             return now;
         };
-        let pause = match self.has_lapsed(now) {
+        let pause = match votes_alone || self.has_lapsed(now) {
             true => (self.after / QUESTIONS).min(HURRIED),
             false => self.after / QUESTIONS,
         };

@@ -1,10 +1,13 @@
 //! All that a pair may know of its node.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
 use raft::{NodeKey, Raft};
 
+use super::peer::rivals;
+use crate::channel::keys::KeyRing;
 use crate::channel::peers::Peers;
 use crate::client::requests::Requests;
 use crate::name::Name;
@@ -18,7 +21,12 @@ pub(crate) struct Situation<'a> {
     pub(crate) peers: &'a Peers,
     /// The requests of callers in this process.
     pub(crate) requests: &'a Requests,
+    pub(crate) ring: &'a KeyRing,
+    /// The nodes that are online with another cluster key, and whether each says that it leads.
+    pub(crate) other_key: &'a BTreeMap<String, bool>,
     pub(crate) reaches_broker: bool,
+    /// The node has no session at all.
+    pub(crate) is_cut_off: bool,
     /// The node is about to stop.
     pub(crate) is_leaving: bool,
     /// The node is handing over the lead.
@@ -44,6 +52,27 @@ impl Situation<'_> {
     /// Whether this node is in a state to work as the only voter.
     pub(super) fn could_go_alone(&self) -> bool {
         !self.is_leaving && !self.has_hung_disk && !self.is_silent
+    }
+
+    /// Whether this node leads, has waited out the lease of any earlier leader, and hears no other.
+    pub(super) fn is_exclusive(&self) -> bool {
+        let lease = self.raft.and_then(Raft::lease);
+        lease.is_some_and(|lease| lease.from <= self.now) && !self.split_brain.is_barred(self)
+    }
+
+    pub(super) fn rivals(&self) -> impl Iterator<Item = (NodeKey, &str)> {
+        let raft = self.raft.into_iter();
+        raft.flat_map(|raft| rivals(raft.configuration(), raft.me()))
+    }
+
+    pub(super) fn is_rival(&self, other: &Name) -> bool {
+        self.rivals().any(|(_, member)| member == other.as_str())
+    }
+
+    /// The other voter, or else a member without a vote.
+    pub(super) fn rival(&self) -> Option<Name> {
+        let rival = self.rivals().max_by_key(|(key, _)| self.is_voter(*key));
+        name(rival?.1)
     }
 
     pub(super) fn name_of(&self, key: NodeKey) -> Option<Name> {

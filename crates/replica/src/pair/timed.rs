@@ -1,21 +1,20 @@
 //! `--take-over-after` at work: asking the peer, noticing its signs, and taking over. `silence.rs` has the timing.
-//!
-//! A node that takes over may know that its peer had gone on without it: it has no vote in its own log, or the topic
-//! `leader` says so. Its services' files are then known to be old, and it records that before any claim begins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{NodeKey, Raft, Time};
+use raft::{NodeKey, Raft, SessionId, Time};
 
+use super::meeting_place::MeetingPlace;
+use super::notes::{Notes, StoredPermit};
+use super::old_files::OldFiles;
 use super::peer::{rivals, votes_alone};
 use super::silence::Silence;
 use super::{Action, Pair, PairEvent, Situation};
 use crate::channel::frame::{Header, VERSION};
-use crate::channel::link::Link;
+use crate::channel::link::{Link, Session};
 use crate::name::Name;
-use crate::replica::StoredHint;
 use crate::topic::Topic;
 use crate::trouble::Trouble;
 use crate::wire::{Hello, PairReport, Report, name};
@@ -23,16 +22,16 @@ use crate::wire::{Hello, PairReport, Report, name};
 /// How long a node waits before it reports that. A peer that is there answers sooner.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 
-/// How soon the records of old files are proposed again if they have not been applied.
-const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
+/// How often a permit that is being prolonged is stored within the time.
+const STORED_PERMITS: u32 = 4;
 
 /// The state of a node that was started with `--take-over-after`.
 pub(super) struct TimedTakeOver {
     silence: Silence,
-    /// The last message of another node on the topic `leader`.
-    hint: Option<StoredHint>,
-    /// The peer that had gone on without this node, until that is recorded, and when to propose the records.
-    missed: Option<(Name, Time)>,
+    pub(super) place: MeetingPlace,
+    old_files: OldFiles,
+    /// The present boot of the machine, if it can be told from others.
+    boot: Option<u64>,
     /// A peer that was started with another time, or with none.
     differing: Option<Name>,
     /// This node and its peer were both voters after the last step.
@@ -42,45 +41,78 @@ pub(super) struct TimedTakeOver {
 }
 
 impl TimedTakeOver {
-    pub(super) fn new(after: Duration) -> TimedTakeOver {
-        TimedTakeOver {
+    pub(super) fn new(
+        after: Duration,
+        boot: Option<u64>,
+        notes: &Notes,
+        trusts_first_broker: bool,
+        now: Time,
+    ) -> TimedTakeOver {
+        let mut timed = TimedTakeOver {
             silence: Silence::new(after),
-            hint: None,
-            missed: None,
+            place: MeetingPlace::new(trusts_first_broker),
+            old_files: OldFiles::default(),
+            boot,
             differing: None,
             was_paired: false,
             waits_since: None,
+        };
+        if let Some(permit) = notes.permit.filter(|it| timed.is_usable(Some(*it), now)) {
+            timed.silence.permit_from(Time(permit.micros));
         }
+        timed
     }
 
-    fn has_gone_on_without_us(&self, node: &Situation<'_>, peer: &Name) -> bool {
-        let Some(raft) = node.raft else { return false };
-        // A broker that has lost power may bring back a hint from before the end of our log.
-        let is_newer = |hint: &StoredHint| {
-            hint.term > raft.last().term.0 || hint.alone > Some(raft.configuration_index().0)
+    /// Whether a process that starts now would get a permit from this record.
+    pub(super) fn is_usable(&self, stored: Option<StoredPermit>, now: Time) -> bool {
+        stored.is_some_and(
+            |StoredPermit {
+                 boot,
+                 after_ms,
+                 micros,
+             }| {
+                // The peer may have had the shorter time too.
+                let is_comparable = Some(boot) == self.boot && after_ms == self.after_ms();
+                is_comparable
+                    && Time(micros) <= now
+                    && now <= self.silence.end_of_permit(Time(micros))
+            },
+        )
+    }
+
+    fn after_ms(&self) -> u64 {
+        self.silence.after().as_millis() as u64
+    }
+
+    /// Notes the broker, and the permit of a node that votes alone.
+    pub(super) fn take_notes(&self, node: &Situation<'_>, notes: &mut Notes) {
+        self.place.record(notes, node.rival(), node.votes_alone());
+        let is_needed = node.votes_alone() && node.rivals().next().is_some();
+        let is_valid = !self.silence.has_lapsed(node.now) && !self.old_files.is_pending();
+        let permitted_at = self
+            .silence
+            .permitted_at()
+            .filter(|_| is_needed && is_valid);
+        let (Some(at), Some(boot)) = (permitted_at, self.boot) else {
+            notes.permit = None;
+            return;
         };
-        let hint = self.hint.as_ref();
-        !node.is_voter(node.key)
-            || hint.is_some_and(|hint| hint.leader == peer.as_str() && is_newer(hint))
+        let stored = notes
+            .permit
+            .filter(|it| self.is_usable(Some(*it), node.now));
+        let interval = self.silence.after() / STORED_PERMITS;
+        if stored.is_none_or(|stored| at >= Time(stored.micros) + interval) {
+            let (after_ms, micros) = (self.after_ms(), at.0);
+            notes.permit = Some(StoredPermit {
+                boot,
+                after_ms,
+                micros,
+            });
+        }
     }
 }
 
 impl Situation<'_> {
-    fn rivals(&self) -> impl Iterator<Item = (NodeKey, &str)> {
-        let raft = self.raft.into_iter();
-        raft.flat_map(|raft| rivals(raft.configuration(), raft.me()))
-    }
-
-    fn is_rival(&self, other: &Name) -> bool {
-        self.rivals().any(|(_, member)| member == other.as_str())
-    }
-
-    /// The other voter, or else a member without a vote.
-    fn rival(&self) -> Option<Name> {
-        let rival = self.rivals().max_by_key(|(key, _)| self.is_voter(*key));
-        name(rival?.1)
-    }
-
     /// The time of the question that a report answers. An older build does not say it, and never takes over by itself.
     fn answered_question(&self, report: &Report) -> Option<Time> {
         match report.pair {
@@ -109,14 +141,20 @@ impl Pair {
     /// Whether the peer cannot take over by time before this much has passed.
     pub(super) fn is_permitted_for(&self, ttl: Duration, now: Time) -> bool {
         let timed = self.timed.as_ref();
-        timed.is_none_or(|timed| timed.silence.permits(ttl, now))
+        self.is_vouched() || timed.is_none_or(|timed| timed.silence.permits(ttl, now))
     }
 
-    /// Whether no claim may begin, and this node is not the only leader for certain.
-    pub(crate) fn awaits_permit(&self, raft: Option<&Raft>, now: Time) -> bool {
+    /// Whether nothing may begin that lasts this long.
+    pub(crate) fn awaits_permit(&self, time: Duration, raft: Option<&Raft>, now: Time) -> bool {
         let timed = self.timed.as_ref();
-        self.lacks_permit_for(Duration::MAX, raft, now)
-            || timed.is_some_and(|timed| timed.missed.is_some())
+        self.lacks_permit_for(time, raft, now) || timed.is_some_and(|it| it.old_files.is_pending())
+    }
+
+    /// The tags of the services' copies that have not changed since this node began to vote alone.
+    pub(crate) fn unchanged_copies(&self) -> &[String] {
+        self.timed
+            .as_ref()
+            .map_or(&[], |it| it.old_files.unchanged())
     }
 
     /// An operator vouches that the peer is off.
@@ -135,14 +173,22 @@ impl Pair {
         waits.then(|| node.rival()).flatten()
     }
 
+    /// The same, once the wait has lasted. Split-brain handling has more to say of a peer with another history.
+    pub(super) fn overdue_peer(&self, node: &Situation<'_>) -> Option<Name> {
+        let is_overdue = has_lasted(node, self.timed.as_ref()?.waits_since?);
+        let peer = self.awaited_peer(node);
+        peer.filter(|_| is_overdue && !node.split_brain.has_foreign_nodes())
+    }
+
     // Inputs.
 
-    /// A session has begun on this link.
-    pub(crate) fn on_connected(&mut self, link: Link) {
+    pub(crate) fn on_connected(&mut self, node: &Situation<'_>, session: Session) {
         let Some(timed) = &mut self.timed else { return };
         timed.silence.ask_now();
-        if link == Link::FIRST {
+        if session.link == Link::FIRST {
             timed.silence.count_anew();
+            let id = session.id(node.incarnation);
+            timed.place.on_connected(id, &self.notebook.notes, node.now);
             self.act(Action::ReadHint);
         }
     }
@@ -150,9 +196,47 @@ impl Pair {
     /// Takes note of a message on the topic `leader`, and returns whether this node has a use for it.
     pub(crate) fn on_leader_hint(&mut self, payload: &[u8]) -> bool {
         let timed = self.timed.as_mut();
-        timed
-            .map(|timed| timed.hint = StoredHint::parse(payload))
-            .is_some()
+        timed.map(|it| it.old_files.on_hint(payload)).is_some()
+    }
+
+    /// The broker has delivered a status that is signed with the cluster key.
+    pub(crate) fn on_status(
+        &mut self,
+        node: &Situation<'_>,
+        of: &Name,
+        session: SessionId,
+        is_online: bool,
+        is_retained: bool,
+    ) {
+        let Some(timed) = &mut self.timed else { return };
+        if is_retained {
+            timed
+                .place
+                .on_retained(session, is_online, &self.notebook.notes);
+        }
+        // A will may come after the birth of a later session.
+        if of != node.name && (is_online || is_retained) {
+            timed.place.on_other_session(of, session);
+        }
+    }
+
+    /// The broker has delivered a frame of this node that is sealed with the cluster key.
+    pub(crate) fn on_met(&mut self, node: &Situation<'_>, other: &Name) {
+        let (Some(timed), Some(raft)) = (&mut self.timed, node.raft) else {
+            return;
+        };
+        // Two members without a vote may meet on a broker that the voter does not use.
+        let configuration = raft.configuration();
+        let counts = |key| configuration.is_voter(key) || node.votes_alone();
+        let is_other = |key| configuration.name(key) == Some(other.as_str()) && counts(key);
+        if other != node.name && configuration.all_members().any(is_other) {
+            timed.place.on_met(&mut self.notebook.notes);
+        }
+    }
+
+    /// Whether [`Pair::on_met`] could change anything.
+    pub(crate) fn awaits_meeting(&self) -> bool {
+        self.timed.as_ref().is_some_and(|it| !it.place.is_known())
     }
 
     /// Looks at a frame before it is opened: even one under another cluster key shows that the peer's process runs.
@@ -166,14 +250,19 @@ impl Pair {
         let (Topic::Broadcast { from } | Topic::Unicast { from, .. }) = topic else {
             return;
         };
-        let Some(timed) = &mut self.timed else { return };
         // A new disk under the peer's name has nothing of the peer's.
         let sender = Header::parse(frame, VERSION).ok().map(|it| it.node_key);
         let is_sender =
             |(key, member)| from.as_str() == member && sender.is_none_or(|it| it == key);
-        if node.rivals().any(is_sender) {
+        let is_sign = node.rivals().any(is_sender);
+        if is_sign {
+            self.sign_at = Some(node.now);
+        }
+        let Some(timed) = &mut self.timed else { return };
+        if is_sign {
             timed.silence.count_anew();
         } else if over == Link::FIRST
+            && timed.place.is_known()
             && let Some(asked_at) = timed.silence.on_frame(frame, node.now)
         {
             self.take_over_after_silence(node, asked_at);
@@ -212,8 +301,7 @@ impl Pair {
             timed.silence.permit_from(asked_at);
         }
         let theirs = report.pair.and_then(|pair| pair.take_over_ms);
-        let ours = timed.silence.after().as_millis() as u64;
-        timed.differing = (theirs != Some(ours)).then(|| from.clone());
+        timed.differing = (theirs != Some(timed.after_ms())).then(|| from.clone());
         let theirs = Duration::from_millis(theirs.unwrap_or(0).min(u32::MAX.into()));
         timed.silence.set_peer_after(theirs);
     }
@@ -233,12 +321,10 @@ impl Pair {
         let (Some(peer), Some(timed)) = (peer, &mut self.timed) else {
             return;
         };
-        let has_missed_writes = timed.has_gone_on_without_us(node, &peer);
+        let was_shut_down = std::mem::take(&mut self.notebook.notes.was_shut_down);
+        let has_missed_writes = timed.old_files.on_take_over(node, &peer, was_shut_down);
         timed.silence.permit_from(asked_at);
         timed.silence.count_anew();
-        if has_missed_writes {
-            timed.missed = Some((peer.clone(), node.now));
-        }
         let event = PairEvent::TakesOver {
             peer: peer.to_string(),
             after: timed.silence.after(),
@@ -250,9 +336,12 @@ impl Pair {
     // Each step.
 
     pub(crate) fn keep_timed_take_over(&mut self, node: &Situation<'_>) {
+        // The permit outlasts the operator's word, but only for a node that was at work when its peer returned.
+        let works_by_order = self.is_vouched() && node.is_exclusive();
         let (Some(timed), Some(raft)) = (&mut self.timed, node.raft) else {
             return;
         };
+        let has_rival = node.rivals().next().is_some();
         let (silence, is_paired) = (&mut timed.silence, raft.partner().is_some());
         // A peer that voted alone gave no permit, and this node may have to replace it from now on.
         if !std::mem::replace(&mut timed.was_paired, is_paired) && is_paired {
@@ -261,16 +350,23 @@ impl Pair {
         if node.split_brain.senior().is_some() {
             // The other side goes on, and counts on this node's silence like any peer.
             silence.drop_permit();
-        } else if node.rivals().next().is_none() {
+        } else if !has_rival || works_by_order {
             silence.permit_from(node.now);
         }
+        if raft.configuration().member_count() == 1 && node.is_member(node.key) {
+            timed.place.on_met(&mut self.notebook.notes);
+        }
+        timed
+            .old_files
+            .compare_copies(node, has_rival && node.votes_alone());
+        let record = timed.old_files.record(node);
         if self
             .question_deadline(node)
             .is_some_and(|at| node.now >= at)
         {
             self.ask_rivals(node);
         }
-        self.record_old_files(node);
+        self.actions.extend(record);
         let waits = self.awaited_peer(node).is_some();
         if let Some(timed) = &mut self.timed {
             timed.waits_since = waits.then(|| timed.waits_since.unwrap_or(node.now));
@@ -290,40 +386,29 @@ impl Pair {
 
     pub(super) fn question_deadline(&self, node: &Situation<'_>) -> Option<Time> {
         let timed = self.timed.as_ref().filter(|_| node.is_running)?;
-        node.rivals().next().map(|_| timed.silence.ask_at(node.now))
-    }
-
-    /// Records that the peer has the newest files of the services, once this leader has applied its whole log.
-    fn record_old_files(&mut self, node: &Situation<'_>) {
-        let is_current = node.leads() && node.applied_term == node.term();
-        let Some(timed) = self.timed.as_mut().filter(|_| is_current) else {
-            return;
-        };
-        let Some((peer, propose_at)) = &mut timed.missed else {
-            return;
-        };
-        let writes = (node.services.outdate_files)(node.store, peer);
-        if writes.is_empty() {
-            timed.missed = None;
-        } else if node.now >= *propose_at {
-            *propose_at = node.now + PROPOSE_AGAIN;
-            self.act(Action::Propose(writes));
-        }
+        let rival = node.rivals().next();
+        rival.map(|_| timed.silence.ask_at(node.votes_alone(), node.now))
     }
 
     /// `outage` is the trouble of a missing majority.
-    pub(crate) fn take_over_trouble(
+    pub(super) fn take_over_trouble(
         &self,
         node: &Situation<'_>,
         outage: Option<&Trouble>,
     ) -> Option<Trouble> {
         let timed = self.timed.as_ref()?;
-        let has_lasted = |since| node.now.since(since) >= node.time_limit(REPORTED_AFTER, 2);
-        let is_awaiting = timed.waits_since.is_some_and(has_lasted);
-        // Split-brain handling has more to say about a peer that is there with another history.
-        let is_awaiting = is_awaiting && !node.split_brain.has_foreign_nodes();
         let (me, after) = (node.name.clone(), timed.silence.after());
-        match self.awaited_peer(node).filter(|_| is_awaiting) {
+        let unknown_since = timed.place.unknown_since().filter(|_| node.reaches_broker);
+        let is_elsewhere = unknown_since.is_some_and(|since| has_lasted(node, since));
+        match self.overdue_peer(node) {
+            _ if self.peer_with_other_key(node).is_some() => {
+                let is_blocked = node.votes_alone() && self.overdue_peer(node).is_some();
+                self.other_key_trouble(node).filter(|_| is_blocked)
+            }
+            _ if is_elsewhere && !self.is_vouched() => Some(Trouble::OtherBroker {
+                node: me,
+                peer: node.rival()?,
+            }),
             Some(peer) if node.votes_alone() => Some(Trouble::NoPermit {
                 node: me,
                 peer,
@@ -340,4 +425,8 @@ impl Pair {
             }
         }
     }
+}
+
+fn has_lasted(node: &Situation<'_>, since: Time) -> bool {
+    node.now.since(since) >= node.time_limit(REPORTED_AFTER, 2)
 }

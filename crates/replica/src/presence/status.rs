@@ -88,9 +88,10 @@ impl Condition {
 }
 
 impl Status {
-    /// Whether a payload is a status that says `online`, whichever key has signed it.
-    pub(crate) fn says_online(payload: &[u8]) -> bool {
-        serde_json::from_slice(payload).is_ok_and(|it: Status| it.state == State::Online)
+    /// The role in a status that says `online`, whichever key has signed it.
+    pub(crate) fn role_if_online(payload: &[u8]) -> Option<String> {
+        let status: Status = serde_json::from_slice(payload).ok()?;
+        (status.state == State::Online).then_some(status.role)
     }
 
     /// The birth, or the news, of a node.

@@ -32,13 +32,17 @@ impl DirectPaths {
 impl Replica {
     /// Sets the addresses at which other nodes may connect to this one. The next step announces a change.
     pub fn set_direct_addresses(&mut self, addresses: Vec<String>) {
-        // A client on this machine speaks through the broker and through this node's listener at once.
-        self.endpoint.has_several = true;
+        self.expect_local_clients();
         self.direct.peers.get_or_insert_default();
         if self.endpoint.addresses.as_ref() != Some(&addresses) {
             self.endpoint.addresses = Some(addresses);
             self.announce_addresses();
         }
+    }
+
+    /// Tells the node that a client on its machine may speak through the broker and through its listener at once.
+    pub fn expect_local_clients(&mut self) {
+        self.endpoint.has_several = true;
     }
 
     /// Sets the nodes whose addresses this one passes on. Without a broker, two nodes that know only a third find each

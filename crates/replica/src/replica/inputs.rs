@@ -8,6 +8,7 @@ use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
 use crate::client::requests::RequestError;
 use crate::name::Name;
+use crate::pair::Pair;
 use crate::presence::{Meaning, Read, Status};
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
 use crate::replica::serve::asked::Origin;
@@ -42,6 +43,9 @@ impl Replica {
             Input::Persisted(seq) => self.on_persisted(seq),
             Input::FormationSaved => self.on_formation_saved(),
             Input::Fenced(is_off) => self.with_pair(|pair, node, _| pair.on_fenced(node, is_off)),
+            Input::PairNotesSaved(is_durable) => {
+                self.with_pair(|pair, node, _| pair.on_notes_written(is_durable, node.now));
+            }
             Input::Disk(trouble) => self.disk.warning = trouble,
             Input::Request {
                 token,
@@ -100,7 +104,7 @@ impl Replica {
         if self.is_broker(session.link) {
             self.on_pair_session(!had_broker);
         }
-        self.with_pair(|pair, _, _| pair.on_connected(session.link));
+        self.with_pair(|pair, node, _| pair.on_connected(node, session));
         if was_cut_off {
             self.expect_kept_births();
             self.lobby.listen_anew();
@@ -156,7 +160,11 @@ impl Replica {
     }
 
     pub(super) fn announce_sessions(&mut self) {
-        let sessions = self.live.ids(self.endpoint.incarnation);
+        let sessions = match self.live.is_empty() && self.can_work() {
+            // Consensus does nothing without a session. No real one has the epoch 0.
+            true => raft::Sessions::of(Session::default().id(self.endpoint.incarnation)),
+            false => self.live.ids(self.endpoint.incarnation),
+        };
         self.consensus(raft::Input::Sessions(sessions));
     }
 
@@ -196,6 +204,7 @@ impl Replica {
         let received = self.endpoint.receive(&topic, payload, self.now);
         if matches!(received, Ok(_) | Err(Refused::Replayed)) {
             self.site.on_frame(over, &topic, self.now);
+            self.note_meeting(over, &topic);
         }
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
@@ -254,7 +263,12 @@ impl Replica {
         let Endpoint { topics, ring, .. } = &self.endpoint;
         let parsed = Status::parse(ring, topics.root(), node, payload);
         let is_foreign = matches!(parsed, Err(Refused::Tag));
-        self.note_other_key(node, is_foreign && Status::says_online(payload));
+        self.note_other_key(
+            node,
+            is_foreign
+                .then(|| Status::role_if_online(payload))
+                .flatten(),
+        );
         let claim = match parsed {
             Ok(claim) => claim,
             Err(refused) => {
@@ -273,6 +287,10 @@ impl Replica {
         }
         self.with_split_brain(|split, node, _| split.on_status(node, &claim));
         self.note_company(&claim, retained);
+        if over == Link::FIRST {
+            let (session, is_online) = (claim.session().id(incarnation), claim.is_online());
+            self.with_pair(|pair, at, _| pair.on_status(at, node, session, is_online, retained));
+        }
         if retained {
             self.on_kept_birth();
         }
@@ -329,6 +347,9 @@ impl Replica {
         if self.endpoint.peers.is_admitted(key, incarnation) {
             self.presence.on_heard(&from, key, incarnation);
             self.on_same(&from, key, incarnation);
+            if self.pair.as_ref().is_some_and(Pair::awaits_peer) {
+                self.with_pair(|pair, node, _| pair.on_fresh_frame(node, &from));
+            }
         }
         match (body, lobby) {
             (Body::Probe, true) => self.on_probe(&from, incarnation),

@@ -9,7 +9,7 @@
 //!
 //! A node passes three phases. It *waits* for a broker, *probes* whether its name is free, and
 //! then *runs*: forms or joins its cluster, and takes part. Nothing of it speaks for the node
-//! before it runs.
+//! before it runs. A member of a pair that finds no broker runs without one, and probes when it has a session.
 
 mod consensus;
 mod direct;
@@ -190,6 +190,7 @@ impl Replica {
         if durable != Durable::default() && !matches!(holds, Holds::Formed(_)) {
             return Err(StartError::Unfinished);
         }
+        let pair = Pair::new(&config, matches!(holds, Holds::Formed(_)), now);
         let Config {
             name,
             key,
@@ -202,7 +203,6 @@ impl Replica {
             failover,
             tiebreaker,
             services,
-            take_over_after,
             ring,
             version,
             hand_over,
@@ -275,7 +275,7 @@ impl Replica {
             autopilot: AutopilotState::new(autopilot),
             growth: Growth::default(),
             metric_votes: MetricVotes::new(hand_over.unwrap_or_default().hold),
-            pair: tiebreaker.map(|kind| Pair::new(kind, take_over_after)),
+            pair,
             services,
             set_aside: None,
             quorum: Quorum::default(),
@@ -324,12 +324,10 @@ impl Replica {
         let running = self.phase == Phase::Running;
         let probing = match self.phase {
             Phase::Probing { until, .. } => Some(until),
-            Phase::Waiting | Phase::Running | Phase::Stopped => None,
+            Phase::Waiting => self.offline_start(),
+            Phase::Running | Phase::Stopped => None,
         };
-        let lobby = self
-            .lobby
-            .deadline()
-            .filter(|_| running && !self.live.is_empty());
+        let lobby = self.lobby.deadline().filter(|_| running && self.can_work());
         let status = self.status_is_due().then_some(self.board.next_at);
         let deadlines = [
             probing,
@@ -337,12 +335,12 @@ impl Replica {
             status,
             self.raft.as_ref().and_then(Raft::next_deadline),
             self.roll_call_deadline()
-                .filter(|_| running && !self.live.is_empty()),
+                .filter(|_| running && self.can_work()),
             self.duplicates_deadline()
-                .filter(|_| running && !self.live.is_empty()),
+                .filter(|_| running && self.can_work()),
             self.split_brain.deadline(&self.situation()),
             self.quorum_deadline()
-                .filter(|_| running && !self.live.is_empty()),
+                .filter(|_| running && self.can_work()),
             match self.is_led() {
                 true => self.requests.deadline(),
                 false => self.requests.expiry(),
@@ -377,6 +375,7 @@ impl Replica {
             split.rise_above_others(node);
         });
         self.keep_timed_take_over();
+        self.keep_lone();
         self.ask_to_join();
         self.send_requests();
         self.confirm_reads();
@@ -421,6 +420,7 @@ impl Replica {
             }
         }
         self.keep_pair();
+        self.keep_lone();
         self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
         self.update_rank();
         self.update_limits();
@@ -441,9 +441,12 @@ impl Replica {
         {
             self.run();
         }
+        if self.offline_start().is_some_and(|at| self.now >= at) {
+            self.run();
+        }
         self.name_probe.on_time(self.now);
         self.outdated.versions |= self.endpoint.peers.on_time(self.now);
-        if self.phase != Phase::Running || self.live.is_empty() {
+        if self.phase != Phase::Running || !self.can_work() {
             return;
         }
         self.measure();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{MemberChange, NodeKey, Raft};
+use raft::{MemberChange, NodeKey, Raft, Time};
 
 use super::split_brain::situation;
 use crate::channel::endpoint::{Endpoint, Publish};
@@ -14,6 +14,7 @@ use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, PairStatus, Situation, Tiebreaker};
 use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
+use crate::topic::Topic;
 use crate::trouble::Trouble;
 use crate::wire::{Body, Hello, TakeOver, Write};
 
@@ -24,7 +25,10 @@ macro_rules! pair_situation {
             split_brain: &$node.split_brain,
             peers: &$node.endpoint.peers,
             requests: &$node.requests,
+            ring: &$node.endpoint.ring,
+            other_key: &$node.site.other_key,
             reaches_broker: $node.reaches_broker(),
+            is_cut_off: $node.live.is_empty(),
             is_leaving: $node.leaving.is_some(),
             is_transferring: !$node.transfers.is_idle(),
             has_hung_disk: $node.disk.trouble().is_some(),
@@ -90,9 +94,33 @@ impl Replica {
         self.pair.as_ref().is_some_and(Pair::is_fencing)
     }
 
+    /// Whether no claim may begin, because the peer may take over before its end.
     pub(crate) fn awaits_permit(&self) -> bool {
         let pair = self.pair.as_ref();
-        pair.is_some_and(|pair| pair.awaits_permit(self.raft.as_ref(), self.now))
+        pair.is_some_and(|pair| pair.awaits_permit(Duration::MAX, self.raft.as_ref(), self.now))
+    }
+
+    pub(super) fn lacks_permit_for_lease(&self) -> bool {
+        let both = self.pair.as_ref().zip(self.raft.as_ref());
+        both.is_some_and(|(pair, raft)| {
+            pair.awaits_permit(raft.configuration().settings.lease(), Some(raft), self.now)
+        })
+    }
+
+    /// Whether this node is the only voter of a pair, and keeps working when it has no session.
+    pub fn may_work_offline(&self) -> bool {
+        self.pair.as_ref().is_some_and(Pair::may_work_offline)
+    }
+
+    /// Whether this node has a session, or works without one.
+    pub(super) fn can_work(&self) -> bool {
+        !self.live.is_empty() || self.may_work_offline()
+    }
+
+    /// When a member of a pair that has had no session runs without one.
+    pub(super) fn offline_start(&self) -> Option<Time> {
+        let waits = self.phase == Phase::Waiting && self.is_formed();
+        self.pair.as_ref().filter(|_| waits).map(Pair::starts_at)
     }
 
     /// Whether this node is to be silent, so that its peer goes on: with a disk that hangs it would hold up every write.
@@ -100,17 +128,13 @@ impl Replica {
         self.disk.trouble().is_some() && self.ask_pair(Pair::is_ready_to_go_alone)
     }
 
-    pub(super) fn pair_troubles(&self) -> [Option<Trouble>; 2] {
+    pub(super) fn pair_troubles(&self) -> [Option<Trouble>; 3] {
         let is_silent = |key| {
             self.autopilot
                 .has_been(key, false, Duration::ZERO, self.now)
         };
-        self.ask_pair(|pair, node| {
-            [
-                pair.tiebreaker_trouble(node, self.endpoint.topics.root(), is_silent),
-                pair.take_over_trouble(node, self.no_quorum().as_ref()),
-            ]
-        })
+        let root = self.endpoint.topics.root();
+        self.ask_pair(|pair, node| pair.troubles(node, self.no_quorum().as_ref(), root, is_silent))
     }
 
     // Votes.
@@ -139,6 +163,29 @@ impl Replica {
 
     // Inputs.
 
+    /// Tells the node, before [`Input::Connected`](crate::Input::Connected), at which addresses it has found its broker.
+    pub fn set_broker_addresses(&mut self, link: Link, addresses: Vec<String>) {
+        if let Some(pair) = &mut self.pair {
+            pair.set_broker_addresses(link, addresses);
+        }
+    }
+
+    /// A frame that is sealed with the cluster key has come on this topic.
+    pub(super) fn note_meeting(&mut self, over: Link, topic: &Topic) {
+        if let Topic::Broadcast { from } | Topic::Unicast { from, .. } = topic
+            && over == Link::FIRST
+            && self.pair.as_ref().is_some_and(Pair::awaits_meeting)
+        {
+            self.with_pair(|pair, node, _| pair.on_met(node, from));
+        }
+    }
+
+    /// Gives this node the order of `mqraft take-over`, for the simulator. The next step carries it out.
+    pub fn order_take_over(&mut self) {
+        let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
+        self.on_take_over(TakeOver { incarnation, term });
+    }
+
     /// A session with a broker has begun or ended, or the cluster key has changed.
     pub(super) fn on_pair_session(&mut self, was_cut_off: bool) {
         if let Some(pair) = &mut self.pair {
@@ -163,7 +210,7 @@ impl Replica {
         pair.is_some_and(|pair| pair.on_leader_hint(payload))
     }
 
-    pub(crate) fn on_take_over(&mut self, order: TakeOver) {
+    pub(super) fn on_take_over(&mut self, order: TakeOver) {
         let outage = self.no_quorum();
         self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
     }
@@ -181,6 +228,17 @@ impl Replica {
     pub(super) fn keep_timed_take_over(&mut self) {
         if self.phase == Phase::Running {
             self.with_pair(|pair, node, _| pair.keep_timed_take_over(node));
+        }
+    }
+
+    pub(super) fn keep_lone(&mut self) {
+        let could_work = self.can_work();
+        self.with_pair(|pair, node, _| pair.keep_lone(node));
+        if self.can_work() != could_work {
+            self.lease_at_cut_off = None;
+            self.announce_sessions();
+            self.watch_quorum();
+            self.event(Event::StatusChanged);
         }
     }
 
@@ -234,6 +292,7 @@ impl Replica {
                 .push(Effect::Read(self.endpoint.topics.leader())),
             Action::Propose(writes) => drop(self.propose_own(Write::Own(writes))),
             Action::TakeOver(event) => self.take_over(event),
+            Action::SaveNotes(file) => self.effects.push(Effect::SavePairNotes(file)),
             Action::Report(event) => self.event(event),
         }
     }

@@ -23,7 +23,7 @@ macro_rules! situation {
             incarnation: $node.endpoint.incarnation,
             witness: $node.witness,
             is_running: $node.phase == Phase::Running,
-            is_connected: !$node.live.is_empty(),
+            is_connected: $node.can_work(),
             is_silent: $node.is_silent(),
             formation: $node.lobby.formation(),
             raft: $node.raft.as_ref(),
@@ -43,6 +43,11 @@ macro_rules! situation {
             pair_skipped_tokens: $node.pair_skipped_tokens(),
             rejoins: $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),
             awaits_permit: $node.awaits_permit(),
+            lacks_permit_for_lease: $node.lacks_permit_for_lease(),
+            may_resume: $node
+                .pair
+                .as_ref()
+                .is_some_and(|pair| pair.may_resume($node.now)),
             election_timeout: $node.options.election_timeout,
             first_link_time: $node.first_link_time(),
         }

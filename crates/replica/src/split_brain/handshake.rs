@@ -182,9 +182,10 @@ impl SplitBrain {
         }
     }
 
-    /// Whether this node can vouch that no claim of its cluster is alive.
+    /// Whether this node can vouch that no claim of its cluster is alive, and that a restart would begin none.
     pub(super) fn have_claims_ended(&self, node: &Situation<'_>) -> bool {
         match self.handshake.stance {
+            _ if node.may_resume => false,
             Stance::Yields { term, since } if node.leads() && term == node.term() => {
                 let is_applied = node.applied_term == term && node.store.applied() >= since;
                 // A leader that was replaced knows nothing of its successor's claims.
@@ -395,6 +396,9 @@ impl SplitBrain {
 
     /// Whether no exclusive claim may be made, whatever consensus says.
     pub(crate) fn is_barred(&self, node: &Situation<'_>) -> bool {
-        self.is_opposed(node) || node.is_silent || node.awaits_permit || self.awaits_contact()
+        self.is_opposed(node)
+            || node.is_silent
+            || node.lacks_permit_for_lease
+            || self.awaits_contact()
     }
 }

@@ -26,6 +26,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) witness: bool,
     /// Its name was found free, and it has not stopped.
     pub(crate) is_running: bool,
+    /// It has a session, or works without one.
     pub(crate) is_connected: bool,
     /// Another process has its node id, so it takes no part in consensus.
     pub(crate) is_silent: bool,
@@ -54,6 +55,10 @@ pub(crate) struct Situation<'a> {
     pub(crate) rejoins: bool,
     /// The node votes alone, and its peer may have taken over.
     pub(crate) awaits_permit: bool,
+    /// The same, where only the time of a leader's lease matters.
+    pub(crate) lacks_permit_for_lease: bool,
+    /// The disk may hold a permit, with which a restart would let this node work at once.
+    pub(crate) may_resume: bool,
     /// As configured.
     pub(crate) election_timeout: Duration,
     /// The link time until consensus has started, and measures it.
@@ -69,7 +74,7 @@ impl Situation<'_> {
         self.raft.map(Raft::term).unwrap_or_default()
     }
 
-    pub(super) fn is_member(&self, key: NodeKey) -> bool {
+    pub(crate) fn is_member(&self, key: NodeKey) -> bool {
         self.raft
             .is_some_and(|raft| raft.configuration().is_member(key))
     }

@@ -943,6 +943,7 @@ fn frames_of_a_pair() {
         awaits_operator: false,
         is_split: false,
         set_aside: None,
+        is_vouched: false,
     };
     let handshake = Handshake {
         tiebreaker: Some(Tiebreaker::Fence as u8),

@@ -22,6 +22,7 @@ mod lease_source;
 mod leases;
 mod leaving;
 mod lies;
+mod lone;
 mod meeting;
 mod metrics;
 mod mishaps;

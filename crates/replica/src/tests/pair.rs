@@ -8,7 +8,7 @@ use raft::Raft;
 use super::plant::{Plant, SECOND};
 use super::world::name;
 use crate::replica::Config;
-use crate::wire::{Answer, Operation, TakeOver, Write};
+use crate::wire::{Answer, Operation, Write};
 use crate::{Event, Input, PairEvent, PairStatus, Plan, Publish, Tiebreaker};
 
 /// Longer than the time to live of the program's claim.
@@ -74,8 +74,7 @@ fn lose_power(plant: &mut Plant, who: &str) {
 
 fn take_over(plant: &mut Plant, who: &str) {
     let replica = &mut plant.world.nodes.get_mut(&name(who)).unwrap().replica;
-    let (incarnation, term) = (replica.incarnation().0, replica.term());
-    replica.on_take_over(TakeOver { incarnation, term });
+    replica.order_take_over();
     plant.world.step(&name(who), vec![Input::Tick]);
 }
 

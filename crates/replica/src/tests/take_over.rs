@@ -2,30 +2,21 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft::{Entry, Payload, Raft, RequestNumber};
 
+use super::lone::outdate_files;
 use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
-use crate::state::Action;
-use crate::state::store::Store;
 use crate::wire::command::command;
-use crate::wire::{Operation, PairReport, TakeOver, Write};
-use crate::{Event, Input, Name, PairEvent, Plan, Tiebreaker};
+use crate::wire::{Operation, PairReport, Write};
+use crate::{Event, Input, PairEvent, Plan, Tiebreaker};
 
-const AFTER: Duration = Duration::from_secs(40);
+pub(super) const AFTER: Duration = Duration::from_secs(40);
 
 /// Longer than the time to live of the program's claim.
-const FAILOVER: Duration = Duration::from_secs(20);
+pub(super) const FAILOVER: Duration = Duration::from_secs(20);
 
-/// Stands for the records of the services' files.
-fn outdate_files(store: &Store, peer: &Name) -> Vec<Action> {
-    let key = Bytes::from(format!("newest files on {peer}"));
-    let is_missing = store.get(&key).value.is_none();
-    Vec::from_iter(is_missing.then(|| Action::put(key, "")))
-}
-
-fn pair_with(kind: Tiebreaker, is_listed: bool, times: [Option<Duration>; 2]) -> Plant {
+pub(super) fn pair_with(kind: Tiebreaker, is_listed: bool, times: [Option<Duration>; 2]) -> Plant {
     let mut plant = Plant::empty();
     for (who, time) in ["a", "b"].into_iter().zip(times) {
         let disk = plant.empty_disk(who, |config| {
@@ -42,14 +33,14 @@ fn pair_with(kind: Tiebreaker, is_listed: bool, times: [Option<Duration>; 2]) ->
     plant
 }
 
-fn pair() -> Plant {
+pub(super) fn pair() -> Plant {
     let plant = pair_with(Tiebreaker::Broker, false, [Some(AFTER); 2]);
     assert_whole(&plant);
     plant
 }
 
 /// A pair in which `a` has failed, and `b` has gone on with a write of its own.
-fn b_alone() -> Plant {
+pub(super) fn b_alone() -> Plant {
     let mut plant = pair();
     plant.kill("a");
     plant.run(FAILOVER);
@@ -59,7 +50,7 @@ fn b_alone() -> Plant {
 }
 
 #[track_caller]
-fn assert_whole(plant: &Plant) {
+pub(super) fn assert_whole(plant: &Plant) {
     for who in ["a", "b"] {
         let status = plant.world.node(who).replica.pair_status();
         assert!(status.unwrap().is_ready, "{who}: {}", plant.trouble(who));
@@ -67,7 +58,7 @@ fn assert_whole(plant: &Plant) {
     }
 }
 
-fn take_overs(plant: &Plant, who: &str) -> usize {
+pub(super) fn take_overs(plant: &Plant, who: &str) -> usize {
     let takes_over = |event: &&Event| matches!(event, Event::Pair(PairEvent::TakesOver { .. }));
     plant
         .world
@@ -304,8 +295,7 @@ fn a_machine_that_boots_alone_waits_for_an_answer_the_time_or_an_operator() {
             "time" => plant.run(AFTER - 10 * SECOND),
             _ => {
                 let replica = &mut plant.world.nodes.get_mut(&name("b")).unwrap().replica;
-                let (incarnation, term) = (replica.incarnation().0, replica.term());
-                replica.on_take_over(TakeOver { incarnation, term });
+                replica.order_take_over();
                 plant.world.step(&name("b"), vec![Input::Tick]);
             }
         }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
-use crate::wire::TakeOver;
 use crate::{Input, Publish, Tiebreaker};
 
 const TODAY: Duration = Duration::from_secs(1_800_000_000);
@@ -185,11 +184,7 @@ fn the_later_of_two_take_overs_has_the_higher_floor_and_term() {
             let [earlier, later] = order.map(|who| {
                 restart(&mut plant, &[who]);
                 let replica = &mut plant.world.nodes.get_mut(&name(who)).unwrap().replica;
-                let (incarnation, seen) = (replica.incarnation().0, replica.term());
-                replica.on_take_over(TakeOver {
-                    incarnation,
-                    term: seen,
-                });
+                replica.order_take_over();
                 plant.world.step(&name(who), vec![Input::Tick]);
                 plant.run(25 * SECOND);
                 assert_eq!(plant.sole_runner(), who);

@@ -48,6 +48,10 @@ pub(super) struct World {
     pub(super) exact_only: bool,
     /// Nothing that is published arrives, or is retained.
     pub(super) is_broker_down: bool,
+    /// No session begins.
+    is_broker_gone: bool,
+    /// Where new sessions find the broker.
+    pub(super) broker_address: &'static str,
     /// Frames to all nodes are lost.
     pub(super) loses_broadcasts: bool,
     /// Hellos and other frames of the lobby are lost.
@@ -89,6 +93,8 @@ pub(super) struct Node {
     pub(super) ignores_cancel: bool,
     /// Code that relies on the node's lease goes on running.
     pub(super) holds_on: bool,
+    /// The notes of a pair cannot be written.
+    pub(super) has_full_disk: bool,
     /// Its process has ended.
     pub(super) down: bool,
 }
@@ -143,6 +149,8 @@ impl World {
             retained: BTreeMap::new(),
             exact_only: false,
             is_broker_down: false,
+            is_broker_gone: false,
+            broker_address: "192.0.2.1",
             loses_broadcasts: false,
             loses_lobby: false,
             loses_every: 0,
@@ -212,6 +220,7 @@ impl World {
             fences: Vec::new(),
             ignores_cancel: false,
             holds_on: false,
+            has_full_disk: false,
             down: false,
         };
         self.nodes.insert(who.clone(), node);
@@ -221,6 +230,11 @@ impl World {
     /// A new session, with what the broker retains.
     pub(super) fn connect(&mut self, who: &Name) {
         let node = self.nodes.get_mut(who).unwrap();
+        if self.is_broker_gone {
+            return;
+        }
+        let addresses = vec![self.broker_address.to_owned()];
+        node.replica.set_broker_addresses(Link::FIRST, addresses);
         node.epoch += 1;
         let epoch = node.epoch;
         let mut inputs = vec![Input::Connected(Session::first(epoch))];
@@ -246,6 +260,21 @@ impl World {
     /// Ends the process together with the broker that should have published its will.
     pub(super) fn vanish(&mut self, who: &str) {
         self.nodes.get_mut(&name(who)).unwrap().down = true;
+    }
+
+    /// The broker ends, and all sessions with it.
+    pub(super) fn stop_broker(&mut self) {
+        (self.is_broker_down, self.is_broker_gone) = (true, true);
+        for who in Vec::from_iter(self.nodes.keys().cloned()) {
+            self.step(&who, vec![Input::Disconnected(Link::FIRST)]);
+        }
+    }
+
+    pub(super) fn start_broker(&mut self) {
+        (self.is_broker_down, self.is_broker_gone) = (false, false);
+        for who in Vec::from_iter(self.nodes.keys().cloned()) {
+            self.connect(&who);
+        }
     }
 
     /// The broker restarts without what it had retained.
@@ -468,6 +497,13 @@ impl World {
                     Effect::SaveFormation(record) => {
                         node.formation = Some(record);
                         inputs.push(Input::FormationSaved);
+                    }
+                    Effect::SavePairNotes(_) if node.has_full_disk => {
+                        inputs.push(Input::PairNotesSaved(false))
+                    }
+                    Effect::SavePairNotes(file) => {
+                        node.config.pair_notes = Some(file);
+                        inputs.push(Input::PairNotesSaved(true));
                     }
                     Effect::Read(topic) => reads.push(topic),
                     Effect::Fence(peer, _) => node.fences.push(peer),

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use replica::Problem;
 
-use super::Finding;
+use super::{ClusterFacts, Finding};
 use crate::files::FilesBehind;
 use crate::status::{ServiceState, ServiceStatus, StandbyState};
 
 impl ServiceStatus {
     /// Its problems with their remedies. `now_ms` is the time since 1970.
     pub fn explained_problems(&self, now_ms: u64) -> Vec<Problem> {
-        let findings = self.findings(&BTreeSet::new(), now_ms).into_iter();
+        let findings = self.findings(&ClusterFacts::default(), now_ms).into_iter();
         findings.map(|finding| finding.problem).collect()
     }
 
@@ -20,7 +20,8 @@ impl ServiceStatus {
         state_remedy(self, now_ms)
     }
 
-    pub(super) fn findings(&self, other_key: &BTreeSet<String>, now_ms: u64) -> Vec<Finding> {
+    pub(super) fn findings(&self, facts: &ClusterFacts, now_ms: u64) -> Vec<Finding> {
+        let other_key = &facts.other_key;
         let finding = |(place, problem): (usize, &String)| {
             // A problem has the form "clause" or "clause: cause".
             let clause = problem.split(": ").next().unwrap_or(problem);
@@ -40,10 +41,17 @@ impl ServiceStatus {
                 first.make_ascii_uppercase();
             }
             let mut summary = format!("service {:?} {problem}", self.name);
-            // The service's records cannot tell such a machine from one that is off.
-            for machine in other_key {
+            // The service's records cannot tell such machines from one that is off.
+            let online = facts
+                .nodes
+                .iter()
+                .map(|node| (&node.status.node, "does not offer it"));
+            let locked_out = other_key
+                .iter()
+                .map(|machine| (machine, "has another cluster key"));
+            for (machine, truth) in online.chain(locked_out) {
                 let offline = format!(" {machine} is offline");
-                summary = summary.replace(&offline, &format!(" {machine} has another cluster key"));
+                summary = summary.replace(&offline, &format!(" {machine} {truth}"));
             }
             Finding {
                 headline: format!("service {:?} {clause}", self.name),
@@ -141,7 +149,7 @@ fn state_remedy(service: &ServiceStatus, now_ms: u64) -> String {
                 "start it on a machine, or if it is gone for good run `mqraft service remove {name}`"
             ),
         },
-        _ => "see the log of that machine".to_owned(),
+        _ => format!("see `mqraft service history {name}`, and the log of that machine"),
     }
 }
 

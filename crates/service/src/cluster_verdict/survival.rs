@@ -12,7 +12,7 @@ use std::fmt;
 use replica::{NodeFacts, NodeReport, Path, Paths, Problem, Tiebreaker};
 
 use super::{ClusterFacts, Finding, Voters};
-use crate::status::{ServiceState, ServiceStatus};
+use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
 
 /// Up to this number of voters, the loss of several at once is examined.
 const MAX_COMBINED: usize = 9;
@@ -211,7 +211,12 @@ impl<'a> Site<'a> {
     /// The reasons why a service with standbys would stop with one of its machines.
     pub(super) fn useless_standbys(&self) -> Vec<Finding> {
         let mut machines = Vec::new();
-        for service in self.services().filter(|it| !it.standbys.is_empty()) {
+        // A standby that is offline has a problem of its own.
+        let is_there = |standby: &Standby| standby.state != StandbyState::Offline;
+        for service in self
+            .services()
+            .filter(|it| it.standbys.iter().any(is_there))
+        {
             machines.extend(service.machine.as_deref());
             machines.extend(service.standbys.iter().map(|standby| &*standby.machine));
         }

@@ -35,6 +35,7 @@ pub use manifest::{
     ChunkId, Content, Entry, MAX_CHUNK, MAX_MANIFEST, MAX_SYNCED_BYTES, MAX_SYNCED_ENTRIES,
     Manifest, OWN_FOLDER, Owner, parent,
 };
+pub(crate) use missed::copies;
 pub use missed::outdate_files;
 pub use pace::{Pace, Stage};
 pub use patterns::is_overruled;

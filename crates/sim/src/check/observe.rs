@@ -323,7 +323,13 @@ impl World {
         let h = &mut self.hosts[host];
         let lease = h.replica().and_then(Replica::lease);
         // A lease may outlast the last session, but only the step in which that ends may still change it.
-        let connected = h.seen.leading.is_connected() || h.seen.has_just_lost_a_session;
+        // The last voter of a pair needs none, and the judge of programs holds it to its permit.
+        let is_lone = h.replica().and_then(Replica::raft).is_some_and(|raft| {
+            let configuration = raft.configuration();
+            configuration.all_voters().eq([raft.me()]) && configuration.member_count() > 1
+        });
+        let is_lone = is_lone && self.plan.profile.tiebreaker().is_some();
+        let connected = h.seen.leading.is_connected() || h.seen.has_just_lost_a_session || is_lone;
         let changed = lease != h.seen.lease;
         if let Some(raft::Lease { epoch, from, until }) = lease
             && changed

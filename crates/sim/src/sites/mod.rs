@@ -7,12 +7,13 @@
 //! - `users.rs`: keys and leases, which no retirement may lose;
 //! - `programs.rs`: one program under a claim, whatever the cluster;
 //! - `plant.rs`: one site, with power cuts, new disks and old images;
-//! - `take_over.rs`: a plant of two machines that take over by time;
+//! - `take_over.rs`: a plant of two machines that take over by time; `lone.rs`: the last of the two;
 //! - `elect.rs`: a plant of nodes that only want a leader;
 //! - `outcome.rs`: what is due once all has healed.
 
 mod bridge;
 mod elect;
+mod lone;
 mod outcome;
 mod plant;
 mod programs;
@@ -71,6 +72,8 @@ pub(crate) enum SiteEvent {
     ShutDown { host: usize, is_told: bool },
     /// The program has to run, if only so many faults have struck.
     ProgramIsDue { faults: u64 },
+    /// An operator runs `mqraft take-over` on a machine.
+    TakeOverOrder { host: usize },
 }
 
 impl World {
@@ -113,6 +116,7 @@ impl World {
             SiteEvent::WorkTurn { host } => self.work_turn(host),
             SiteEvent::ShutDown { host, is_told } => self.shut_down_machine(host, is_told),
             SiteEvent::ProgramIsDue { faults } => self.program_is_due(faults),
+            SiteEvent::TakeOverOrder { host } => self.order_take_over(host),
         }
     }
 

@@ -58,7 +58,8 @@ impl World {
 
     pub(crate) fn is_switched_off(&self, host: usize) -> bool {
         let until = self.sites.plant.off_until.get(&host);
-        !self.faults_end && until.is_some_and(|until| self.now < *until)
+        let is_declared_off = self.sites.take_overs.declared_off == Some(host);
+        is_declared_off || !self.faults_end && until.is_some_and(|until| self.now < *until)
     }
 
     pub(super) fn switch_on_at(&mut self, host: usize, at: Micros) {
@@ -103,7 +104,9 @@ impl World {
         for host in self.voters() {
             self.die(host, Death::Host);
         }
-        self.kill_broker(0, kept, SECOND);
+        for broker in 0..self.brokers.all.len() {
+            self.kill_broker(broker, kept, SECOND);
+        }
         for host in self.voters() {
             let after = match first == Some(host) {
                 true => self.rng.below(spread / 4),
@@ -154,7 +157,7 @@ impl World {
         self.stop_program(host);
         if let Some(Process::Node(replica, _)) = &mut self.hosts[host].process
             && is_told
-            && replica.misses_voter()
+            && replica.heeds_system_state()
         {
             replica.set_system_stopping();
         }

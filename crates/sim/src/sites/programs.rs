@@ -176,6 +176,10 @@ impl World {
         }
     }
 
+    pub(super) fn program_start_count(&self) -> usize {
+        self.sites.programs.starts.len()
+    }
+
     pub(super) fn running_programs(&self) -> Vec<usize> {
         let runs = |(host, program): &(&usize, &Program)| {
             let is_certain = program.lease.is_some_and(|(_, until)| self.now < until);

@@ -1,24 +1,27 @@
 //! A plant of two machines with `--take-over-after`. Machines, paths and the broker stay away for longer than that time.
 //!
+//! Each machine may be given a new broker long before the other, and an operator may declare one of them off.
+//!
 //! The program never runs twice. In the end the pair is whole without an operator, and each acknowledged key is in its
 //! state or in one that was set aside.
 
 use bytes::Bytes;
-use replica::{PairEvent, Replica};
+use replica::{Input, PairEvent, Replica};
 
+use super::SiteEvent;
 use super::plant::keys_on;
 use super::programs::TTL;
 use crate::broker::Retained;
 use crate::check::Checker;
 use crate::event::{Event, Micros, SECOND};
 use crate::faults::Fault;
-use crate::node::Death;
+use crate::node::{Death, Process};
 use crate::plan::{FOUNDING, Profile, Strike};
 use crate::rng::Rng;
 use crate::world::World;
 
 /// The shortest time in which the program's claim is renewed in full.
-const AFTER: Micros = 2 * TTL;
+pub(super) const AFTER: Micros = 2 * TTL;
 
 /// Within this after all has healed the pair is whole: one side may have to end, and to join the other.
 const WHOLE_BOUND: Micros = 150 * SECOND;
@@ -27,6 +30,8 @@ const WHOLE_BOUND: Micros = 150 * SECOND;
 pub(crate) struct TakeOvers {
     /// A node has taken over, so the pair may have two histories.
     pub(crate) has_happened: bool,
+    /// The host that an operator keeps off until all has healed.
+    pub(super) declared_off: Option<usize>,
     /// The hosts that are about to keep their state.
     keeping: Vec<usize>,
     /// The keys of the states that were set aside.
@@ -61,6 +66,7 @@ impl Strike {
 impl World {
     pub(crate) fn strike_for_long(&mut self, fault: Fault, node: usize) -> Option<bool> {
         let time = self.rng.between(AFTER / 4, 3 * AFTER);
+        let broker = self.hosts[node].links[0].broker;
         match fault {
             Fault::LongAbsence => {
                 self.die(node, Death::Host);
@@ -83,14 +89,79 @@ impl World {
                 let (host, link) = (node, None);
                 self.queue.push(self.now + time, Event::Heal { host, link });
             }
-            Fault::LongBrokerOutage if !self.brokers.all[0].is_down => {
+            Fault::LongBrokerOutage if !self.brokers.all[broker].is_down => {
                 let kept = [Retained::Kept, Retained::Lost, Retained::AsSaved];
                 let kept = *self.rng.pick(&kept).expect("three");
-                self.kill_broker(0, kept, time);
+                self.kill_broker(broker, kept, time);
+                self.brokers.all[broker].address += u64::from(self.rng.chance(0.3));
+            }
+            // It goes first, follows its peer, or goes back to it.
+            Fault::BrokerMove if node < 2 => {
+                let of_peer = self.hosts[1 - node].links[0].broker;
+                let next = if of_peer == broker {
+                    self.brokers.add()
+                } else {
+                    of_peer
+                };
+                self.move_to_broker(node, next);
+            }
+            Fault::DeclaredOff
+                if node < 2
+                    && self.sites.take_overs.declared_off.is_none()
+                    && self.rng.chance(0.4) =>
+            {
+                self.declare_off(1 - node);
+                self.kill_broker(broker, Retained::Lost, time);
+                let at = self.now + self.rng.between(SECOND, AFTER);
+                self.expect(at, SiteEvent::TakeOverOrder { host: node });
             }
             _ => return None,
         }
         Some(true)
+    }
+
+    fn move_to_broker(&mut self, host: usize, broker: usize) {
+        self.die(host, Death::Process);
+        self.hosts[host].links[0].broker = broker;
+        self.queue.push(self.now + SECOND, Event::Start { host });
+    }
+
+    pub(super) fn declare_off(&mut self, host: usize) {
+        self.die(host, Death::Host);
+        self.sites.take_overs.declared_off = Some(host);
+    }
+
+    /// The operator runs `mqraft take-over` on this machine, if the other one is still kept off.
+    pub(super) fn order_take_over(&mut self, host: usize) {
+        let h = &mut self.hosts[host];
+        let is_true = self.sites.take_overs.declared_off == Some(1 - host);
+        if let Some(Process::Node(replica, _)) = h.process.as_mut().filter(|_| is_true && !h.paused)
+        {
+            replica.order_take_over();
+            self.sites.take_overs.has_happened = true;
+            self.step(host, vec![Input::Tick]);
+        }
+    }
+
+    /// The operator gives both machines one broker, and switches the other one on once that works.
+    pub(super) fn reunite_pair(&mut self) {
+        let broker = self.hosts[0].links[0].broker;
+        if self.hosts[1].links[0].broker != broker {
+            self.move_to_broker(1, broker);
+        }
+        self.run_until(self.now + 5 * SECOND);
+        if let Some(host) = self.sites.take_overs.declared_off {
+            // An order that a crash has interrupted has not reported success, and is given again.
+            let status = self.hosts[1 - host]
+                .replica()
+                .and_then(Replica::pair_status);
+            if status.is_some_and(|it| it.awaits_operator) {
+                self.order_take_over(1 - host);
+                self.run_until(self.now + TTL);
+            }
+            self.sites.take_overs.declared_off = None;
+            self.start(host);
+        }
     }
 
     pub(crate) fn note_take_over(&mut self, host: usize, event: &PairEvent) {
@@ -119,6 +190,15 @@ impl World {
     }
 
     pub(super) fn check_take_overs(&mut self) {
+        self.reunite_pair();
+        self.check_whole_pair();
+        if self.rng.chance(0.3) {
+            self.try_lone_machine();
+            self.check_whole_pair();
+        }
+    }
+
+    fn check_whole_pair(&mut self) {
         let until = self.now + WHOLE_BOUND;
         while let Err(why) = self.is_whole_pair() {
             let checker = Checker::Convergence;

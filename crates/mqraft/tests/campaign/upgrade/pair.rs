@@ -131,6 +131,32 @@ fn a_released_pair_is_given_a_direct_path_and_a_take_over_time_under_load() {
     }
 }
 
+#[test]
+#[ignore = "needs the released programs: .ci/campaign upgrades"]
+fn a_released_pair_with_all_settings_is_upgraded_under_load_and_works_alone() {
+    let mut bench = Bench::start();
+    let flags =
+        "--auto --tiebreaker broker --failover 5s --direct 127.0.0.1:0 --take-over-after 60s";
+    let released = released_program("ef91bca");
+    let mut machines = MACHINES.map(|id| start(&bench, &released, id, flags));
+    bench.await_leader();
+    let writer = Writer::start(&bench);
+    await_both(&bench);
+    restart_each(&bench, &writer, &mut machines, flags);
+    await_work(&bench, &writer, None);
+    await_ready(&bench);
+    machines[1].kill();
+    await_work(&bench, &writer, Some("gw-2"));
+    let written = writer.stop();
+
+    works_on_without_the_broker(&mut bench, &machines);
+    machines[1] = start(&bench, todays_program(), "gw-2", flags);
+    await_ready(&bench);
+    assert_holds(&bench, 0..written);
+    let tokens: Vec<u64> = bench.lives().iter().map(|life| life.token).collect();
+    assert!(tokens.len() >= 2 && tokens.is_sorted(), "{tokens:?}");
+}
+
 /// Kills the broker for longer than a claim lasts. The program goes on, and so do writes.
 fn works_on_without_the_broker(bench: &mut Bench, machines: &[Process; 2]) {
     for machine in machines {

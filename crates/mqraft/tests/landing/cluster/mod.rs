@@ -4,6 +4,7 @@ mod auto;
 mod boot;
 mod direct;
 mod failover;
+mod lone_machine;
 mod members;
 mod new_disks;
 mod operations;

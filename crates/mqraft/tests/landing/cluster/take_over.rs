@@ -4,8 +4,9 @@
 
 use std::fs;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
-use testkit::{Bench, Process, eventually};
+use testkit::{Bench, PlainClient, Process, eventually};
 
 /// A machine whose service appends its name to a file in its directory, and to one that all share.
 fn machine(bench: &Bench, id: &str) -> Process {
@@ -27,6 +28,12 @@ fn status(bench: &Bench) -> Value {
 fn await_ready(bench: &Bench) {
     let is_ready = || status(bench)["survives"]["loss_of"] == json!(["a", "b"]);
     eventually!(is_ready, "{}", status(bench));
+}
+
+/// The copies that have not changed since the leader began to vote alone.
+fn unchanged_copies(bench: &Bench) -> Value {
+    let hint = PlainClient::connect(&bench.url()).retained_payload("raft/default/leader");
+    serde_json::from_str::<Value>(&hint).expect("a leader")["unchanged"].take()
 }
 
 fn await_starts(bench: &Bench, file: &str, expected: &str) {
@@ -66,6 +73,7 @@ fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files(
     a.kill();
     await_starts(&bench, "b-files/starts", "a\nb\n");
     bench.ask_ok("put only-on-b 1");
+    eventually!(|| unchanged_copies(&bench).is_null());
     b.kill();
 
     let a = machine(&bench, "a");
@@ -87,4 +95,21 @@ fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files(
     assert!(kept.store().get(b"only-on-b").value.is_some());
     eventually!(|| page().contains("b/set-aside-1.snapshot"), "{}", page());
     eventually!(|| bench.ask("status --check").code == Some(0));
+}
+
+#[test]
+fn a_service_whose_files_had_not_changed_starts_after_both_machines_were_stopped() {
+    let _turn = testkit::Turn::timed();
+    let bench = Bench::start();
+    let mut a = machine(&bench, "a");
+    await_starts(&bench, "starts", "a\n");
+    let mut b = machine(&bench, "b");
+    await_ready(&bench);
+    b.signal(Signal::TERM);
+    b.exit_code();
+    eventually!(|| unchanged_copies(&bench).is_array());
+    a.signal(Signal::TERM);
+    a.exit_code();
+    let _b = machine(&bench, "b");
+    await_starts(&bench, "b-files/starts", "a\nb\n");
 }

@@ -46,6 +46,10 @@ pub struct Config {
     pub tiebreaker: Option<Tiebreaker>,
     /// With a tiebreaker and one broker: after so long a silence of its peer on that broker, this node takes over.
     pub take_over_after: Option<Duration>,
+    /// The last file of [`Effect::SavePairNotes`](crate::Effect::SavePairNotes), if the data directory has one.
+    pub pair_notes: Option<bytes::Bytes>,
+    /// A number that differs for each boot of the machine. Within one boot, times of different processes can be compared.
+    pub boot: Option<u64>,
     /// How to read the records of services. Default: there are none.
     pub services: ServiceRecords,
     /// The cluster keys.
@@ -97,6 +101,8 @@ impl Config {
             failover: None,
             tiebreaker: None,
             take_over_after: None,
+            pair_notes: None,
+            boot: None,
             services: ServiceRecords::NONE,
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -46,6 +46,8 @@ pub enum Input {
     Persisted(PersistSeq),
     /// The record of [`Effect::SaveFormation`] is durable.
     FormationSaved,
+    /// The write of [`Effect::SavePairNotes`] has ended; `true` if the file is durable.
+    PairNotesSaved(bool),
     /// The command of [`Effect::Fence`] has ended; `true` if it has confirmed that the peer is off.
     Fenced(bool),
     /// A caller in this process wants something.
@@ -124,6 +126,8 @@ pub enum Effect {
     Persist(Persist),
     /// Make the formation record durable, then say [`Input::FormationSaved`].
     SaveFormation(Bytes),
+    /// Replace the file of a pair's notes in one step, then say [`Input::PairNotesSaved`].
+    SavePairNotes(Bytes),
     /// Subscribe to this topic, also if it is subscribed already, so that the broker sends what it retains.
     Read(String),
     /// Run the fence command against this node, then say [`Input::Fenced`]. The command is asked to wait so long

@@ -1,5 +1,7 @@
 //! The few things that a node has to know of services. The crate `service` has their formats, and implements this.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::name::Name;
 use crate::state::Action;
 use crate::state::store::Store;
@@ -11,8 +13,11 @@ pub struct ServiceRecords {
     pub count: fn(&Store, &Name) -> usize,
     /// Whether an operator has stopped a service. A cluster with such an order is not given up for a new one.
     pub has_stopped_service: fn(&Store) -> bool,
-    /// Returns the writes that record a machine as the one with the newest files, and none once they are applied.
-    pub outdate_files: fn(&Store, &Name) -> Vec<Action>,
+    /// Returns a fingerprint of each stored copy of files that is current, keyed by service.
+    pub copies: fn(&Store) -> BTreeMap<String, String>,
+    /// Returns the writes that record a machine as the one with the newest files of all services but the given ones, and
+    /// none once they are applied.
+    pub outdate_files: fn(&Store, &Name, &BTreeSet<String>) -> Vec<Action>,
 }
 
 impl ServiceRecords {
@@ -20,6 +25,7 @@ impl ServiceRecords {
     pub const NONE: ServiceRecords = ServiceRecords {
         count: |_, _| 0,
         has_stopped_service: |_| false,
-        outdate_files: |_, _| Vec::new(),
+        copies: |_| BTreeMap::new(),
+        outdate_files: |_, _, _| Vec::new(),
     };
 }

@@ -29,6 +29,7 @@ use raft::{ChangeId, Configuration, Follower, MemberChange, NodeKey, Raft, Time}
 
 use crate::client::requests::Token;
 use crate::name::Metric;
+use crate::pair::Pair;
 use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
 use crate::replica::serve::asked::{Asked, Origin};
 use crate::replica::{Autopilot, Effect, Phase, Replica, TransferReason};
@@ -567,16 +568,22 @@ impl Replica {
         self.growth.is_system_stopping || stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
     }
 
-    /// Whether a voter is offline in a cluster whose votes follow the nodes: a stop may then leave fewer voters.
-    pub fn misses_voter(&self) -> bool {
+    /// Whether [`Replica::set_system_stopping`] would change anything. In a cluster whose votes follow the nodes, a stop
+    /// may leave fewer voters if one is offline already.
+    pub fn heeds_system_state(&self) -> bool {
         let voters = self.voters();
-        self.grows() && voters.iter().any(|(key, name)| !self.reaches(*key, name))
+        let misses_voter = voters.iter().any(|(key, name)| !self.reaches(*key, name));
+        self.grows() && misses_voter || self.pair.as_ref().is_some_and(Pair::takes_over_by_time)
     }
 
     /// Tells a node, before [`Input::Leave`](crate::Input::Leave), that its machine shuts down. It then gives its vote to a learner as usual,
     /// but does not leave a last voter to decide alone: that one may be next.
     pub fn set_system_stopping(&mut self) {
         self.growth.is_system_stopping = true;
+        let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
+        if let Some(pair) = self.pair.as_mut().filter(|_| has_partner) {
+            pair.on_system_stopping();
+        }
     }
 
     // Requests of the node's own.

@@ -360,7 +360,7 @@ impl Replica {
             self.begin_ledger(term);
         }
         self.note_changes();
-        if self.live.is_empty() || self.is_mixed() {
+        if !self.can_work() || self.is_mixed() {
             return;
         }
         let batch = self.next_batch();
@@ -550,7 +550,7 @@ impl Replica {
 
     pub(crate) fn ledger_deadline(&self) -> Option<Time> {
         let ledger = self.roll_call.ledger.as_ref()?;
-        if !ledger.pending.is_empty() || self.live.is_empty() || self.membership.mixed {
+        if !ledger.pending.is_empty() || !self.can_work() || self.membership.mixed {
             return None;
         }
         let now = (!ledger.dirty.is_empty()).then_some(ledger.next_at);

@@ -7,6 +7,7 @@ use raft::{LeadershipToken, Raft, Role, Term, Time};
 
 use crate::channel::endpoint::Publish;
 use crate::name::Metric;
+use crate::pair::Pair;
 use crate::replica::{Effect, Phase, Replica};
 use crate::state::tokens::WallClock;
 
@@ -35,16 +36,20 @@ pub(crate) struct Hint {
     token: Option<LeadershipToken>,
     revision: u64,
     alone: Option<u64>,
+    unchanged: Vec<String>,
 }
 
 /// The part of a hint that tells a node of a pair whether its peer has gone on without it. Any MQTT client may have
-/// written it, so it can only make a service wait.
+/// written it, but only a holder of the cluster key can make the tags in it.
 #[derive(serde::Deserialize)]
 pub(crate) struct StoredHint {
     pub(crate) leader: String,
     pub(crate) term: u64,
     /// The index of the entry since which the leader of a pair has voted alone.
     pub(crate) alone: Option<u64>,
+    /// Tags of the services' copies that have not changed since then.
+    #[serde(default)]
+    pub(crate) unchanged: Vec<String>,
 }
 
 impl StoredHint {
@@ -169,6 +174,12 @@ impl Replica {
         let alone = alone.filter(|_| self.tiebreaker().is_some() && self.situation().votes_alone());
         let hint = Hint {
             alone: alone.map(|raft| raft.configuration_index().0),
+            unchanged: self
+                .pair
+                .iter()
+                .flat_map(Pair::unchanged_copies)
+                .cloned()
+                .collect(),
             term: self.term(),
             metric: told.unwrap_or(self.metric),
             token: self.lease().map(|lease| lease.epoch.token()),
@@ -194,6 +205,9 @@ impl Replica {
         });
         if let Some(index) = hint.alone {
             json["alone"] = index.into();
+        }
+        if !hint.unchanged.is_empty() {
+            json["unchanged"] = hint.unchanged.clone().into();
         }
         self.board.hint.published = Some(hint);
         let payload = json.to_string().into_bytes().into();

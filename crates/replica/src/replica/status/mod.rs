@@ -65,14 +65,14 @@ impl Replica {
         leader.is_some_and(|key| self.has_name(key))
     }
 
-    /// The time in which this node is certainly the only leader. Without a broker, the last lease runs to its end.
+    /// The time in which this node is certainly the only leader. A node that is cut off lets its last lease run to its end.
     ///
     /// `None` also while another cluster uses our name, or another process our node id.
     pub fn lease(&self) -> Option<Lease> {
         let node = self.situation();
         let claims = self.phase == Phase::Running && !self.split_brain.is_barred(&node);
         let raft = self.raft.as_ref().filter(|_| claims)?;
-        if self.live.is_empty() {
+        if !self.can_work() {
             let is_ours = |lease: &Lease| raft.leads() && lease.epoch.term == raft.term();
             return self.lease_at_cut_off.filter(is_ours);
         }
@@ -101,7 +101,7 @@ impl Replica {
     /// All nodes that are online, this one among them, by name.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
         let mut nodes = self.others_there();
-        if self.phase == Phase::Running && !self.live.is_empty() {
+        if self.phase == Phase::Running && self.can_work() {
             let condition = self.condition();
             nodes.push(ActiveNode {
                 name: self.endpoint.name.clone(),

@@ -28,6 +28,9 @@ use crate::wire::{Body, Handshake, NodeReport, Path, Paths, name};
 /// How long a test runs before a missing message counts as lost, on a fast link.
 const TEST_TIME: Duration = Duration::from_secs(1);
 
+/// How many nodes with another cluster key are remembered before the members are known.
+const MAX_OTHER_KEYS: usize = 16;
+
 /// The shortest pause between two bursts of test messages.
 const SEND_GAP: Duration = Duration::from_millis(50);
 
@@ -51,8 +54,8 @@ pub(crate) struct Site {
     flags: [Option<Time>; 2],
     /// When the present test began, and when it last sent its messages.
     test: Option<(Time, Time)>,
-    /// The members whose last status was online and signed with another cluster key.
-    other_key: BTreeSet<String>,
+    /// The members whose last status was online and signed with another cluster key, and whether it said `leader`.
+    pub(crate) other_key: BTreeMap<String, bool>,
 }
 
 impl Site {
@@ -97,14 +100,20 @@ impl Replica {
     pub fn members_with_other_key(&self) -> BTreeSet<String> {
         let members = self.other_members().map(|(_, member)| member.to_owned());
         members
-            .filter(|member| self.site.other_key.contains(member))
+            .filter(|member| self.site.other_key.contains_key(member))
             .collect()
     }
 
-    pub(crate) fn note_other_key(&mut self, node: &Name, has_other_key: bool) {
+    /// `role` is that of a status which is online and signed with another cluster key; `None` for any other status.
+    pub(crate) fn note_other_key(&mut self, node: &Name, role: Option<String>) {
         let node = node.as_str();
-        if has_other_key && self.other_members().any(|(_, member)| member == node) {
-            self.site.other_key.insert(node.to_owned());
+        // Retained statuses come before the log is read.
+        let may_be_member = self.raft.is_none() && self.site.other_key.len() < MAX_OTHER_KEYS;
+        let is_wanted = may_be_member || self.other_members().any(|(_, member)| member == node);
+        if let Some(role) = role.filter(|_| is_wanted) {
+            self.site
+                .other_key
+                .insert(node.to_owned(), role == "leader");
         } else {
             self.site.other_key.remove(node);
         }

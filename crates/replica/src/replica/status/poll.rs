@@ -59,7 +59,7 @@ impl Replica {
     pub fn cut_off(&self) -> Option<Problem> {
         let refusal = self.site.refusals.iter().flatten().next();
         let remedy = refusal.map_or("check that it runs", String::as_str);
-        (self.live.is_empty()).then(|| Problem::new("no broker is reachable from here", remedy))
+        (!self.can_work()).then(|| Problem::new("no broker is reachable from here", remedy))
     }
 
     fn online_names(&self) -> BTreeSet<Name> {

@@ -5,6 +5,7 @@
 use std::mem::discriminant;
 
 use crate::channel::link::Link;
+use crate::pair::Pair;
 use crate::replica::{Event, Phase, Replica};
 use crate::trouble::Trouble;
 
@@ -15,6 +16,11 @@ impl Replica {
         // These two have log lines of their own: one for each connection attempt, and one for each lost disk.
         troubles.extend(self.wiped());
         troubles.extend(self.lost_brokers());
+        if let Some(cut_off) = self.ask_pair(Pair::cut_off_trouble) {
+            // Their remedies need a broker.
+            troubles.retain(|it| !matches!(it, Trouble::Alone { .. } | Trouble::NoPermit { .. }));
+            troubles.push(cut_off);
+        }
         troubles
     }
 
@@ -56,7 +62,7 @@ impl Replica {
         let mut lost: Vec<_> = brokers.filter(|(place, _)| !is_up(*place)).collect();
         // Nodes may list them in different orders, and a status shows equal words once.
         lost.sort_by_key(|(_, url)| *url);
-        lost.retain(|_| !self.live.is_empty() || self.direct.peers.is_some());
+        lost.retain(|_| !self.live.is_empty() || self.direct.peers.is_some() || self.is_in_pair());
         let all = self.board.brokers.len();
         let has_partner = self.raft.as_ref().is_some_and(|it| it.partner().is_some());
         let trouble = |(place, url): &(usize, &String)| Trouble::NoBroker {
