@@ -29,11 +29,22 @@ pub(super) enum Event {
     CardDies,
     StandbyDiesWithBroker,
     FencedDrop,
+    /// The standby has been off for a while.
+    Alone(Lone),
+}
+
+/// What happens to a machine that works alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lone {
+    BrokerRestarts,
+    BrokerReboots,
+    NodeRestarts,
+    LookupsFail,
 }
 
 use Event::*;
 
-pub(super) const EVENTS: [(Event, &str); 16] = [
+pub(super) const EVENTS: [(Event, &str); 20] = [
     (BrokerRestarts(500), "the broker restarts in 0.5 s"),
     (BrokerRestarts(3_000), "the broker restarts in 3 s"),
     (BrokerRestarts(30_000), "the broker restarts in 30 s"),
@@ -56,6 +67,19 @@ pub(super) const EVENTS: [(Event, &str); 16] = [
         "the standby dies while the broker restarts",
     ),
     (FencedDrop, "--fence: the network drops for 4 s"),
+    (
+        Alone(Lone::BrokerRestarts),
+        "alone: the broker restarts in 10 s",
+    ),
+    (
+        Alone(Lone::BrokerReboots),
+        "alone: the broker's machine reboots, 40 s",
+    ),
+    (Alone(Lone::NodeRestarts), "alone: the supervisor restarts"),
+    (
+        Alone(Lone::LookupsFail),
+        "alone: name lookups fail, and the broker restarts",
+    ),
 ];
 
 impl Event {
@@ -76,8 +100,16 @@ impl Event {
     pub(super) fn is_long(self) -> bool {
         matches!(
             self,
-            BrokerDies | StandbyLosesPower | OnlyReturns(_) | StandbyDiesWithBroker
+            BrokerDies | StandbyLosesPower | OnlyReturns(_) | StandbyDiesWithBroker | Alone(_)
         )
+    }
+
+    /// Brings the pair into the state in which the event begins.
+    pub(super) fn prepare(self, pair: &mut Pair) {
+        if let Alone(_) = self {
+            pair.power_off(STANDBY);
+            assert!(pair.await_work(), "{}", pair.logs());
+        }
     }
 
     /// Plays the event. What is gone for good stays away.
@@ -89,12 +121,27 @@ impl Event {
                 pair.site.start_broker();
             }
             BrokerDies => {
-                for machine in BOTH {
-                    pair.site.lan.block(0, machine);
-                    pair.site.lan.block(machine, 0);
-                }
-                pair.site.broker = None;
+                switch_off_broker(pair);
                 pair.pass(FOR_GOOD);
+            }
+            Alone(Lone::BrokerRestarts) => BrokerRestarts(10_000).happen(pair),
+            Alone(Lone::BrokerReboots) => {
+                switch_off_broker(pair);
+                pair.pass(Duration::from_secs(40));
+                BrokerDies.repair(pair);
+                // A permit that is not prolonged ends only now.
+                pair.pass(Duration::from_secs(6));
+            }
+            Alone(Lone::NodeRestarts) => {
+                shut_down(pair.site.supervisors.get_mut(&ACTIVE));
+                pair.forget_supervisor(ACTIVE);
+                pair.boot(ACTIVE);
+            }
+            Alone(Lone::LookupsFail) => {
+                pair.site.write("hosts", "");
+                BrokerRestarts(3_000).happen(pair);
+                pair.pass(FOR_GOOD);
+                pair.name_broker();
             }
             SwitchReboots => {
                 BOTH.iter()
@@ -154,7 +201,9 @@ impl Event {
                 pair.site.start_broker();
             }
             StandbyFades => pair.site.lan.mend(STANDBY),
-            StandbyLosesPower | StandbyDiesWithBroker | OnlyReturns(ACTIVE) => pair.boot(STANDBY),
+            StandbyLosesPower | StandbyDiesWithBroker | OnlyReturns(ACTIVE) | Alone(_) => {
+                pair.boot(STANDBY)
+            }
             ActiveLosesPower | OnlyReturns(_) => pair.boot(ACTIVE),
             _ => {}
         }
@@ -169,6 +218,14 @@ fn shut_down(process: Option<&mut Process>) {
         "{}",
         process.log()
     );
+}
+
+fn switch_off_broker(pair: &mut Pair) {
+    for machine in BOTH {
+        pair.site.lan.block(0, machine);
+        pair.site.lan.block(machine, 0);
+    }
+    pair.site.broker = None;
 }
 
 fn cut_power(pair: &mut Pair, returning: &[usize]) {

@@ -25,6 +25,9 @@ const LANES: usize = 12;
 /// The most that an event of the broker or of the standby may cost, in seconds.
 const UNNOTICED: f64 = 0.5;
 
+/// The most that an event may cost a machine that works alone, in seconds.
+const ALONE: f64 = 5.0;
+
 #[derive(Clone, Copy)]
 struct Plan {
     event: Event,
@@ -95,6 +98,7 @@ fn measure(dir: &Path, plan: Plan) -> Run {
     };
     let standby_leads = event == Event::StandbyFades || round % 2 == 1;
     let mut pair = Pair::start(dir, supervisor, standby_leads);
+    event.prepare(&mut pair);
     // Rounds strike at different moments between two heartbeats.
     pair.pass(Duration::from_millis(4_000 + 370 * round as u64 % 1_000));
     let struck_at = now();
@@ -186,6 +190,7 @@ impl Run {
             self.needs_operator
                 .then(|| "an operator is needed".to_owned()),
             (is_noticed && self.plan.event.spares_the_active_machine()).then(cost),
+            (self.seconds > ALONE && matches!(self.plan.event, Event::Alone(_))).then(cost),
         ]
         .into_iter()
         .flatten()

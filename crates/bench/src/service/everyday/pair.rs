@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use testkit::machines::now;
 use testkit::{Lan, Process};
 
+use crate::command::program;
 use crate::service::site::{Site, node};
 use crate::service::speed::Speed;
 
@@ -74,6 +75,7 @@ impl Pair {
         if supervisor == Supervisor::MqraftWithFence {
             pair.plugs = BOTH.map(|machine| pair.start_plug(machine)).into();
         }
+        pair.name_broker();
         pair.site.start_broker();
         pair.boot(ACTIVE);
         pair.site.active_for(Duration::ZERO);
@@ -91,6 +93,12 @@ impl Pair {
             assert!(pair.await_whole(), "no pair:\n{}", pair.logs());
         }
         pair
+    }
+
+    /// Lets the machines look up the broker's name.
+    pub(super) fn name_broker(&self) {
+        self.site
+            .write("hosts", &format!("{} broker.example\n", Lan::address(0)));
     }
 
     fn start_plug(&self, machine: usize) -> Process {
@@ -111,7 +119,17 @@ impl Pair {
         }
         let file = format!("{machine}.toml");
         self.site.write(&file, &self.configuration(machine));
-        let mut command = self.site.mqraft(machine, &format!("node --config {file}"));
+        let mut command = self.site.lan.command(machine, "unshare");
+        command.args([
+            "--mount",
+            "sh",
+            "-c",
+            "mount --bind hosts /etc/hosts && exec \"$@\"",
+            "sh",
+        ]);
+        command.arg(program()).args(["node", "--config", &file]);
+        command.env("MQRAFT_BROKER", "mqtt://broker.example");
+        command.env("MQRAFT_CLUSTER_KEY_FILE", self.site.path("key"));
         command.env("MQRAFT_DIRECT", DIRECT);
         command.env(
             "MQRAFT_TAKE_OVER_AFTER",
@@ -152,7 +170,7 @@ impl Pair {
         self.forget_supervisor(machine);
     }
 
-    fn forget_supervisor(&mut self, machine: usize) {
+    pub(super) fn forget_supervisor(&mut self, machine: usize) {
         self.ended.remove(&machine);
         let gone = self.site.supervisors.remove(&machine);
         self.story.extend(gone.as_ref().map(Process::log));
