@@ -61,6 +61,11 @@ impl TestSession {
         }
     }
 
+    /// Whether the broker has an address of this machine.
+    pub(super) fn is_broker_local(&self) -> bool {
+        self.publisher.is_broker_local()
+    }
+
     pub(super) fn say(
         &self,
         topic: &str,

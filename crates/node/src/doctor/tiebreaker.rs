@@ -51,12 +51,10 @@ impl Examination {
             Some(service) => findings.push(AsTiebreaker::Clustered(service.to_owned())),
             None => findings.extend(self.identify().await?),
         }
-        findings.extend(
-            self.options
-                .broker
-                .is_loopback()
-                .then_some(AsTiebreaker::Local),
-        );
+        let test = self.open(&[]).await?;
+        let is_local = self.options.broker.is_loopback() || test.is_broker_local();
+        test.close().await;
+        findings.extend(is_local.then_some(AsTiebreaker::Local));
         let topic = self.messages.topics.flag(&self.me);
         let work = self.flags_work(&topic).await?;
         let is_cluster = matches!(findings[0], AsTiebreaker::Clustered(_));
