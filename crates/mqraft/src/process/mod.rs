@@ -8,7 +8,7 @@
 //! - `signals`, `attachment`, `parent`: this process's signals, terminal and parent;
 //! - `capture`: the pipes for a command's output;
 //! - `program`: whether a command can be started;
-//! - `user`, `surroundings`: the user, the directory and the variables of commands;
+//! - `user`, `surroundings`, `priority`: the user, the directory, the variables and the priority of commands;
 //! - `reexec`: the ways in which mqraft starts itself.
 
 pub(crate) mod attachment;
@@ -17,6 +17,7 @@ pub(crate) mod conmon;
 pub(crate) mod descendants;
 pub(crate) mod guarded;
 pub(crate) mod parent;
+pub(crate) mod priority;
 pub(crate) mod program;
 pub(crate) mod protocol;
 pub(crate) mod reexec;

@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 use super::args::ExecArgs;
 use super::stderr::log_line;
 use crate::arguments::{foreign, hidden};
+use crate::process::priority;
 use crate::process::reexec::{EXEC, OWN_PROGRAM};
 use crate::process::surroundings::{directory_flag, try_enter};
 
@@ -39,6 +40,7 @@ pub(crate) fn exec(
     if bound.is_err() || getppid() != Pid::from_raw(parent) {
         return ExitCode::from(CANNOT_RUN);
     }
+    priority::give_up();
     // Not in the watchdog, which a disk that hangs must not hold up.
     try_enter(directory.as_deref());
     let [program, arguments @ ..] = &command[..] else {

@@ -25,7 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::leftovers::{Fate, Leftovers};
 use crate::arguments;
-use crate::process::{descendants, surroundings};
+use crate::process::{descendants, priority, surroundings};
 
 /// How much of the end of the output is kept, in bytes.
 const TAIL: usize = 4096;
@@ -65,6 +65,7 @@ pub(crate) struct HelperArgs {
 impl HelperArgs {
     /// Returns when mqraft has closed the socket.
     pub(crate) fn run(self) -> ExitCode {
+        priority::give_up();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let served = runtime.enable_all().build().and_then(|runtime| {
             runtime.block_on(async {
