@@ -11,6 +11,7 @@ let shown = PAGE;
 export function drawSummary(view) {
   const { cluster, timeline = [] } = view;
   if (!cluster) return;
+  drawVerdict(view);
   // Without its server, or that one's broker, the page knows nothing of the present.
   const isKnown = view.isLive && cluster.connected;
   const leads = isKnown ? cluster.leader : null;
@@ -21,8 +22,8 @@ export function drawSummary(view) {
   write(leader, leads ?? (isKnown ? "none" : "unknown"));
   if (before !== "…" && before !== leader.textContent) flash(leader);
   const seen = timeline.find((entry) => entry.kind === "leader" && entry.leader);
-  const parts = isKnown ? [`term ${cluster.term}`] : seen ? [`last seen: ${seen.leader}, term ${seen.term}`] : [];
-  if (leads && cluster.since) parts.unshift(`for ${ago(cluster.since)}`);
+  const parts = !isKnown && seen ? [`last seen: ${seen.leader}`] : [];
+  if (leads && cluster.since) parts.push(`for ${ago(cluster.since)}`);
   if (leads && cluster.exclusive !== null) parts.push(cluster.exclusive ? "confirmed as the only leader" : "not confirmed as the only leader yet");
   write(find("#lead"), parts.join(", "));
   const last = timeline.find((entry) => entry.cause && entry.leader === leads && entry.term === cluster.term);
@@ -30,14 +31,8 @@ export function drawSummary(view) {
   cause.hidden = !last;
   if (!cause.hidden) write(cause, `Leads because ${last.cause}.`);
   find("#transfer").hidden = !(view.operator && leads);
-  const verdict = find("#verdict");
-  verdict.dataset.level = view.isLive ? cluster.level : "unknown";
-  write(verdict, view.isLive ? cluster.text[0].toUpperCase() + cluster.text.slice(1) : `Unknown: ${view.unknown}`);
-  // On a phone the services push the verdict out of sight.
-  const alert = write(find("#alert"), verdict.textContent);
-  alert.dataset.level = verdict.dataset.level;
-  alert.hidden = !view.services?.length || !["degraded", "down"].includes(alert.dataset.level);
   const figures = [["Nodes online", isKnown ? number(cluster.online) : "unknown"]];
+  if (isKnown) figures.push(["Term", number(cluster.term)]);
   if (isKnown && cluster.revision !== null) figures.push(["Revision", number(cluster.revision)]);
   if (isKnown && cluster.bytes !== null) figures.push(["State", bytes(cluster.bytes)]);
   if (view.isLive && cluster.brokers.length) {
@@ -50,6 +45,21 @@ export function drawSummary(view) {
   const brokers = cluster.brokers.map((broker) => `${broker.url}${broker.connected || !view.isLive ? "" : " (no session)"}`);
   write(find("#source"), [from, ...brokers].join(" · "));
 }
+
+const capitalised = (text) => text[0].toUpperCase() + text.slice(1);
+
+function drawVerdict({ cluster, isLive, unknown }) {
+  const level = isLive ? cluster.level : "unknown";
+  const word = { ok: "OK: ", degraded: "Degraded: ", down: "Down: " }[level];
+  const text = !isLive ? `Unknown: ${unknown}` : word ? word + cluster.text : capitalised(cluster.text);
+  write(find("#verdict"), text).dataset.level = level;
+  find("#health").dataset.level = level;
+  const survives = isLive && cluster.survives;
+  write(find("#survives"), survives ? capitalised(survives) : "").hidden = !survives;
+}
+
+/** A term, a revision or a token, which is shown only while the section about them is unfolded. */
+const internal = (text) => make("span", { class: "internal" }, text);
 
 export function drawTitle(leader, { cluster }) {
   document.title = `${leader} · ${cluster.name}`;
@@ -101,7 +111,7 @@ function drawNode(node) {
     make("td", {}, make("span", { class: "name" }, node.name), make("div", { class: "tags" }, ...tags)),
     make("td", { class: "state" }, presence ? `${node.part}, ${node.stopped && node.online === false ? "stopped" : presence}` : `${role(node)}${behind}`),
     make("td", { class: "number", "data-label": "metric" }, String(node.metric ?? "")),
-    make("td", { class: "number", "data-label": "log" }, node.log === undefined || node.online === null ? "" : number(node.log)),
+    make("td", { class: "number internal", "data-label": "log" }, node.log === undefined || node.online === null ? "" : number(node.log)),
     make("td", { class: "version", "data-label": "version" }, node.version ?? ""));
 }
 
@@ -116,8 +126,8 @@ export function drawTimeline({ timeline = [] }) {
   find("#timeline .empty").hidden = lines.length > 0;
   list(parent, lines, (entry) => `${entry.at} ${entry.text}`, (entry) => {
     const at = make("time", { dateTime: new Date(entry.at).toISOString() }, clock(entry.at));
-    const heading = entry.kind === "leader" && entry.leader ? `${entry.leader} leads, term ${entry.term}` : entry.text;
-    const item = make("li", { "data-level": entry.level }, make("span", { class: "what" }, heading));
+    const heading = entry.kind === "leader" && entry.leader ? [`${entry.leader} leads`, internal(`, term ${entry.term}`)] : [entry.text];
+    const item = make("li", { "data-level": entry.level }, make("span", { class: "what" }, ...heading));
     if (entry.cause) item.append(make("span", { class: "why" }, `${entry.cause}${gap(entry.text)}`));
     if (entry.kind === "leader") item.classList.add("new-leader");
     if (!isFirst) item.classList.add("fresh");
@@ -147,7 +157,7 @@ export function drawQueues({ queues = {}, unknown }) {
       const holds = at < permits;
       if (unknown) return make("li", { class: "waits" }, `${holds ? "last seen:" : "then"} ${who || "open"}`);
       if (permits === Infinity) return make("li", {}, who || "open");
-      return make("li", { class: holds ? "" : "waits" }, `${holds ? "held by" : "then"} ${who}${holds ? `, token ${place.token}` : ""}`);
+      return make("li", { class: holds ? "" : "waits" }, `${holds ? "held by" : "then"} ${who}`, holds ? internal(`, token ${place.token}`) : null);
     });
     if (tile.count > places.length) places.push(make("li", { class: "waits" }, `and ${number(tile.count - places.length)} more`));
     return make("div", { class: "tile" }, make("p", { class: "label" }, tile.label), make("h3", {}, tile.name), make("ul", {}, ...places));

@@ -94,7 +94,7 @@ export function drawKeys(view) {
     const item = make("li", {},
       make("span", { class: "key" }, key),
       make("span", { class: "value" }, text(pair, "value") ?? ""),
-      make("span", { class: "at" }, `revision ${number(pair.modified)}`));
+      make("span", { class: "at internal" }, `revision ${number(pair.modified)}`));
     if (operator) {
       const remove = make("button", { type: "button", class: "small", "aria-label": `Delete ${key}` }, "Delete");
       remove.onclick = () => ask(

@@ -78,6 +78,7 @@ function live(state) {
   draw("known");
 }
 
+find("#internals").ontoggle = () => document.body.classList.toggle("internals", find("#internals").open);
 find("#filter").oninput = () => draw("nodes");
 find("#more").onclick = () => {
   showMoreNodes();

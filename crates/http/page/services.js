@@ -22,7 +22,7 @@ export function drawServices(view) {
   const { services = [], unknown } = view;
   keepHistories(services);
   const tiles = services.map((service) => ({
-    ...(unknown ? { name: service.name, machine: service.machine, unknown } : { ...service, history_revision: 0 }),
+    ...(unknown ? { name: service.name, machine: service.machine, unknown } : { ...service, history_revision: 0, copied_ms: Boolean(service.copied_ms) }),
     operator: view.operator,
   }));
   const parent = find("#services");
@@ -36,6 +36,8 @@ export function drawServices(view) {
     if (history.parentNode !== tile) find("dl", tile).after(history);
     const since = find(".since", tile);
     if (since) write(since, `for ${ago(service.since_ms)}, since ${clock(service.since_ms)}`);
+    const copied = find(".copied", tile);
+    if (copied) write(copied, `last change copied ${ago(service.copied_ms)} ago`);
     const [level, text] = outcome(service) ?? ["", ""];
     write(find(".outcome", tile), text).dataset.level = level;
   });
@@ -91,12 +93,15 @@ function fileNotes({ name, files_behind: behind, files_warnings: warnings = [], 
   return [`Only ${behind.machine} has the newest files. ${way}`, ...notes];
 }
 
-function drawFacts({ standbys, target, last_move: move, drill }) {
+function drawFacts({ addresses = [], copied_ms: hasCopy, standbys, target, last_move: move, drill }) {
   const items = standbys.map(({ machine, state, why, last_ran_ms: ran }) => make("li", { "data-state": state },
     make("span", { class: "name" }, machine), " ", make("span", { class: "state" }, state),
     why ? make("span", { class: "quiet" }, `: ${why}`) : null,
     make("span", { class: "ran quiet" }, ran === undefined ? "no run on record" : `last ran it at ${clock(ran)}`)));
-  const facts = [["Standbys", items.length ? make("ul", { class: "standbys" }, ...items) : "none"]];
+  const facts = [];
+  if (addresses.length) facts.push([addresses.length > 1 ? "Addresses" : "Address", make("span", { class: "addresses" }, addresses.join(", "))]);
+  if (hasCopy) facts.push(["Files", make("span", { class: "copied" })]);
+  facts.push(["Standbys", items.length ? make("ul", { class: "standbys" }, ...items) : "none"]);
   if (move) {
     const where = move.from === move.to ? `started again on ${move.to}` : `${move.from} → ${move.to}`;
     facts.push(["Last move", `${where} at ${clock(move.at_ms)}: ${move.text}`]);

@@ -165,6 +165,7 @@ pub use crate::{
     service::maintenance::GivenMaintenance,
     service::operator::Services,
     service::order::GivenOrder,
+    service::resources::ServiceResources,
     state::agreed::{AgreedChange, AgreedChanges, AgreedMembers},
     state::import::Imported,
     state::kv::{Granted, Kv, Watch},

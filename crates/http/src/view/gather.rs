@@ -1,7 +1,7 @@
 //! Gathers what the dashboard shows: from the node's own status, log and presence, from watches of the
 //! state, and by asking the leader and the nodes now and then.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::{
     ActiveNode, AgreedMembers, AgreedNode, ClusterFacts, ClusterLevel, Error, KeyEvent, KeyRange,
     KeyValue, Kv, LEGACY_ROLE, Members, Metrics, NodeStatus, Problem, RaftNode, Result,
-    ServiceStatus, Status, Survey, watch,
+    ServiceResources, ServiceStatus, Status, Survey, watch,
 };
 use serde_json::json;
 use tokio::sync::{Notify, mpsc};
@@ -60,6 +60,7 @@ enum News {
     Listed(&'static str, Vec<KeyValue>),
     Changed(Vec<KeyEvent>),
     Services(Vec<ServiceStatus>),
+    Resources(BTreeMap<String, ServiceResources>),
     Agreed(Vec<AgreedNode>),
     AgreedChange(String, Option<AgreedNode>),
     Members(Option<Members>),
@@ -189,6 +190,8 @@ impl Gatherer {
         }
         let (state, sender) = (kv.clone(), news.clone());
         feeds.spawn(again(move || service_feed(state.clone(), sender.clone())));
+        let (state, sender) = (kv.clone(), news.clone());
+        feeds.spawn(again(move || resources_feed(state.clone(), sender.clone())));
         match &self.source {
             Source::Node { node, .. } => {
                 feeds.spawn(node_feed(node.clone(), news.clone()));
@@ -213,6 +216,7 @@ impl Gatherer {
                 .into_iter()
                 .for_each(|event| self.queues.on_change(event)),
             News::Services(list) => (self.services.list, self.services.is_current) = (list, true),
+            News::Resources(resources) => self.services.resources = resources,
             News::Agreed(nodes) => {
                 let named = nodes.into_iter().map(|node| (node.name.to_string(), node));
                 self.nodes.agreed = named.collect();
@@ -379,6 +383,7 @@ impl Gatherer {
                 problems::json(&verdict, doctor),
             ),
         };
+        let survival = verdict.survival.as_ref().filter(|_| level != "unknown");
         let rows = nodes.rows();
         let online = rows.values().filter(|row| row["online"] == true).count();
         let revisions = nodes.statuses.values().map(|status| status.revision);
@@ -402,6 +407,7 @@ impl Gatherer {
             "exclusive": is_exclusive,
             "level": level,
             "text": text,
+            "survives": survival.map(ToString::to_string),
             "connected": nodes.is_connected,
             "online": nodes.is_connected.then_some(online),
             "brokers": brokers.collect::<Vec<_>>(),
@@ -450,6 +456,13 @@ async fn service_feed(kv: Kv, news: mpsc::Sender<News>) -> Result<()> {
     loop {
         say(&news, News::Services(services.list())).await?;
         services.changed().await?;
+    }
+}
+
+async fn resources_feed(kv: Kv, news: mpsc::Sender<News>) -> Result<()> {
+    loop {
+        say(&news, News::Resources(kv.service_resources().await?)).await?;
+        tokio::time::sleep(ASK).await;
     }
 }
 

@@ -1,12 +1,16 @@
 //! The services on the dashboard.
 
-use raft_over_mqtt::ServiceStatus;
+use std::collections::BTreeMap;
+
+use raft_over_mqtt::{ServiceResources, ServiceStatus};
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]
 pub(super) struct Services {
     /// As last heard of.
     pub(super) list: Vec<ServiceStatus>,
+    /// By the name of the service.
+    pub(super) resources: BTreeMap<String, ServiceResources>,
     /// Whether the list was read since the page was opened.
     pub(super) is_current: bool,
 }
@@ -21,6 +25,10 @@ impl Services {
             tile["fault"] = service.state.is_fault().into();
             tile["works"] = service.state.works().into();
             tile["history_revision"] = service.history_revision.into();
+            if let Some(resources) = self.resources.get(&service.name) {
+                tile["addresses"] = json!(resources.addresses);
+                tile["copied_ms"] = json!(resources.copied_ms);
+            }
             tile
         };
         list.into_iter().map(tile).collect()

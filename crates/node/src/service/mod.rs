@@ -27,6 +27,7 @@
 // - `candidate`: the handle by which a program takes part, and tells how it is;
 // - `candidate_task`: the task that carries out a candidate's decisions under one session;
 // - `reserver`: the keys by which it reserves its address, unit, container or directory;
+// - `resources`: reading the addresses and the age of the files;
 // - `files`: the directory that follows a service;
 // - `operator`: reading, moving, stopping and draining;
 // - `departure`: taking a machine out of services;
@@ -47,6 +48,7 @@ pub(crate) mod maintenance;
 pub(crate) mod operator;
 pub(crate) mod order;
 mod reserver;
+pub(crate) mod resources;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

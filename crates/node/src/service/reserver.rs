@@ -6,6 +6,7 @@ use raft::Time;
 use replica::{Action, KeyRange, MAX_ACTIONS};
 use service::{Placement, Reservation};
 
+use super::resources::record;
 use super::to_json;
 use crate::clock;
 use crate::error::Result;
@@ -122,7 +123,9 @@ impl Reserver {
         let action = |resource: &String| {
             let key = Reservation::key(resource, lease);
             match value {
-                Some(value) => Action::put_with(key, to_json(value), Some(lease)),
+                Some(value) => {
+                    Action::put_with(key, to_json(&record(value, resource)), Some(lease))
+                }
                 None => Action::Delete(KeyRange::Key(key)),
             }
         };

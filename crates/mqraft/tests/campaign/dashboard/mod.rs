@@ -119,6 +119,8 @@ fn the_page_of_a_witness_shows_the_keys() {
 
     browser.open(&format!("http://localhost:{}/", port_of(&witness)));
     browser.await_text("#keys .value", json, PATIENCE);
+    assert_eq!(browser.text("#figures"), "", "they are folded away");
+    browser.run("document.querySelector('#internals summary').click()");
     browser.await_text("#figures", "Revision", PATIENCE);
     assert!(!browser.text("#figures").contains("State"));
     bench.ask_ok("put door open");

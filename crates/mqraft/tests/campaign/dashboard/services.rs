@@ -70,11 +70,13 @@ fn a_fault_comes_first_and_a_lost_server_makes_all_unknown() {
     let _fails = offer(&bench, "zigbee", "site-b", "false");
     browser.await_text(".service[data-level=down]:first-child", "zigbee", PATIENCE);
     let verdict = "#verdict[data-level=degraded]";
-    browser.await_text(verdict, "Service \"zigbee\" is failing", PATIENCE);
-    let height = "return document.querySelector('#alert').offsetHeight";
-    // Between its first crashes the program counts as running.
-    let is_shown = || browser.run(height).as_u64() > Some(0);
-    testkit::eventually!(is_shown, "a phone shows the verdict at the top");
+    browser.await_text(verdict, "Degraded: service \"zigbee\" is failing", PATIENCE);
+    let is_first = "return document.querySelector('#health').getBoundingClientRect().top < 100";
+    assert_eq!(
+        browser.run(is_first),
+        true,
+        "a phone shows the verdict at the top"
+    );
 
     node.kill();
     browser.await_text(".service:last-child .badge", "unknown", PATIENCE);
@@ -106,9 +108,24 @@ fn a_page_that_is_opened_without_a_majority_names_the_services_as_unknown() {
 
     nodes[1..].iter_mut().for_each(Process::kill);
     browser.open(&format!("http://localhost:{port}/"));
-    browser.await_text("#verdict", "No quorum", PATIENCE);
+    browser.await_text("#verdict", "Down: no quorum", PATIENCE);
     assert_eq!(browser.text(".service h2"), "collector");
     assert_eq!(browser.text(".service .badge"), "unknown");
+}
+
+#[test]
+fn the_page_says_what_is_survived_and_how_old_the_files_are() {
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let _node = operators_page(&bench, &browser);
+    browser.await_text("#survives", "Does not survive: the loss of gw-1", PATIENCE);
+    std::fs::create_dir(bench.path("files")).expect("a folder");
+    bench.write("files/count", "1");
+    let _service = bench.launch("run --name meter --id site-a --sync-dir files -- sleep 600");
+    browser.await_text(".service .copied", "last change copied", PATIENCE);
+    assert!(!browser.text("#summary").contains("term "));
 }
 
 /// Presses the button of an order, and confirms it.
