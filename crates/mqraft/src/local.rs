@@ -78,6 +78,8 @@ pub(crate) struct Node {
     at: usize,
     pub(crate) name: String,
     data_dir: PathBuf,
+    /// The URL by which this node reaches the broker, if it has one of its own.
+    pub(crate) own_broker: Option<String>,
     process: Option<Child>,
     /// Counts the starts: news of an earlier process is dropped.
     launch: u32,
@@ -95,6 +97,7 @@ impl Node {
             cluster,
             at,
             name,
+            own_broker: None,
             process: None,
             launch: 0,
             start_at: None,
@@ -134,6 +137,7 @@ impl Node {
         let mut command = program()?;
         command
             .envs(broker.iter().map(|(name, value)| (name, value)))
+            .envs(self.own_broker.iter().map(|url| ("MQRAFT_BROKER", url)))
             .args(["node", "--until-stdin-closes"])
             .args(["--cluster", cluster, "--id", &self.name])
             .args(["--voters", &voters.join(",")])

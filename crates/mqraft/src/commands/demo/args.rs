@@ -5,8 +5,8 @@ use clap::Args;
 use crate::local::Timing;
 use crate::settings::Span;
 
-/// Runs a broker and three nodes on this machine, kills the leader and then the machine of a service, and shows how
-/// the others take over.
+/// Runs a broker and three nodes on this machine, kills the leader, kills and cuts off the machine of a service, and
+/// shows how the others take over.
 #[derive(Args)]
 pub(crate) struct DemoArgs {
     /// Number of nodes.

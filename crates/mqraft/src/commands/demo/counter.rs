@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_over_mqtt::StoredFiles;
+use rustix::process::Pid;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
 use tokio::sync::mpsc;
@@ -19,13 +20,13 @@ use crate::local::{self, Cluster, Node};
 
 const SERVICE: &str = "counter";
 
-/// Prints the number that it found at its start, and the current one. The rename keeps the file whole in a crash.
+/// Prints the number that it found at its start, the current one, and its process id. The rename keeps the file whole in a crash.
 const SCRIPT: &str = r#"set -e; cd "$1"
 found=0; [ ! -e count ] || read -r found <count
 count=$found
 while :; do
   count=$((count + 1)); echo $count >next; mv next count
-  echo "$found $count" >&2; sleep 1
+  echo "$found $count $$" >&2; sleep 1
 done"#;
 
 /// How long the watchdog of a killed `mqraft run` may take to end the script and release its claim.
@@ -49,6 +50,19 @@ pub(super) struct Count {
     /// The number in the file when the script started; 0 without a file.
     pub(super) found: u64,
     pub(super) value: u64,
+    script: Pid,
+}
+
+impl Count {
+    fn parse(machine: usize, line: &str) -> Option<Count> {
+        let mut words = line.split(' ');
+        Some(Count {
+            machine,
+            found: words.next()?.parse().ok()?,
+            value: words.next()?.parse().ok()?,
+            script: Pid::from_raw(words.next()?.parse().ok().filter(|pid| *pid > 0)?)?,
+        })
+    }
 }
 
 pub(super) enum Report {
@@ -83,6 +97,11 @@ impl Counter {
         self.last.map(|count| count.machine)
     }
 
+    /// The process of the script that counted last.
+    pub(super) fn script(&self) -> Option<Pid> {
+        self.last.map(|count| count.script)
+    }
+
     /// How often the script has counted since its last start.
     pub(super) fn counted_here(&self) -> u64 {
         self.last
@@ -115,7 +134,7 @@ impl Counter {
             let may_start = self.is_enabled && (self.last.is_some() || machine + 1 == nodes.len());
             match (&mut self.runs[machine], node.pid()) {
                 (Some(run), None) => drop(run.start_kill()),
-                (None, Some(_)) if may_start => self.start(machine).map_err(|error| {
+                (None, Some(_)) if may_start => self.start(machine, node).map_err(|error| {
                     Failure::new(Exit::Disk, format!("cannot start the service: {error}"))
                 })?,
                 _ => {}
@@ -124,14 +143,14 @@ impl Counter {
         Ok(())
     }
 
-    fn start(&mut self, machine: usize) -> io::Result<()> {
+    fn start(&mut self, machine: usize, node: &Node) -> io::Result<()> {
         let name = &self.cluster.voters[machine];
         let files = format!("{name}-files");
         std::fs::create_dir_all(self.dir.join(&files))?;
         // A machine without any file would first wait for one that has some.
         std::fs::write(self.dir.join(&files).join("count.sh"), SCRIPT)?;
         let mut run = local::program()?
-            .envs(self.cluster.broker.iter().cloned())
+            .envs(node.own_broker.iter().map(|url| ("MQRAFT_BROKER", url)))
             // A killed `mqraft run` cannot remove its socket.
             .env("TMPDIR", &self.dir)
             .current_dir(&self.dir)
@@ -146,6 +165,14 @@ impl Counter {
                 SERVICE,
             ])
             .arg(format!("--child-of={}", std::process::id()))
+            // Shorter than the default, unless the claim has to outlast a slower election.
+            .args(
+                self.cluster
+                    .timing
+                    .election_timeout
+                    .is_none()
+                    .then_some("--failover=6s"),
+            )
             .args(["--sync-dir", &files, "--sync-age=1s"])
             // The service is to move also if its machine is killed while an election has delayed the copy.
             .arg("--sync-stale=accept")
@@ -206,18 +233,9 @@ async fn report(stderr: ChildStderr, machine: usize, reporter: mpsc::UnboundedSe
     let mut lines = BufReader::new(stderr).lines();
     let mut last_words = String::new();
     while let Ok(Some(line)) = lines.next_line().await {
-        match line
-            .split_once(' ')
-            .map(|(found, value)| (found.parse(), value.parse()))
-        {
-            Some((Ok(found), Ok(value))) => {
-                let _ = reporter.send(Report::Counted(Count {
-                    machine,
-                    found,
-                    value,
-                }));
-            }
-            _ => last_words = line,
+        match Count::parse(machine, &line) {
+            Some(count) => drop(reporter.send(Report::Counted(count))),
+            None => last_words = line,
         }
     }
     let _ = reporter.send(Report::Ended {

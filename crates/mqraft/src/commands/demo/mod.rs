@@ -1,8 +1,10 @@
-//! `mqraft demo`: a cluster on this machine, from nothing. First its leader dies, then the machine of its service.
+//! `mqraft demo`: a cluster on this machine, from nothing. First its leader dies, then the machine of its service,
+//! and then the next machine is cut off.
 //!
 //! This file has the order of events, `stage` the processes and their reports, and `view` the output.
 
 mod args;
+mod cable;
 mod counter;
 mod stage;
 mod view;
@@ -79,6 +81,11 @@ impl DemoArgs {
         stage.start_counter(COUNTS).await?;
         if self.can_lose_a_node() {
             stage.kill_counter(COUNTS).await?;
+            stage.settle().await?;
+            stage.heading(
+                "A machine that is cut off stops the service before another one starts it.",
+            );
+            stage.cut_counter_off(COUNTS).await?;
         }
         stage.settle().await
     }

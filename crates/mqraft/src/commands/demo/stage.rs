@@ -18,10 +18,12 @@ use std::time::{Duration, Instant};
 
 use raft_over_mqtt::broker::EmbeddedBroker;
 use raft_over_mqtt::{AgreedMembers, Client, Kv, Mqtt};
+use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 
 use super::args::DemoArgs;
+use super::cable::Cable;
 use super::counter::Counter;
 use super::view::View;
 use crate::exit::{Exit, Failure};
@@ -68,6 +70,9 @@ fn cluster(broker: &EmbeddedBroker, args: &DemoArgs) -> Cluster {
 pub(super) struct Stage {
     view: View,
     nodes: Vec<Node>,
+    cables: Vec<Cable>,
+    /// The machine that is cut off, since when, and the process of the service there, until that has ended.
+    cut_off: Option<(usize, Instant, Pid)>,
     writer: Arc<Mutex<Kv>>,
     client: raft_over_mqtt::Cluster,
     counter: Counter,
@@ -112,10 +117,14 @@ impl Stage {
         let cluster = Arc::new(cluster(&broker, args));
         let view = View::new(format, &broker.url(), &cluster.name);
         let (reporter, news) = mpsc::unbounded_channel();
-        let mut nodes = Vec::new();
+        let (mut nodes, mut cables) = (Vec::new(), Vec::new());
         for at in 0..usize::from(args.nodes) {
             let mut node = Node::new(Arc::clone(&cluster), at, dir.path());
+            let cable = Cable::to_port(broker.port()).await;
+            let cable = cable.map_err(|error| failure("listen on loopback", &error))?;
+            node.own_broker = Some(cable.url());
             node.start(&reporter)?;
+            cables.push(cable);
             nodes.push(node);
         }
         let mqtt = Mqtt::new(&broker.url())?;
@@ -131,6 +140,8 @@ impl Stage {
         Ok(Stage {
             view,
             nodes,
+            cables,
+            cut_off: None,
             writer,
             client: client.into(),
             counter: Counter::new(cluster, dir.path()),
@@ -196,6 +207,37 @@ impl Stage {
             stage.counter.machine() != Some(victim) && stage.counter.counted_here() >= times
         })
         .await
+    }
+
+    /// The machine of the service loses its connection and stops the service. Another one then counts on so many `times`.
+    pub(super) async fn cut_counter_off(&mut self, times: u64) -> Result<(), Failure> {
+        let Some((victim, script)) = self.counter.machine().zip(self.counter.script()) else {
+            return Ok(());
+        };
+        let name = self.nodes[victim].name.clone();
+        self.cables[victim].set_cut(true);
+        self.cut_off = Some((victim, Instant::now(), script));
+        self.view
+            .say(&format!("{name} is cut off, but keeps running"));
+        self.until("the service did not move", |stage| {
+            stage.counter.machine() != Some(victim) && stage.counter.counted_here() >= times
+        })
+        .await?;
+        self.cables[victim].set_cut(false);
+        self.view
+            .say(&format!("{name} is connected again, and stands by"));
+        Ok(())
+    }
+
+    /// Tells when the service's process on the machine that is cut off has gone.
+    fn look_for_stop(&mut self) {
+        let has_ended = |(_, _, script): &mut (_, _, Pid)| test_kill_process(*script).is_err();
+        if let Some((machine, since, _)) = self.cut_off.take_if(has_ended) {
+            let (name, seconds) = (&self.nodes[machine].name, since.elapsed().as_secs_f64());
+            self.view.say(&format!(
+                "{name} has stopped the service by itself, {seconds:.1} s after the cut"
+            ));
+        }
     }
 
     /// The leader dies, and another node takes over.
@@ -291,6 +333,7 @@ impl Stage {
         tokio::select! {
             Some(news) = self.news.recv() => self.take(news).await?,
             Some(report) = self.counter.next_report() => {
+                self.look_for_stop();
                 if let Some(count) = self.counter.take(report).await? {
                     self.view.count(&self.nodes[count.machine].name, count);
                 }
@@ -298,6 +341,7 @@ impl Stage {
             Ok(()) = self.online.changed() => self.view.online(&self.online.borrow()),
             () = tokio::time::sleep(FRAME) => {}
         }
+        self.look_for_stop();
         for node in &mut self.nodes {
             if node.start_if_due(&self.reporter)? {
                 self.view.say(&format!("{} starts again", node.name));

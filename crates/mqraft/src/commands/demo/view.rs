@@ -131,8 +131,8 @@ impl View {
         let lines = [
             "\nFrom another terminal:".to_owned(),
             format!("  kill -9 {pid}"),
-            format!("  {program} put door open {flags}"),
-            format!("  {program} leader --watch {flags}"),
+            format!("  {program} put door open \\\n    {flags}"),
+            format!("  {program} leader --watch \\\n    {flags}"),
             "Ctrl-C ends the demo.".to_owned(),
         ];
         self.print(&lines.join("\n"));

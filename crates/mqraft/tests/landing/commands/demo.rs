@@ -58,6 +58,10 @@ fn the_best_metric_leads_the_service_moves_and_ctrl_c_leaves_nothing() {
         "gw-3 counts 1\n",
         "gw-3 was killed",
         "in its copy of the file",
+        "is cut off",
+        "has stopped the service by itself",
+        "in its copy of the file",
+        "is connected again",
         "kill -9",
     ];
     expect_in_order(&demo, &story);
@@ -71,13 +75,28 @@ fn the_best_metric_leads_the_service_moves_and_ctrl_c_leaves_nothing() {
         ],
     );
     demo.expect_exit_on(Signal::INT, 0);
+    // The path of the program is the user's.
+    let shown = demo.stdout().replace(
+        &testkit::todays_program().display().to_string(),
+        "target/debug/mqraft",
+    );
+    assert!(shown.lines().all(|line| line.len() <= 80), "{shown}");
     assert_nothing_is_left(&bench);
 }
 
 #[test]
 fn json_has_both_figures_and_a_count_that_goes_on_elsewhere() {
     let (mut demo, bench) = start("--nodes 3 --kill-leader-after 500ms --exit -o json");
-    expect_in_order(&demo, &["\"takeover\"", "\"count\"", "was killed"]);
+    expect_in_order(
+        &demo,
+        &[
+            "\"takeover\"",
+            "\"count\"",
+            "was killed",
+            "is cut off",
+            "is connected again",
+        ],
+    );
     demo.expect_exit(0);
     assert_nothing_is_left(&bench);
 
@@ -88,8 +107,9 @@ fn json_has_both_figures_and_a_count_that_goes_on_elsewhere() {
     for figure in ["first_commit_ms", "exclusive_leader_ms"] {
         assert!(takeover[figure].as_f64() > Some(0.0), "{takeover}");
     }
-    let (before, after): (Vec<_>, Vec<_>) =
-        of_kind("count").partition(|count| count["node"] == "gw-3");
+    let counts: Vec<_> = of_kind("count").collect();
+    let moved = counts.iter().position(|count| count["node"] != "gw-3");
+    let (before, after) = counts.split_at(moved.unwrap());
     let last = before.last().unwrap()["count"].as_u64().unwrap();
     let next = after[0]["count"].as_u64().unwrap();
     // The demo waits for a copy of the third count.
