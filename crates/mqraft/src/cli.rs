@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::bench;
 use crate::commands::{
     cluster_settings, config, doctor, homeassistant, init, key, keygen, leader, member, node,
-    nodes, run, service, snapshot, state, status, take_over, transfer,
+    nodes, run, service, setup, snapshot, state, status, take_over, transfer,
 };
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
@@ -29,7 +29,7 @@ Settings: flags override the environment, which overrides --config FILE and the 
   --data-dir DIR is MQRAFT_DATA_DIR=DIR in the environment and data-dir = \"DIR\" in the file, and
   so on for every setting. Lists are comma-separated in the environment. Secrets come from files
   (--cluster-key-file, --password-file) or from MQRAFT_CLUSTER_KEY and MQRAFT_PASSWORD.
-  Client commands without a broker read the file that `mqraft init` wrote.
+  Client commands without a broker read the file that `mqraft setup`, `join` or `init` wrote.
 
 The Debian package has the manual in /usr/share/doc/mqraft/docs.";
 
@@ -70,7 +70,7 @@ pub(crate) struct General {
     #[command(flatten)]
     pub(crate) log_format: LogFlags,
     /// TOML file with settings; its keys are the names of the flags [default: client commands
-    /// without a broker read the file that `mqraft init` wrote]
+    /// without a broker read this machine's configuration]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }
@@ -135,6 +135,9 @@ pub(crate) enum Command {
     #[cfg(feature = "demo")]
     #[command(name = bench::OBSERVERS, hide = true)]
     Observers(bench::Observers),
+    Setup(setup::Setup),
+    Invite(setup::Invite),
+    Join(setup::Join),
     Init(init::Init),
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -230,6 +233,9 @@ impl Command {
             )),
             #[cfg(feature = "demo")]
             Command::Observers(args) => args.run(&context).await,
+            Command::Setup(args) => args.run(&context).await,
+            Command::Invite(args) => args.run(&context),
+            Command::Join(args) => args.run(&context).await,
             Command::Init(args) => args.run(&context),
             Command::Config(args) => args.run(&context).await,
             Command::Keygen(args) => args.run(&context),

@@ -1,10 +1,11 @@
-//! Entry points for the fuzz target `config`.
+//! Entry points for the fuzz targets `config` and `invitation`.
 
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::cli::Cli;
+use crate::commands::setup::invitation::{Invitation, armor};
 use crate::settings::{Connection, Layer, NodeFlags, NodeSettings};
 
 /// Reads the text of a configuration file.
@@ -27,6 +28,48 @@ pub fn command_line(arguments: impl Iterator<Item = OsString>) {
         command = inner;
     }
     resolve(NodeFlags::from_arg_matches(command).expect("flags").layer());
+}
+
+/// Reads a pasted invitation, and returns whether it was accepted.
+pub fn invitation(text: &[u8]) -> bool {
+    let usable = |it: Invitation| Ok((it.settings()?, it.authority()?, it));
+    let (layer, authority, invitation) = match Invitation::read(text).and_then(usable) {
+        Ok(read) => read,
+        Err(failure) => {
+            assert!(!failure.message.is_empty(), "a refusal says why");
+            return false;
+        }
+    };
+    assert!(
+        layer.fence.is_none() && layer.services.is_empty(),
+        "it holds no command"
+    );
+    let paths = [
+        &layer.ca,
+        &layer.cert,
+        &layer.key,
+        &layer.password_file,
+        &layer.cluster_key_file,
+        &layer.data_dir,
+    ];
+    assert!(paths.iter().all(|path| path.is_none()), "it names no path");
+    let mut markers = authority
+        .iter()
+        .flat_map(|pem| pem.lines())
+        .filter(|line| line.contains('-'));
+    assert!(
+        markers.all(|line| line.ends_with(" CERTIFICATE-----")),
+        "the authority is only certificates"
+    );
+    let again = Invitation::read(invitation.to_text().as_bytes());
+    assert_eq!(again.ok(), Some(invitation), "it is read as it was written");
+    resolve(layer);
+    true
+}
+
+/// The text of an invitation with this content and a correct checksum.
+pub fn armored(json: &[u8]) -> String {
+    armor(1, json)
 }
 
 /// Checks the settings for a client and for a node, without reading anything of this machine.

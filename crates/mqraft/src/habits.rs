@@ -123,6 +123,9 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
         None if is_hex && (has("lease") || has("--lease")) => {
             "a lease is the decimal number that `mqraft lease grant` printed"
         }
+        None if has("join") && (is_unexpected || refused.contains("BEGIN")) => {
+            "`mqraft join` takes the invitation at its prompt or on stdin, because other users can see arguments"
+        }
         None if is_missing && has("put") => "for a value on stdin write `mqraft put KEY --file -`",
         None if is_unexpected && has("lock") => {
             "write -- before the program, as in `mqraft lock NAME -- CMD`"

@@ -55,7 +55,7 @@ pub fn main() -> ExitCode {
     let arguments = arguments::own();
     let words = habits::own_words(&arguments);
     let parsed = Cli::parse_lean(&arguments).map_or_else(|| Cli::try_parse_from(&arguments), Ok);
-    let parsed = parsed.map_err(|said| help::in_full(said, Cli::command()));
+    let parsed = parsed.map_err(|said| help::in_full(said, Cli::command(), &words));
     let Cli { general, command } = match parsed {
         Ok(cli) => cli,
         Err(said) if said.use_stderr() => {
@@ -100,7 +100,7 @@ pub fn main() -> ExitCode {
 /// The parser's message. A tip of ours replaces the parser's own, which only go by spelling.
 fn refusal(words: &[String], said: &clap::Error) -> String {
     let text = exit::plain_words(&said.render().to_string());
-    let is_key = raft_over_mqtt::input::holds_key(&text);
+    let is_key = raft_over_mqtt::input::holds_key(&text) && !text.contains("INVITATION");
     let of_key = is_key.then(|| {
         "a key or certificate stands on the command line: name its file instead".to_owned()
     });

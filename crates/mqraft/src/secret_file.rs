@@ -8,6 +8,7 @@ use std::path::Path;
 use raft_over_mqtt::leave_to_owner;
 
 use crate::exit::{Exit, Failure};
+use crate::settings::places::sudo_hint;
 
 /// The mode of a file that only its owner may read.
 pub(crate) const SECRET: u32 = 0o600;
@@ -22,7 +23,7 @@ pub(crate) fn write_key(path: &Path, key: &str) -> Result<(), Failure> {
                     .to_owned()
             }
             ErrorKind::NotFound => "its directory does not exist; create it first".to_owned(),
-            _ => error.to_string(),
+            _ => format!("{error}{}", sudo_hint(&error)),
         };
         Failure::new(
             Exit::Disk,

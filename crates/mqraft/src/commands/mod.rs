@@ -27,6 +27,7 @@ mod service_maintenance;
 mod service_order;
 mod service_remove;
 mod service_set;
+pub(crate) mod setup;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -11,7 +11,7 @@ use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::settings::ConnectionArgs;
 use crate::status::service_table::{self, now_ms};
-use crate::status::statuses::{agreed, ask_all, services};
+use crate::status::statuses::{agreed, ask_all, facts};
 use crate::status::{direct, report};
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
@@ -35,13 +35,7 @@ impl Status {
             true => agreed(&client).await,
             false => None,
         };
-        let mut facts = client.cluster_facts(&statuses);
-        let mut listed = None;
-        if facts.verdict(now_ms()).level != ClusterLevel::Down {
-            listed = services(&client, &statuses).await;
-            facts.services = listed.as_ref().map(Services::list);
-            client.await_paths(&mut facts).await?;
-        }
+        let (mut facts, listed) = facts(&client, &statuses).await?;
         if !facts.missing_nodes().is_empty() {
             let survey = client.survey().await;
             (facts.other_key, facts.stopped) = (survey.with_other_key(), survey.stopped());
@@ -65,12 +59,7 @@ impl Status {
                     "advice": verdict.advice.as_ref().map(problem),
                     "leader": facts.leader,
                     "mixed_versions": report::mixed_versions(&facts).is_some(),
-                    "survives": verdict.survival.as_ref().map(|survival| json!({
-                        "loss_of": survival.may_fail,
-                        "unconfirmed": survival.unconfirmed,
-                        "at_once": survival.at_once,
-                        "tiebreaker": survival.by.map(|by| by.to_string()),
-                    })),
+                    "survives": report::survives_json(&verdict),
                     "services": facts.services,
                     "drained": listed.as_ref().map(Services::drained),
                     "set_aside": set_aside(&facts).map(|(node, file)| json!({ "node": node, "file": file })).collect::<Vec<_>>(),

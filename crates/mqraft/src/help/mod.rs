@@ -16,6 +16,17 @@ use crate::service::args::keys::KEYS;
 const SHARED: [&str; 4] = ["Node", "HTTP", "Connection", GENERAL];
 const GENERAL: &str = "General";
 
+/// The commands of the overview.
+const COMMON: [&str; 8] = [
+    "setup", "invite", "join", "service", "status", "ui", "doctor", "demo",
+];
+
+const PURPOSE: &str = "Keeps a service running on one of several machines, over your MQTT broker.";
+
+const START: &str = "  mqraft setup mqtt://broker.example     on the first machine
+  mqraft join                            on each other machine
+  mqraft service add NAME -- PROGRAM     on all of them";
+
 /// The start of each help; `before-help` holds the groups or the examples.
 const HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}";
 
@@ -53,13 +64,31 @@ const OTHER_SUMMARIES: [(&str, &str); 8] = [
 ];
 
 /// Replaces the parser's plain help for this process's arguments by the full one. Other messages pass.
-pub(crate) fn in_full(said: clap::Error, cli: Command) -> clap::Error {
+pub(crate) fn in_full(said: clap::Error, cli: Command, words: &[String]) -> clap::Error {
     match said.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            for_terminal(cli).try_get_matches().err().unwrap_or(said)
+            let cli = match words.iter().all(|word| word == "-h") {
+                true => cli.clone().override_help(overview(&cli)),
+                false => for_terminal(cli),
+            };
+            cli.try_get_matches().err().unwrap_or(said)
         }
         _ => said,
     }
+}
+
+/// The help of `mqraft` and `mqraft -h`, which fits a terminal of 80 by 24.
+fn overview(cli: &Command) -> String {
+    let common = COMMON
+        .iter()
+        .filter_map(|name| Entry::all().find(|entry| entry.path == *name));
+    let (usage, start) = (heading("Usage"), heading("Start here"));
+    format!(
+        "{PURPOSE}\n\n{usage} mqraft COMMAND\n\n{start}\n{START}\n\n{}\n{}\n\n\
+         `mqraft --help` lists all commands, and `mqraft COMMAND --help` explains one.",
+        heading("Common commands"),
+        rows(cli, common),
+    )
 }
 
 fn for_terminal(cli: Command) -> Command {
@@ -118,15 +147,18 @@ pub(crate) fn for_man(cli: Command) -> Command {
 
 /// Lists the commands that this build has.
 fn groups(cli: &Command) -> String {
-    let literal = cli.get_styles().get_literal();
-    let groups = GROUPS.map(|(name, file)| {
-        let built = Entry::all_in(file).filter(|entry| cli.find_subcommand(entry.path).is_some());
-        let rows = built.map(|Entry { path, summary, .. }| {
-            format!("  {literal}{path:<15}{literal:#}{summary}")
-        });
-        format!("{}\n{}", heading(name), rows.collect::<Vec<_>>().join("\n"))
-    });
+    let groups =
+        GROUPS.map(|(name, file)| format!("{}\n{}", heading(name), rows(cli, Entry::all_in(file))));
     groups.join("\n\n") + "\n\n`mqraft COMMAND --help` has examples, flags and details."
+}
+
+/// A line for each of these commands that this build has.
+fn rows(cli: &Command, entries: impl Iterator<Item = Entry>) -> String {
+    let literal = cli.get_styles().get_literal();
+    let built = entries.filter(|entry| cli.find_subcommand(entry.path).is_some());
+    let rows = built
+        .map(|Entry { path, summary, .. }| format!("  {literal}{path:<15}{literal:#}{summary}"));
+    rows.collect::<Vec<_>>().join("\n")
 }
 
 fn heading(name: &str) -> String {

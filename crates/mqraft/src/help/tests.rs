@@ -49,8 +49,8 @@ fn objection(cli: &mut Command, line: &str) -> Option<ErrorKind> {
 }
 
 #[test]
-fn the_overview_has_each_command_once_and_services_first() {
-    let overview = help(&mut for_terminal(Cli::command()), "-h");
+fn the_long_help_has_each_command_once_and_services_first() {
+    let overview = help(&mut for_terminal(Cli::command()), "--help");
     assert_eq!(headings(&overview)[1], "Setting up");
     assert!(overview.contains("\nServices:\n  run "), "{overview}");
     for name in paths(&Cli::command())

@@ -9,6 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::layer::{DISCOVERY_PREFIX, Layer};
+use super::places::sudo_hint;
 use super::section::{self, SERVICE, line_at};
 use super::spec::{InFile, SETTINGS};
 use super::{spelling, unreadable};
@@ -58,8 +59,9 @@ impl File {
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => {
+                    let hint = sudo_hint(&error);
                     file.layer.no_broker =
-                        format!("; {shown} may name a broker, but cannot be read: {error}");
+                        format!("; {shown} may name a broker, but cannot be read: {error}{hint}");
                     continue;
                 }
             }
@@ -226,7 +228,15 @@ impl Layer {
 
 /// Describes the error of an input file, and the file's purpose.
 pub(super) fn in_file(purpose: &str) -> impl Fn(InputError) -> Failure {
-    move |error| Failure::usage(format!("{purpose}: {error}"))
+    move |error| {
+        let hint = match &error {
+            InputError::Unreadable { source, .. } if !sudo_hint(source).is_empty() => {
+                ", or run the command with sudo"
+            }
+            _ => "",
+        };
+        Failure::usage(format!("{purpose}: {error}{hint}"))
+    }
 }
 
 /// The valid keys of a table. Those of the top level (`None`) include the names of the tables.

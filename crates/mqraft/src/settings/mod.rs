@@ -68,7 +68,7 @@ pub(crate) fn config_path(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
     let is_there = |path: &PathBuf| path.try_exists().unwrap_or(true);
     let found = named.or_else(|| places::config_files().into_iter().find(is_there));
     found.ok_or_else(|| {
-        Failure::usage("there is no configuration file: write one with `mqraft init`, or name it with --config FILE")
+        Failure::usage("there is no configuration file: write one with `mqraft setup`, `mqraft join` or `mqraft init`, or name it with --config FILE")
     })
 }
 

@@ -1,7 +1,7 @@
 //! Defaults for the name of a node and its directories, by the platform's conventions.
 
-use std::env;
 use std::path::{Path, PathBuf};
+use std::{env, io};
 
 use raft_over_mqtt::Name;
 
@@ -77,8 +77,17 @@ pub(crate) fn config_files() -> Vec<PathBuf> {
     dirs.iter().map(|dir| dir.join(CONFIG)).collect()
 }
 
-fn is_root() -> bool {
+pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
+}
+
+/// The end of a message about a file, if a user at a shell lacks the rights for it. Otherwise it is empty.
+pub(crate) fn sudo_hint(error: &io::Error) -> &'static str {
+    let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
+    match is_denied && !is_root() && !crate::log::is_journal() {
+        true => "; run the command with sudo",
+        false => "",
+    }
 }
 
 type Variable<'a> = &'a dyn Fn(&str) -> Option<std::ffi::OsString>;

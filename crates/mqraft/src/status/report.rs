@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 use raft_over_mqtt::{
     Absence, AgreedMembers, AgreedRole, ClusterFacts, ClusterVerdict, NodeStatus,
 };
+use serde_json::{Value, json};
 
 use crate::output;
 
@@ -58,11 +59,6 @@ pub(crate) fn page(
         };
         vec![name.to_owned(), role.to_owned()]
     }));
-    // A script gets each problem on one line.
-    let width = match io::stdout().is_terminal() {
-        true => WIDTH,
-        false => usize::MAX,
-    };
     let lines = mixed_versions(facts).into_iter();
     let lines = lines.chain(verdict.problems.iter().map(ToString::to_string));
     let lines = lines.chain(verdict.advice.iter().map(|it| format!("note: {it}")));
@@ -70,8 +66,27 @@ pub(crate) fn page(
     lines
         .chain([verdict.to_string()])
         .fold(output::table(&rows), |page, line| {
-            page + "\n" + &wrapped(&output::printable(&line), width)
+            page + "\n" + &fitted(&line)
         })
+}
+
+/// Makes a line printable, and wraps it for a terminal. A script gets it in one piece.
+pub(crate) fn fitted(line: &str) -> String {
+    let width = match io::stdout().is_terminal() {
+        true => WIDTH,
+        false => usize::MAX,
+    };
+    wrapped(&output::printable(line), width)
+}
+
+/// The line `survives` as JSON.
+pub(crate) fn survives_json(verdict: &ClusterVerdict) -> Value {
+    json!(verdict.survival.as_ref().map(|survival| json!({
+        "loss_of": survival.may_fail,
+        "unconfirmed": survival.unconfirmed,
+        "at_once": survival.at_once,
+        "tiebreaker": survival.by.map(|by| by.to_string()),
+    })))
 }
 
 /// A line that says which nodes run which version, if they differ. That is usual during an upgrade, so the verdict

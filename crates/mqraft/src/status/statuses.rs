@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{AgreedMembers, Client, NodeStatus, Services};
+use raft_over_mqtt::{AgreedMembers, Client, ClusterFacts, ClusterLevel, NodeStatus, Services};
 
+use super::service_table::now_ms;
 use crate::exit::Failure;
 
 /// How long to wait for nodes that may not be there, once the others have answered.
@@ -79,6 +80,21 @@ pub(crate) async fn agreed(client: &Client) -> Option<AgreedMembers> {
     let kv = client.kv().with_timeout(wait);
     let agreed = AgreedMembers::watch(&kv).await.ok();
     agreed.map(|(members, _)| members)
+}
+
+/// The facts for the verdict, and the services, given the nodes that have just answered.
+pub(crate) async fn facts(
+    client: &Client,
+    statuses: &[NodeStatus],
+) -> Result<(ClusterFacts, Option<Services>), Failure> {
+    let mut facts = client.cluster_facts(statuses);
+    if facts.verdict(now_ms()).level == ClusterLevel::Down {
+        return Ok((facts, None));
+    }
+    let listed = services(client, statuses).await;
+    facts.services = listed.as_ref().map(Services::list);
+    client.await_paths(&mut facts).await?;
+    Ok((facts, listed))
 }
 
 /// The services; `None` if no majority vouches for them. Only a leader that has answered is asked.

@@ -248,7 +248,11 @@ pub struct Answer {
 impl Answer {
     /// Runs the command to its end.
     pub fn of(command: Command, bench: &Bench) -> Answer {
-        let mut process = Process::start(command, bench);
+        Answer::of_process(Process::start(command, bench))
+    }
+
+    /// Waits for the end of a process.
+    pub fn of_process(mut process: Process) -> Answer {
         let code = process.exit_code();
         let text = |name: &str| fs::read_to_string(process.out.path().join(name)).expect("text");
         Answer {

@@ -15,6 +15,7 @@ mod words;
 
 use std::time::Duration;
 
+use raft_over_mqtt::Mqtt;
 use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use serde_json::{Value, json};
 
@@ -33,6 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// [`TIMEOUT`] with `--thorough`.
 const THOROUGH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// [`TIMEOUT`] for `setup` and `join`, which need all results also on a slow link.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl DoctorArgs {
     pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
@@ -70,6 +74,11 @@ async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<
         Failure::usage("there is no broker to examine, only direct:// addresses: `mqraft status` shows the direct paths")
     })?;
     let words = Words::new(&prefix, &cluster, &id);
+    let timeout = if args.thorough {
+        THOROUGH_TIMEOUT
+    } else {
+        TIMEOUT
+    };
     let mut reports = Vec::new();
     // An interrupted examination still removes its retained messages.
     let interrupted = interrupted()?;
@@ -78,7 +87,9 @@ async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<
     });
     for broker in mqtt.split() {
         let doctor = Doctor::new(broker, &prefix, &cluster, &id, keys.clone());
-        let report = describe(doctor, &layer, args)
+        let report = describe(doctor, &layer, timeout)
+            .thorough(args.thorough)
+            .force_login(args.force_login)
             .examine_until(stop.as_mut())
             .await?;
         if format == Format::Text {
@@ -98,8 +109,35 @@ async fn examine(mut layer: Layer, args: &DoctorArgs, format: Format) -> Result<
     verdict(&reports)
 }
 
-/// Gives the doctor the node's settings that decide how it uses the broker.
-fn describe(doctor: Doctor, layer: &Layer, args: &DoctorArgs) -> Doctor {
+/// The URL of each broker of a node that is being set up, and a doctor for it.
+pub(super) fn for_each_broker(layer: &Layer) -> Result<Vec<(String, Doctor)>, Failure> {
+    let layer = Layer {
+        is_own_client_id: true,
+        ..layer.clone()
+    };
+    let Connection { mqtt, keys, .. } = Connection::resolve(&layer)?;
+    let id = layer.id.as_deref().unwrap_or_default();
+    let brokers = mqtt.only_brokers().into_iter().flat_map(Mqtt::split);
+    let doctors = brokers.map(|broker| {
+        let url = broker.url();
+        let doctor = Doctor::new(broker, layer.prefix(), layer.cluster(), id, keys.clone());
+        (url, describe(doctor, &layer, SETUP_TIMEOUT))
+    });
+    Ok(doctors.collect())
+}
+
+/// A finding and its remedy in one line.
+pub(super) fn in_words(layer: &Layer, report: &Report, finding: &Finding) -> String {
+    let id = layer.id.as_deref().unwrap_or_default();
+    let said = Words::new(layer.prefix(), layer.cluster(), id).say(finding, &report.broker);
+    match said.remedy {
+        Some(remedy) => format!("{}; {remedy}", said.finding),
+        None => said.finding,
+    }
+}
+
+/// Gives the doctor the node's settings that decide how it uses the broker, and its default timeout.
+fn describe(doctor: Doctor, layer: &Layer, timeout: Duration) -> Doctor {
     let doctor = match &layer.data_dir {
         Some(dir) => doctor.data_dir(dir),
         None => doctor,
@@ -111,18 +149,15 @@ fn describe(doctor: Doctor, layer: &Layer, args: &DoctorArgs) -> Doctor {
     };
     let doctor = match time(layer.timeout) {
         Some(timeout) => doctor.timeout(timeout),
-        None if args.thorough => doctor.timeout_or_longer(THOROUGH_TIMEOUT),
-        None => doctor.timeout_or_longer(TIMEOUT),
+        None => doctor.timeout_or_longer(timeout),
     };
     doctor
         .one_session(layer.one_session == Some(true))
-        .force_login(args.force_login)
         .voters(layer.voters())
         .auto(layer.is_auto())
         .requests(layer.requests == Some(true))
         .mirror(layer.mirror.is_some())
         .tiebreaker(layer.is_broker_tiebreaker())
-        .thorough(args.thorough)
 }
 
 /// The exit code: 0 where nothing stands in a node's way, 1 where something does, 3 where no

@@ -57,7 +57,7 @@ impl Words {
         })
     }
 
-    fn say(&self, finding: &Finding, broker: &str) -> Verdict {
+    pub(super) fn say(&self, finding: &Finding, broker: &str) -> Verdict {
         let id = &self.id;
         let said = match finding {
             Finding::Connected { version, took } => Verdict {

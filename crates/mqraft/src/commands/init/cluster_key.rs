@@ -1,4 +1,4 @@
-//! The cluster key that `mqraft init` keeps, copies or creates.
+//! The cluster key that a machine keeps, copies or creates. Only the first machine creates one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,19 +10,21 @@ use crate::settings::places::CLUSTER_KEY;
 use crate::settings::{Layer, read_key_file};
 
 /// The cluster key, and where it comes from.
-pub(super) enum Key {
+pub(crate) enum Key {
     /// `--insecure`: no cluster key.
     Insecure,
     /// `--trust-broker`: no cluster key.
     Broker,
     /// The file exists already.
     Kept(PathBuf),
-    /// The file is to be written, with a new cluster key or a copy of `from`.
+    /// The file is to be written, with a new cluster key or the one `from` a file or an invitation.
     New {
         path: PathBuf,
         text: String,
-        from: Option<PathBuf>,
+        from: Option<String>,
     },
+    /// A machine that joins was given no key. The stand-in only serves to check the other settings.
+    Missing { path: PathBuf, stand_in: String },
 }
 
 impl Key {
@@ -34,6 +36,9 @@ impl Key {
             return Ok(Key::Broker);
         }
         let path = dir.join(CLUSTER_KEY);
+        if let Some(text) = &layer.cluster_key {
+            return Key::of_invitation(path, text);
+        }
         let given = layer.cluster_key_file.as_ref();
         let is_there = |given: &PathBuf| {
             let is_same =
@@ -43,10 +48,16 @@ impl Key {
         match given {
             None if !path.exists() => {
                 let text = raft_over_mqtt::generate_cluster_key()?.to_text();
-                Ok(Key::New {
-                    path,
-                    text,
-                    from: None,
+                Ok(match layer.join {
+                    Some(true) => Key::Missing {
+                        path,
+                        stand_in: text,
+                    },
+                    _ => Key::New {
+                        path,
+                        text,
+                        from: None,
+                    },
                 })
             }
             Some(given) if !is_there(given) => {
@@ -68,7 +79,7 @@ impl Key {
                 Ok(Key::New {
                     path,
                     text,
-                    from: Some(given.clone()),
+                    from: Some(given.display().to_string()),
                 })
             }
             _ => {
@@ -78,10 +89,27 @@ impl Key {
         }
     }
 
+    fn of_invitation(path: PathBuf, text: &str) -> Result<Key, Failure> {
+        if !path.exists() {
+            let (text, from) = (text.to_owned(), Some("the invitation".to_owned()));
+            return Ok(Key::New { path, text, from });
+        }
+        match read_key_file(&path)?.to_text().trim_end().ends_with(text) {
+            true => Ok(Key::Kept(path)),
+            false => Err(Failure::new(
+                Exit::Disk,
+                format!(
+                    "{} holds another cluster key than the invitation, and may be its only copy: move it away",
+                    path.display()
+                ),
+            )),
+        }
+    }
+
     pub(super) fn path(&self) -> Option<&Path> {
         match self {
             Key::Insecure | Key::Broker => None,
-            Key::Kept(path) | Key::New { path, .. } => Some(path),
+            Key::Kept(path) | Key::New { path, .. } | Key::Missing { path, .. } => Some(path),
         }
     }
 
@@ -91,7 +119,7 @@ impl Key {
             Key::Kept(path) => {
                 secret_file::give_to_owner(path).map_err(cannot("let the service read", path))
             }
-            Key::Insecure | Key::Broker => Ok(()),
+            Key::Insecure | Key::Broker | Key::Missing { .. } => Ok(()),
         }
     }
 
@@ -104,9 +132,12 @@ impl Key {
                 from: Some(from),
                 ..
             } => Some(format!(
-                "wrote {}: the cluster key, from {}",
-                path.display(),
-                from.display()
+                "wrote {}: the cluster key, from {from}",
+                path.display()
+            )),
+            Key::Missing { path, .. } => Some(format!(
+                "warning: {} is missing: copy the cluster key there from the first machine before you start the node",
+                path.display()
             )),
             Key::New { path, .. } => Some(format!("wrote {}: a new cluster key", path.display())),
         }

@@ -57,7 +57,9 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
             );
             file.set("trust-broker", Some("true".to_owned()));
         }
-        Key::Kept(_) | Key::New { .. } => file.set("cluster-key-file", Some(quoted(CLUSTER_KEY))),
+        Key::Kept(_) | Key::New { .. } | Key::Missing { .. } => {
+            file.set("cluster-key-file", Some(quoted(CLUSTER_KEY)))
+        }
     }
 
     file.part("The name of this node: a different one on each machine.");

@@ -1,18 +1,17 @@
 //! `mqraft init`: a node's configuration with comments, and the cluster key beside it.
 //!
 //! The file has the settings that flags gave; only the broker, a service and the settings of a pair are asked for, and
-//! only at a terminal. Nothing is written before the file has been read as `mqraft node` will read it, and nothing that
-//! is there is overwritten.
+//! only at a terminal.
 
 mod cluster_key;
 mod config_file;
-mod offers;
+pub(super) mod files;
+pub(super) mod offers;
 mod pair;
 pub(crate) mod paths;
 pub(crate) mod section;
-mod service;
+pub(super) mod service;
 
-use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
@@ -24,14 +23,13 @@ use crate::commands::question::ask;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::secret_file;
-use crate::service::config::Definition;
 use crate::settings::places::{self, CLUSTER_KEY, CONFIG};
-use crate::settings::{InitFlags, Layer, NodeSettings, unlisted};
+use crate::settings::{InitFlags, Layer, unlisted};
 use cluster_key::Key;
-use paths::{cannot, for_shell};
+use files::{Files, has_secret_url, holds_secret};
+use paths::for_shell;
 use section::SectionArgs;
-use service::{Copied, how_to_start};
+use service::how_to_start;
 
 /// Writes a commented configuration file and a cluster key, and prints the command for the next machine. Without
 /// --broker, it asks questions on the terminal about the broker, a service and the settings of a pair.
@@ -60,14 +58,7 @@ fn write_all(
     mut section: SectionArgs,
     format: Format,
 ) -> Result<(), Failure> {
-    let dir = match dir.or_else(places::config_dir) {
-        Some(dir) => std::path::absolute(&dir).map_err(cannot("find", &dir))?,
-        None => {
-            return Err(Failure::usage(
-                "--dir DIR is required: this user has no default directory for the configuration",
-            ));
-        }
-    };
+    let dir = files::directory(dir)?;
     let config = dir.join(CONFIG);
     if config.exists() {
         return Err(Failure::new(
@@ -86,44 +77,17 @@ fn write_all(
         offers::complete(&mut layer)?;
     }
     pair::check(&layer)?;
-    // The configuration names files, and other users may read it.
-    if [&layer.ca, &layer.cert, &layer.key]
-        .into_iter()
-        .flatten()
-        .any(|path| input::holds_key(&path.to_string_lossy()))
-    {
-        return Err(Failure::usage(input::InputError::Content.to_string()));
-    }
-    let copies = match service::reads(&config) {
-        true => Copied::find(&mut layer, &dir)?,
-        false => Vec::new(),
-    };
-    let key = Key::find(&dir, &layer)?;
-    let text = config_file::text(&layer, &config, &key)? + &section.text()?;
-    check(&text, &dir, &key, &copies)?;
-
-    fs::create_dir_all(&dir).map_err(cannot("make", &dir))?;
-    key.write()?;
-    copies.iter().try_for_each(Copied::write)?;
-    let has_secret = layer
-        .brokers()
-        .iter()
-        .chain(&layer.proxy)
-        .any(|url| holds_secret(url));
-    let is_known = has_secret
+    let files = Files::plan(&dir, &mut layer, service::is_in_home)?;
+    files.write(&layer, &section)?;
+    let key = &files.key;
+    let is_known = has_secret_url(&layer)
         || layer.username.is_some()
         || layer.password_file.is_some()
         || layer.cert.is_some();
-    let mode = if has_secret || layer.fence.as_deref().is_some_and(holds_secret) {
-        secret_file::SECRET
-    } else {
-        0o644
-    };
-    secret_file::create(&config, text.as_bytes(), mode).map_err(cannot("write", &config))?;
     let data_dir = layer.data_dir.clone().unwrap_or_default();
     let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
     let id = layer.id.clone().unwrap_or_default();
-    let next = next_machine(&layer, &key) + &section.for_next_machine()?;
+    let next = next_machine(&layer, key) + &section.for_next_machine()?;
     let doubt = unlisted(&id, layer.voters());
     output::answer(
         format,
@@ -136,13 +100,12 @@ fn write_all(
             )];
             lines.extend(section.told());
             lines.extend(offers::told(&layer, asks));
-            lines.extend(key.told());
-            lines.extend(copies.iter().map(Copied::told));
+            lines.extend(files.told());
             lines.extend(doubt.as_ref().map(|doubt| format!("warning: {doubt}")));
             lines.push(start);
             lines.push(format!(
                 "\nOn the next machine{}:\n  {next}",
-                to_copy(&layer, &key)
+                to_copy(&layer, key)
             ));
             if is_known {
                 lines.push(
@@ -167,8 +130,8 @@ fn write_all(
     )
 }
 
-/// Asks for the broker where flags do not name it, and takes defaults for the rest.
-fn complete(mut layer: Layer) -> Result<Layer, Failure> {
+/// Takes defaults for the node's name, its data directory and the way in which the cluster forms.
+pub(super) fn with_defaults(mut layer: Layer) -> Result<Layer, Failure> {
     if layer.id.is_none() {
         layer.id = Some(places::node_name()?);
     }
@@ -180,6 +143,12 @@ fn complete(mut layer: Layer) -> Result<Layer, Failure> {
     if !layer.is_told_voters() {
         layer.auto = Some(true);
     }
+    Ok(layer)
+}
+
+/// Asks for the broker where flags do not name it, and takes defaults for the rest.
+fn complete(layer: Layer) -> Result<Layer, Failure> {
+    let mut layer = with_defaults(layer)?;
     if layer.broker.is_none() {
         if !io::stdin().is_terminal() {
             return Err(Failure::usage(
@@ -202,30 +171,22 @@ fn to_copy(layer: &Layer, key: &Key) -> String {
     }
 }
 
-/// Reads the file as a node does.
-fn check(text: &str, dir: &Path, key: &Key, copies: &[Copied]) -> Result<(), Failure> {
-    let mut layer = Layer::from_toml(text)
-        .map_err(|why| Failure::usage(format!("the configuration: {why}")))?;
-    for section in &layer.services {
-        Definition::of(section, dir, &layer)
-            .map_err(|why| Failure::usage(format!("the configuration, {why}")))?;
-    }
-    // The copies are not written yet.
-    copies.iter().for_each(|copy| copy.name_source(&mut layer));
-    match key {
-        Key::Insecure | Key::Broker => {}
-        Key::Kept(path) => layer.cluster_key_file = Some(path.clone()),
-        Key::New { text, .. } => {
-            layer.cluster_key_file = None;
-            layer.cluster_key = Some(text.clone());
-        }
-    }
-    Ok(NodeSettings::resolve(layer)?.builder.verify()?)
+/// The brokers' URLs for another machine, without this machine's secrets.
+pub(super) fn shared_brokers(layer: &Layer) -> Vec<String> {
+    let shared = |url: &String| match holds_secret(url) {
+        true => Mqtt::new(url).map_or(String::new(), |broker| broker.url()),
+        false => url.clone(),
+    };
+    layer.brokers().iter().map(shared).collect()
 }
 
-/// Whether a URL holds what only its node should know: a user and password, or a query, which may be a signature.
-fn holds_secret(url: &str) -> bool {
-    url.contains(['@', '?'])
+/// The proxy's URL for another machine, without this machine's login.
+pub(super) fn shared_proxy(layer: &Layer) -> Option<String> {
+    let url = layer.proxy.as_ref()?;
+    Some(
+        url.rsplit_once('@')
+            .map_or(url.clone(), |(_, host)| format!("http://{host}")),
+    )
 }
 
 /// The command for the next machine, with the settings that all nodes share. Only the first machine founds a cluster.
@@ -236,12 +197,8 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
             words.extend([format!("--{name}"), for_shell(&value)]);
         }
     };
-    for url in layer.brokers() {
-        let shown = match holds_secret(url) {
-            true => Mqtt::new(url).map_or(String::new(), |broker| broker.url()),
-            false => url.clone(),
-        };
-        flag("broker", Some(shown));
+    for url in shared_brokers(layer) {
+        flag("broker", Some(url));
     }
     flag(
         "mqtt-version",
@@ -250,17 +207,7 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
     let ca = layer.ca.as_deref().and_then(Path::file_name);
     flag("ca", ca.map(|name| name.to_string_lossy().into_owned()));
     flag("alpn", layer.alpn.clone());
-    let without_login = |url: &str| {
-        url.rsplit_once('@')
-            .map(|(_, host)| format!("http://{host}"))
-    };
-    flag(
-        "proxy",
-        layer
-            .proxy
-            .clone()
-            .map(|url| without_login(&url).unwrap_or(url)),
-    );
+    flag("proxy", shared_proxy(layer));
     flag("cluster", layer.cluster.clone());
     flag("prefix", layer.prefix.clone());
     flag(
@@ -279,7 +226,9 @@ fn next_machine(layer: &Layer, key: &Key) -> String {
     match key {
         Key::Insecure => words.push("--insecure".to_owned()),
         Key::Broker => words.push("--trust-broker".to_owned()),
-        Key::Kept(_) | Key::New { .. } => flag("cluster-key-file", Some(CLUSTER_KEY.to_owned())),
+        Key::Kept(_) | Key::New { .. } | Key::Missing { .. } => {
+            flag("cluster-key-file", Some(CLUSTER_KEY.to_owned()))
+        }
     }
     if layer.is_auto() {
         words.push("--join".to_owned());

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use crate::commands::question::ask;
+use crate::commands::question::{ask, confirm};
 use crate::exit::Failure;
 use crate::settings::{Layer, Span};
 
 /// The values that are proposed.
-pub(super) const ADDRESS: &str = "0.0.0.0:7374";
+pub(crate) const ADDRESS: &str = "0.0.0.0:7374";
 pub(super) const TIME: &str = "60s";
 
 /// Each setting in a sentence, without its subject.
@@ -19,7 +19,7 @@ pub(super) const TAKE_OVER: &str = "lets a machine of a pair go on by itself aft
 const PLACEHOLDER: &str = "ADDRESS-OF-THIS-MACHINE";
 
 /// A direct path needs a cluster key.
-fn lacks_direct(layer: &Layer) -> bool {
+pub(crate) fn lacks_direct(layer: &Layer) -> bool {
     layer.direct.is_none() && layer.insecure != Some(true) && layer.trust_broker != Some(true)
 }
 
@@ -35,24 +35,21 @@ fn is_pair(layer: &Layer) -> bool {
 
 /// Asks a pair for those that it lacks and can have.
 pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
-    while is_pair(layer) && lacks_direct(layer) {
-        let question =
-            format!("--direct {ADDRESS} {DIRECT}.\nOpen that port? (yes, or Enter for no)");
-        match ask(&question)?.to_lowercase().as_str() {
-            "y" | "yes" => layer.direct = Some(ADDRESS.to_owned()),
-            "" | "n" | "no" => break,
-            _ => {}
-        }
+    let question = format!("--direct {ADDRESS} {DIRECT}.\nOpen that port?");
+    if is_pair(layer) && lacks_direct(layer) && confirm(&question)? {
+        layer.direct = Some(ADDRESS.to_owned());
     }
     while lacks_take_over(layer) {
-        let question =
-            format!("--take-over-after {TAKE_OVER}.\nTime, such as {TIME} (Enter for never)");
-        match ask(&question)?.to_lowercase().as_str() {
-            "" | "never" | "no" => break,
-            time => match time.parse::<Span>() {
-                Ok(time) => layer.take_over_after = Some(time),
-                Err(why) => eprintln!("{why}"),
-            },
+        let question = format!("--take-over-after {TAKE_OVER}.\nTime, or never (Enter for {TIME})");
+        let answer = ask(&question)?.to_lowercase();
+        let time = match answer.as_str() {
+            "never" | "no" => break,
+            "" => TIME,
+            time => time,
+        };
+        match time.parse::<Span>() {
+            Ok(time) => layer.take_over_after = Some(time),
+            Err(why) => eprintln!("{why}"),
         }
     }
     Ok(())

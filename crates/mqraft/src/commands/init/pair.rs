@@ -1,5 +1,7 @@
 //! The question of `mqraft init` for two machines: what decides when they no longer hear each other?
 
+use raft_over_mqtt::Mqtt;
+
 use crate::commands::question::ask;
 use crate::exit::Failure;
 use crate::settings::Layer;
@@ -9,7 +11,7 @@ With only two machines, what decides which goes on when the other fails?
   broker  the broker, if it is one process on a third machine, such as Mosquitto on a router
   fence   a command that switches the other machine off, if the brokers run on the two machines
   none    there will be a third machine or a witness, which is the safest
-Tiebreaker (Enter for none)";
+Tiebreaker";
 
 /// Stands for the fence command in the line for the next machine.
 const PLACEHOLDER: &str = "COMMAND-THAT-SWITCHES-THE-FIRST-MACHINE-OFF";
@@ -32,9 +34,15 @@ pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
     if layer.tiebreaker.is_some() || layer.fence.is_some() || ![0, 2].contains(&voters) {
         return Ok(());
     }
+    let recommended = recommended(layer);
     loop {
-        match ask(QUESTION)?.to_lowercase().as_str() {
-            "" | "none" => {}
+        let answer = ask(&format!("{QUESTION} (Enter for {recommended})"))?.to_lowercase();
+        match if answer.is_empty() {
+            recommended
+        } else {
+            &answer
+        } {
+            "none" => {}
             "broker" if layer.broker_count() > 1 => {
                 eprintln!("The broker decides only if there is one, and several are given.");
                 continue;
@@ -44,6 +52,22 @@ pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
             _ => continue,
         }
         return Ok(());
+    }
+}
+
+/// The broker, unless the URLs show that there is not exactly one on another machine.
+fn recommended(layer: &Layer) -> &'static str {
+    let is_loopback = |url: &String| {
+        let url = Mqtt::new(url)
+            .map(|broker| broker.url())
+            .unwrap_or_default();
+        ["://127.", "://localhost:", "://[::1]"]
+            .iter()
+            .any(|host| url.contains(host))
+    };
+    match layer.broker_count() == 1 && !layer.brokers().iter().any(is_loopback) {
+        true => "broker",
+        false => "none",
     }
 }
 

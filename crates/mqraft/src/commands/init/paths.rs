@@ -5,10 +5,16 @@ use std::path::Path;
 
 pub(crate) use crate::escape::for_shell;
 use crate::exit::{Exit, Failure};
+use crate::settings::places::sudo_hint;
 
 pub(crate) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure {
     let message = format!("cannot {what} {}", path.display());
-    move |error| Failure::new(Exit::Disk, format!("{message}: {error}"))
+    move |error| {
+        Failure::new(
+            Exit::Disk,
+            format!("{message}: {error}{}", sudo_hint(&error)),
+        )
+    }
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ const EXAMPLE: &str =
 
 #[derive(Args)]
 #[command(next_help_heading = "Service")]
-pub(super) struct SectionArgs {
+pub(crate) struct SectionArgs {
     /// Writes a section for a service of this name, which the node runs on one machine at a time.
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
@@ -82,7 +82,7 @@ impl SectionArgs {
         Ok(words.collect())
     }
 
-    pub(super) fn told(&self) -> Option<String> {
+    pub(crate) fn told(&self) -> Option<String> {
         let name = self.service.as_ref()?;
         Some(format!(
             "the node runs the service {name} when it is this machine's turn"

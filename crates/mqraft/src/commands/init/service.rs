@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raft_over_mqtt::input;
+
 use super::paths::{cannot, for_shell};
 use crate::exit::Failure;
 use crate::secret_file;
@@ -13,8 +15,11 @@ use crate::settings::places::{CLUSTER_KEY, CONFIG};
 /// Directories that the unit hides from its program (`ProtectHome=`).
 const HOMES: [&str; 3] = ["/root", "/home", "/run/user"];
 
+/// The file for the authority that an invitation holds.
+const AUTHORITY: &str = "broker-ca.pem";
+
 /// Whether the service is installed, and reads this configuration.
-pub(super) fn reads(config: &Path) -> bool {
+pub(crate) fn reads(config: &Path) -> bool {
     let units = ["/etc/systemd/system", "/usr/lib/systemd/system"];
     let mut units = units
         .iter()
@@ -26,20 +31,8 @@ pub(super) fn reads(config: &Path) -> bool {
 /// cannot write.
 pub(super) fn how_to_start(config: &Path, data_dir: &Path) -> String {
     if reads(config) {
-        let mut lines = vec!["\nStart the node:".to_owned()];
-        // The unit may write nowhere else.
-        if !data_dir.starts_with("/var/lib/mqraft") {
-            let dir = for_shell(&data_dir.display().to_string());
-            lines.push(format!("  install -d -o mqraft -g mqraft -m 700 {dir}"));
-            let unit = "/etc/systemd/system/mqraft.service.d";
-            lines.push(format!("  install -d {unit}"));
-            lines.push(format!(
-                "  printf '[Service]\\nReadWritePaths=%s\\n' {dir} >{unit}/data-dir.conf"
-            ));
-            lines.push("  systemctl daemon-reload".to_owned());
-        }
-        lines.push("  systemctl enable --now mqraft".to_owned());
-        return lines.join("\n");
+        let commands = unit_commands("mqraft", data_dir).join("\n  ");
+        return format!("\nStart the node:\n  {commands}");
     }
     let config = config.display();
     format!(
@@ -47,6 +40,33 @@ pub(super) fn how_to_start(config: &Path, data_dir: &Path) -> String {
          mqraft node --config {config}\n  \
          mqraft run --node --config {config} -- PROGRAM"
     )
+}
+
+/// Whether the packaged units may write to this directory.
+pub(crate) fn may_write(data_dir: &Path) -> bool {
+    data_dir.starts_with("/var/lib/mqraft")
+}
+
+/// The commands that start a packaged unit with this data directory.
+pub(crate) fn unit_commands(unit: &str, data_dir: &Path) -> Vec<String> {
+    let mut commands = Vec::new();
+    if !may_write(data_dir) {
+        let dir = for_shell(&data_dir.display().to_string());
+        let drop_ins = format!("/etc/systemd/system/{unit}.service.d");
+        commands.extend([
+            format!("install -d -o mqraft -g mqraft -m 700 {dir}"),
+            format!("install -d {drop_ins}"),
+            format!("printf '[Service]\\nReadWritePaths=%s\\n' {dir} >{drop_ins}/data-dir.conf"),
+            "systemctl daemon-reload".to_owned(),
+        ]);
+    }
+    commands.push(format!("systemctl enable --now {unit}"));
+    commands
+}
+
+/// Whether the unit cannot see this file, because it is in a user's directory.
+pub(crate) fn is_in_home(file: &Path) -> bool {
+    HOMES.iter().any(|home| file.starts_with(home))
 }
 
 fn files(layer: &mut Layer) -> impl Iterator<Item = &mut PathBuf> {
@@ -59,8 +79,9 @@ fn files(layer: &mut Layer) -> impl Iterator<Item = &mut PathBuf> {
     files.into_iter().flatten()
 }
 
-/// A file of a user's directory, and its copy beside the configuration.
-pub(super) struct Copied {
+/// A file, and its copy beside the configuration.
+pub(crate) struct Copied {
+    /// A path, or the PEM text of an invitation.
     from: PathBuf,
     to: PathBuf,
     bytes: Vec<u8>,
@@ -68,11 +89,15 @@ pub(super) struct Copied {
 
 impl Copied {
     /// Finds the files that the service could not read, and makes `layer` name their copies in `dir`.
-    pub(super) fn find(layer: &mut Layer, dir: &Path) -> Result<Vec<Copied>, Failure> {
+    pub(super) fn find(
+        layer: &mut Layer,
+        dir: &Path,
+        needs_copy: fn(&Path) -> bool,
+    ) -> Result<Vec<Copied>, Failure> {
         let mut copies: Vec<Copied> = Vec::new();
         for file in files(layer) {
             let from = std::path::absolute(&*file).map_err(cannot("find", file))?;
-            if !HOMES.iter().any(|home| from.starts_with(home)) {
+            if !needs_copy(&from) {
                 continue;
             }
             let bytes = fs::read(&from).map_err(cannot("read", &from))?;
@@ -93,6 +118,27 @@ impl Copied {
             }
         }
         Ok(copies)
+    }
+
+    /// The broker's authority from an invitation. Makes `layer` name its file in `dir`.
+    pub(crate) fn of_authority(
+        pem: String,
+        dir: &Path,
+        layer: &mut Layer,
+    ) -> Result<Copied, Failure> {
+        let (to, bytes) = (dir.join(AUTHORITY), pem.clone().into_bytes());
+        if fs::read(&to).is_ok_and(|there| there != bytes) {
+            return Err(Failure::usage(format!(
+                "{} holds another authority than the invitation: move it away, or use it with --ca",
+                to.display()
+            )));
+        }
+        layer.ca = Some(to.clone());
+        Ok(Copied {
+            from: pem.into(),
+            to,
+            bytes,
+        })
     }
 
     /// Has `layer` name the file again that the copy is made of.
@@ -119,6 +165,10 @@ impl Copied {
 
     pub(super) fn told(&self) -> String {
         let (from, to) = (self.from.display(), self.to.display());
-        format!("wrote {to}: a copy of {from}, where the service can read it")
+        match input::is_pem(&self.from) {
+            true => format!("wrote {to}: the broker's authority, from the invitation"),
+            false if self.from == self.to => format!("kept {to}, and let the service read it"),
+            false => format!("wrote {to}: a copy of {from}, where the service can read it"),
+        }
     }
 }

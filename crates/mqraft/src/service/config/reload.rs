@@ -29,7 +29,7 @@ impl Callers {
                 match control::accept(&listener).await {
                     (mut caller, false) => {
                         let refusal = Outcome::Err(
-                            "only root and the node's own user may reload it".to_owned(),
+                            "only root and the node's own user may reload it: run the command with sudo".to_owned(),
                         );
                         let _ = notice::send(&mut caller, &refusal).await;
                     }

@@ -756,9 +756,35 @@ fn a_wiped_voter_is_not_shown_as_a_voter() {
 // The small commands.
 
 #[test]
+fn the_short_help_fits_a_screen_and_says_where_to_start() {
+    let bench = Bench::without_broker();
+    let short = bench.run_ok("-h").stdout;
+    assert_eq!(
+        bench.run("").expect_exit(2).stderr.trim_end(),
+        short.trim_end()
+    );
+    // The prompt takes the last line of the screen.
+    assert!(
+        short.lines().count() < 24 && short.lines().all(|line| line.len() <= 80),
+        "{short}"
+    );
+    for words in [
+        "mqraft setup mqtt://",
+        "\n  join ",
+        "\n  status ",
+        "mqraft --help",
+    ] {
+        assert!(short.contains(words), "{short}");
+    }
+    for long in ["--help", "help"] {
+        bench.run_ok(long).assert_stdout_has("\n  take-over ");
+    }
+}
+
+#[test]
 fn help_names_the_exit_codes_and_shells_can_complete() {
     let bench = Bench::without_broker();
-    for command in ["--help", "-h", "exit-codes"] {
+    for command in ["--help", "exit-codes"] {
         assert!(bench.run_ok(command).stdout.contains("outcome unknown"));
     }
     for shell in ["bash", "zsh", "fish"] {

@@ -152,7 +152,7 @@ fn credentials_in_a_url_stay_on_their_machine() {
     said.assert_contains("are not in that command");
 }
 
-/// At a terminal it asks for the broker, a service and a tiebreaker, and without a tiebreaker for nothing else.
+/// At a terminal it asks for the broker, a service and the settings of a pair, and Enter gives a pair that fails over.
 #[test]
 fn a_person_is_asked_what_must_be_known() {
     let bench = Bench::without_broker();
@@ -165,13 +165,37 @@ fn a_person_is_asked_what_must_be_known() {
     rustix::io::write(&terminal, b"/opt/door.sh --fast\n").expect("it reads");
     asking.expect_log("Enter for door");
     rustix::io::write(&terminal, b"\n").expect("it reads");
-    asking.expect_log("Tiebreaker (Enter for none)");
-    rustix::io::write(&terminal, b"\n").expect("it reads");
+    for question in [
+        "Tiebreaker (Enter for broker)",
+        "Open that port? [Y/n]",
+        "(Enter for 60s)",
+    ] {
+        asking.expect_log(question);
+        rustix::io::write(&terminal, b"\n").expect("it reads");
+    }
     asking.expect_exit(0);
     let written = fs::read_to_string(dir.join("mqraft.toml")).expect("a file");
     written.assert_contains("\nbroker = \"mqtts://broker.example\"\n");
-    written.assert_contains("\nauto = true\n");
+    for setting in [
+        "auto = true",
+        "tiebreaker = \"broker\"",
+        "direct = \"0.0.0.0:7374\"",
+        "take-over-after = \"60s\"",
+    ] {
+        written.assert_contains(&format!("\n{setting}\n"));
+    }
     written.assert_contains("\n[service.door]\ncommand = \"/opt/door.sh --fast\"\n");
+}
+
+#[test]
+fn a_broker_on_this_machine_is_not_recommended_and_ctrl_d_agrees_to_nothing() {
+    let bench = Bench::without_broker();
+    let (mut asking, terminal) = in_terminal(&bench, "init --id gw-1 --data-dir data --dir etc");
+    rustix::io::write(&terminal, b"mqtt://localhost\n\n").expect("it reads");
+    asking.expect_log("Tiebreaker (Enter for none)");
+    rustix::io::write(&terminal, b"\x04").expect("it reads");
+    asking.expect_exit(2);
+    assert!(!bench.path("etc").exists());
 }
 
 /// A node without a data directory takes the usual one and says so; a key that others can read is warned of.

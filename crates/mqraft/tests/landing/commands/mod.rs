@@ -11,6 +11,7 @@ mod init;
 mod input;
 mod overwriting;
 mod secrets;
+mod setup;
 mod status;
 mod systemd;
 mod terminal;

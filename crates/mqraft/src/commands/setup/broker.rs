@@ -1,0 +1,104 @@
+//! What `setup` and `join` find out about the broker, by the doctor's examination.
+
+use std::time::Duration;
+
+use raft_over_mqtt::doctor::{AsTiebreaker, Finding, Report, Severity};
+
+use super::transcript::Transcript;
+use crate::commands::doctor;
+use crate::exit::{Exit, Failure};
+use crate::settings::Layer;
+
+/// The findings about all brokers. There are none if the settings have only `direct://` addresses.
+pub(super) struct Examined(Vec<Report>);
+
+impl Examined {
+    pub(super) async fn of(
+        layer: &Layer,
+        transcript: &mut Transcript,
+    ) -> Result<Examined, Failure> {
+        let mut reports = Vec::new();
+        for (url, doctor) in doctor::for_each_broker(layer)? {
+            transcript.say(format!("examining the broker {url}"))?;
+            reports.push(doctor.examine().await?);
+        }
+        Ok(Examined(reports))
+    }
+
+    fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.0.iter().flat_map(|report| &report.findings)
+    }
+
+    pub(super) fn has(&self, is_meant: impl Fn(&Finding) -> bool) -> bool {
+        self.findings().any(is_meant)
+    }
+
+    /// Fails if a node cannot work with a broker, and reports the warnings. The findings about a tiebreaker count only
+    /// if `layer` has one, and those about timeouts never, because the failover time is chosen to fit.
+    pub(super) fn must_be_fit(
+        &self,
+        layer: &Layer,
+        transcript: &mut Transcript,
+    ) -> Result<(), Failure> {
+        let mut faults = Vec::new();
+        for (report, finding) in self
+            .0
+            .iter()
+            .flat_map(|it| it.findings.iter().map(move |one| (it, one)))
+        {
+            let text = doctor::in_words(layer, report, finding);
+            match (finding, finding.severity()) {
+                (Finding::NotConnected(_), _) => return Err(Failure::new(Exit::Broker, text)),
+                (Finding::NoTime(_), _) => return Err(Failure::new(Exit::NoAnswer, text)),
+                (Finding::Timeouts(_), _) => {}
+                (Finding::Tiebreaker(_), _) if !layer.is_broker_tiebreaker() => {}
+                (_, Severity::Fault) => faults.push(text),
+                (_, Severity::Warning) => transcript.say(format!("warning: {text}"))?,
+                _ => {}
+            }
+        }
+        match faults.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::new(
+                Exit::Negative,
+                format!(
+                    "the broker is not fit for this node:\n{}",
+                    faults.join("\n")
+                ),
+            )),
+        }
+    }
+
+    /// Why the broker cannot be a tiebreaker, if the examination shows that.
+    pub(super) fn why_no_tiebreaker(&self) -> Option<&'static str> {
+        match self.0.len() {
+            0 => return Some("there is no broker"),
+            1 => {}
+            _ => return Some("there are several brokers"),
+        }
+        self.findings().find_map(|finding| match finding {
+            Finding::Tiebreaker(AsTiebreaker::Local) => Some("the broker runs on this machine"),
+            Finding::Tiebreaker(AsTiebreaker::Bridged(_)) => Some("the broker is bridged"),
+            Finding::Tiebreaker(AsTiebreaker::Clustered(_)) => Some("the broker is a cluster"),
+            Finding::Tiebreaker(
+                AsTiebreaker::Flags { work: false, .. }
+                | AsTiebreaker::OutOfOrder(_)
+                | AsTiebreaker::OrderUnknown,
+            ) => Some("the broker fails the test of `mqraft doctor --tiebreaker broker`"),
+            _ => None,
+        })
+    }
+
+    /// The shortest election timeout that suits the measured link.
+    ///
+    /// It follows the usual round trip, and only has to exceed the longest one, so that a single busy moment of this
+    /// machine does not slow the cluster down for good. A heartbeat may wait behind four large frames.
+    pub(super) fn election_timeout(&self) -> Duration {
+        let needed = self.findings().map(|finding| match finding {
+            Finding::RoundTrip(trip) => (10 * trip.p50).max(3 * trip.max),
+            Finding::Payload { took, .. } => 4 * *took,
+            _ => Duration::ZERO,
+        });
+        needed.max().unwrap_or_default()
+    }
+}

@@ -1,0 +1,246 @@
+//! `mqraft join`.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+use raft_over_mqtt::doctor::Finding;
+
+use super::broker::Examined;
+use super::invitation::{Invitation, Login, Tiebreaker};
+use super::machine::Machine;
+use super::transcript::Transcript;
+use super::{SharedArgs, membership, recommended};
+use crate::commands::init::section::SectionArgs;
+use crate::commands::init::service::Copied;
+use crate::commands::init::{self};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::settings::{self, Layer};
+use crate::status::statuses::ask_all;
+
+/// Adds this machine to a cluster, or replaces a dead one: reads an invitation from the terminal or stdin, writes the
+/// settings, starts the node, and waits until it votes.
+#[derive(Args)]
+pub(crate) struct Join {
+    /// Joins as a witness: a third voter for two nodes, which serves no keys.
+    #[arg(long)]
+    witness: bool,
+    #[command(flatten)]
+    shared: SharedArgs,
+}
+
+impl Join {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let SharedArgs {
+            dir,
+            flags,
+            section,
+            ..
+        } = self.shared;
+        let flags = flags.layer().tidied();
+        let machine = Machine::find(dir, self.witness)?;
+        let existing = machine.existing(&flags)?;
+        let invitation = read_invitation()?;
+        let mut transcript = Transcript::new(context.format);
+        let (layer, has_one_session) = match existing {
+            Some(layer) => {
+                must_be_member(&machine, &layer, &invitation)?;
+                machine.report_kept(&mut transcript)?;
+                let has_one_session = layer.one_session == Some(true);
+                (layer, has_one_session)
+            }
+            None => {
+                let examined =
+                    configure(&machine, flags, &section, &invitation, &mut transcript).await?;
+                let has_one_session = examined.has(|it| matches!(it, Finding::OneSession));
+                (settings::read_file(&machine.config)?, has_one_session)
+            }
+        };
+        machine.start(&layer, &mut transcript)?;
+        let mut document = machine.json(&layer);
+        if machine.starts(&layer) && has_one_session {
+            transcript.say("the broker allows each user one session, so this command cannot watch the node: run `mqraft status` as another user of the broker")?;
+        } else if machine.starts(&layer) {
+            let joined = membership::await_vote(&machine, &layer).await?;
+            joined
+                .lines(&layer)
+                .into_iter()
+                .try_for_each(|line| transcript.say(line))?;
+            joined.add_to(&mut document);
+        }
+        transcript.finish(document)
+    }
+}
+
+fn read_invitation() -> Result<Invitation, Failure> {
+    let stdin = io::stdin();
+    if stdin.is_terminal() {
+        eprintln!(
+            "Paste the invitation from BEGIN to END, and press Enter.\n`mqraft invite` prints it on a machine of the cluster."
+        );
+    }
+    let invitation = Invitation::read(stdin.lock());
+    // The shell would run whatever was pasted after the invitation.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::termios::tcflush(&stdin, rustix::termios::QueueSelector::IFlush);
+    invitation
+}
+
+fn must_be_member(
+    machine: &Machine,
+    layer: &Layer,
+    invitation: &Invitation,
+) -> Result<(), Failure> {
+    match Invitation::of(layer)?.is_same_cluster(invitation) {
+        true => Ok(()),
+        false => Err(Failure::new(
+            Exit::Disk,
+            format!(
+                "{} is for another cluster, or has another cluster key. To give that cluster up, stop this machine's node, and move its configuration, cluster key and data directory away",
+                machine.config.display()
+            ),
+        )),
+    }
+}
+
+/// Checks that this machine can join, and writes its settings.
+async fn configure(
+    machine: &Machine,
+    flags: Layer,
+    section: &SectionArgs,
+    invitation: &Invitation,
+    transcript: &mut Transcript,
+) -> Result<Examined, Failure> {
+    let mut layer = merge(flags, invitation, machine.is_witness())?;
+    let mut files = machine.plan(&mut layer)?;
+    if let (None, Some(pem)) = (&layer.ca, invitation.authority()?) {
+        files
+            .copies
+            .push(Copied::of_authority(pem, &machine.dir, &mut layer)?);
+    }
+    let is_same_login = invitation.login.is_some() && Login::of(&layer) == invitation.login;
+    let mut trial = Layer {
+        // The verdict will show whether the tiebreaker works.
+        tiebreaker: None,
+        ..files.preview(layer.clone())
+    };
+    if is_same_login {
+        // Without a data directory, the doctor assumes that a node runs as this user, and spares its session.
+        trial.data_dir = None;
+    }
+    let examined = Examined::of(&trial, transcript).await?;
+    let fit = examined.must_be_fit(&trial, transcript);
+    fit.map_err(|failure| with_login_hint(failure, &examined, &layer, invitation))?;
+    if examined.has(|it| matches!(it, Finding::NotLoggedIn)) {
+        return Err(Failure::usage(
+            "the broker allows each user one session, and the inviting machine has this user: give this machine its own with --username NAME --password-file FILE",
+        ));
+    }
+    if examined.has(|it| matches!(it, Finding::NameTaken)) {
+        return Err(name_taken(&layer));
+    }
+    must_find_cluster(&trial, machine.starts(&layer), transcript).await?;
+    let needed = recommended::failover(examined.election_timeout());
+    if let Some(time) = layer.failover.filter(|time| 2 * time.0 < needed.0) {
+        transcript.say(format!(
+            "warning: this machine's link is too slow for a failover within {time}: set `failover = \"{needed}\"` on all machines"
+        ))?;
+    }
+    machine.write(&files, &layer, section, transcript)?;
+    Ok(examined)
+}
+
+/// The invitation's settings, with this machine's flags over them.
+fn merge(flags: Layer, invitation: &Invitation, is_witness: bool) -> Result<Layer, Failure> {
+    let mut shared = invitation.settings()?.tidied();
+    let has_choice = flags.fence.is_some() || flags.tiebreaker.is_some();
+    if invitation.tiebreaker == Some(Tiebreaker::Fence) && !has_choice && !is_witness {
+        return Err(Failure::usage(
+            "the cluster uses a fence command, and an invitation holds no command: add --fence with the one that switches the other machine off, or --tiebreaker none on a third machine",
+        ));
+    }
+    let mut layer = flags.over(Layer {
+        take_over_after: None,
+        ..shared.clone()
+    });
+    if layer.is_broker_tiebreaker() || layer.fence.is_some() {
+        layer.take_over_after = layer.take_over_after.or(shared.take_over_after.take());
+    }
+    init::with_defaults(layer)
+}
+
+/// Adds the remedy if the broker has refused this machine, and its login may be the cause.
+fn with_login_hint(
+    mut failure: Failure,
+    examined: &Examined,
+    layer: &Layer,
+    invitation: &Invitation,
+) -> Failure {
+    use raft_over_mqtt::DisconnectReason::{ConnectTimeout, Unreachable};
+    let is_unreached = examined.has(|it| {
+        matches!(
+            it,
+            Finding::NotConnected(Unreachable { .. } | ConnectTimeout { .. })
+        )
+    });
+    let own = Login::of(layer);
+    failure.message += &match (&invitation.login, &own) {
+        _ if is_unreached => String::new(),
+        (Some(Login::Certificate), None | Some(Login::User(_))) => {
+            "\nThe inviting machine logs in with a certificate, and an invitation holds no login: add this machine's own with --cert FILE --key FILE".to_owned()
+        }
+        (Some(Login::User(user)), None) => format!(
+            "\nThe inviting machine logs in as {user:?}, and an invitation holds no login: add this machine's own with --username NAME --password-file FILE"
+        ),
+        (Some(Login::User(theirs)), Some(Login::User(ours))) => format!(
+            "\nThis machine logs in as {ours:?}, and the inviting machine as {theirs:?}. If the broker has an access list, the user usually needs the name of its node"
+        ),
+        _ => String::new(),
+    };
+    failure
+}
+
+pub(super) fn name_taken(layer: &Layer) -> Failure {
+    let id = layer.id.as_deref().unwrap_or_default();
+    Failure::new(
+        Exit::Stopped,
+        format!(
+            "a running machine of the cluster is called {id} too: give this one another host name, or add --id NAME. To replace that machine, switch it off first"
+        ),
+    )
+}
+
+/// Fails if the cluster has another key, or if no node answers although this one is about to wait for its vote.
+async fn must_find_cluster(
+    layer: &Layer,
+    starts: bool,
+    transcript: &mut Transcript,
+) -> Result<(), Failure> {
+    let client = membership::connect(layer).await?;
+    let answers = ask_all(&client).await;
+    let is_forming = !client.not_formed().is_empty();
+    client.clone().close().await;
+    let mut failure = match answers {
+        Ok(nodes) if nodes.iter().any(|it| Some(&it.node) == layer.id.as_ref()) => {
+            return Err(name_taken(layer));
+        }
+        Err(failure) if !is_forming => failure,
+        _ => return Ok(()),
+    };
+    let survey = client.survey().await;
+    if let Some(node) = survey.with_other_key().first() {
+        return Err(Failure::new(
+            Exit::Negative,
+            format!(
+                "{node} has another cluster key than the invitation: run `mqraft invite` there for a current one"
+            ),
+        ));
+    }
+    if let Some(cause) = survey.cause() {
+        failure.explain(&cause);
+    }
+    match starts {
+        true => Err(failure),
+        false => transcript.say("no node of the cluster is running: this one will wait for them"),
+    }
+}

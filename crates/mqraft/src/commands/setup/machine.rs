@@ -1,0 +1,283 @@
+//! This machine's part in `setup` and `join`: its configuration, its port and its unit.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use raft_over_mqtt::short_line;
+use serde_json::{Value, json};
+
+use super::transcript::Transcript;
+use crate::commands::init::files::{self, Files};
+use crate::commands::init::paths::{cannot, for_shell};
+use crate::commands::init::section::SectionArgs;
+use crate::commands::init::service;
+use crate::exit::{Exit, Failure};
+use crate::settings::places::{self, CONFIG};
+use crate::settings::{self, Layer, unlisted};
+
+/// Exists while systemd manages the machine.
+const SYSTEMD: &str = "/run/systemd/system";
+
+/// Has a link for each unit that starts at boot.
+const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
+
+const NODE_UNIT: &str = "mqraft";
+const WITNESS_UNIT: &str = "mqraft-witness";
+
+pub(super) struct Machine {
+    pub(super) dir: PathBuf,
+    pub(super) config: PathBuf,
+    /// Whether systemd runs, and has the packaged units, which read `config`.
+    has_unit: bool,
+    is_witness: bool,
+}
+
+impl Machine {
+    pub(super) fn find(dir: Option<PathBuf>, is_witness: bool) -> Result<Machine, Failure> {
+        let has_unit = dir.is_none()
+            && Path::new(SYSTEMD).exists()
+            && service::reads(&places::machines_config());
+        if has_unit && !places::is_root() {
+            return Err(Failure::usage(
+                "only root can set up this machine: run the command with sudo, or add --dir DIR for a node that you start yourself",
+            ));
+        }
+        let dir = files::directory(dir)?;
+        let config = dir.join(CONFIG);
+        // A member keeps its kind when the command is repeated.
+        let is_enabled = |unit| {
+            has_unit
+                && config.exists()
+                && Path::new(&format!("{ENABLED}/{unit}.service")).is_symlink()
+        };
+        let is_witness = !is_enabled(NODE_UNIT) && (is_witness || is_enabled(WITNESS_UNIT));
+        Ok(Machine {
+            dir,
+            config,
+            has_unit,
+            is_witness,
+        })
+    }
+
+    pub(super) fn is_witness(&self) -> bool {
+        self.is_witness
+    }
+
+    /// The settings that the machine has already. Fails if a flag contradicts them.
+    pub(super) fn existing(&self, flags: &Layer) -> Result<Option<Layer>, Failure> {
+        if !self
+            .config
+            .try_exists()
+            .map_err(cannot("read", &self.config))?
+        {
+            return Ok(None);
+        }
+        let old = settings::read_file(&self.config)?.tidied();
+        let new = flags.clone().over(old.clone());
+        let tiebreaker = |layer: &Layer| (layer.is_broker_tiebreaker(), layer.fence.clone());
+        let changes = [
+            ("broker", new.broker != old.broker),
+            ("cluster", new.cluster() != old.cluster()),
+            ("prefix", new.prefix() != old.prefix()),
+            ("id", new.id != old.id),
+            ("username", new.username != old.username),
+            ("failover", new.failover != old.failover),
+            ("direct", new.direct != old.direct),
+            ("tiebreaker", tiebreaker(&new) != tiebreaker(&old)),
+            (
+                "take-over-after",
+                new.take_over_after != old.take_over_after,
+            ),
+        ];
+        match changes.iter().find(|(_, differs)| *differs) {
+            None => Ok(Some(old)),
+            Some((name, _)) => Err(Failure::new(
+                Exit::Disk,
+                format!(
+                    "this machine is set up already, with another `{name}`: change it in {}, and restart the node",
+                    self.config.display()
+                ),
+            )),
+        }
+    }
+
+    pub(super) fn report_kept(&self, transcript: &mut Transcript) -> Result<(), Failure> {
+        let config = self.config.display();
+        transcript.say(format!(
+            "kept {config} as it is: this machine is set up already"
+        ))
+    }
+
+    /// Plans the files. The unit gets a copy of each file that it might be unable to read.
+    pub(super) fn plan(&self, layer: &mut Layer) -> Result<Files, Failure> {
+        Files::plan(&self.dir, layer, |file| {
+            let is_private = file.starts_with("/tmp") || file.starts_with("/var/tmp");
+            is_private
+                || service::is_in_home(file)
+                || !file.ancestors().all(places::is_readable_by_all)
+        })
+    }
+
+    /// Writes the files, and says what the settings mean.
+    pub(super) fn write(
+        &self,
+        files: &Files,
+        layer: &Layer,
+        section: &SectionArgs,
+        transcript: &mut Transcript,
+    ) -> Result<(), Failure> {
+        must_have_free_port(layer)?;
+        files.write(layer, section)?;
+        let id = layer.id.as_deref().unwrap_or_default();
+        let mut lines = vec![format!("wrote {}: node {id}", self.config.display())];
+        lines.extend(files.told().chain(section.told()).chain(meanings(layer)));
+        lines.extend(unlisted(id, layer.voters()).map(|doubt| format!("warning: {doubt}")));
+        lines.into_iter().try_for_each(|line| transcript.say(line))
+    }
+
+    /// Whether [`Machine::start`] starts the node, instead of saying how to.
+    pub(super) fn starts(&self, layer: &Layer) -> bool {
+        self.has_unit && service::may_write(&data_dir(layer))
+    }
+
+    pub(super) fn start(&self, layer: &Layer, transcript: &mut Transcript) -> Result<(), Failure> {
+        if !self.starts(layer) {
+            return transcript.print(&format!(
+                "\nStart the node:\n  {}",
+                self.start_commands(layer).join("\n  ")
+            ));
+        }
+        let unit = self.unit();
+        let mut systemctl = Command::new("systemctl");
+        let why = match systemctl
+            .args(["enable", "--now", unit])
+            .stdin(Stdio::null())
+            .output()
+        {
+            Ok(output) if output.status.success() => {
+                return transcript.say(format!("{unit}.service runs, and starts at each boot"));
+            }
+            Ok(output) => {
+                let said = String::from_utf8_lossy(&output.stderr);
+                let errors = said
+                    .lines()
+                    .find(|line| !line.starts_with("Created symlink"));
+                short_line(errors.unwrap_or_default(), 200)
+            }
+            Err(error) => format!("cannot run systemctl: {error}"),
+        };
+        Err(self.failure(
+            Exit::Stopped,
+            &format!("{unit}.service has not started ({why})"),
+        ))
+    }
+
+    /// A failure of the node after its files were written.
+    pub(super) fn failure(&self, exit: Exit, what: &str) -> Failure {
+        let (unit, config) = (self.unit(), self.config.display());
+        Failure::new(
+            exit,
+            format!(
+                "{what}; `journalctl -u {unit}` shows why. The settings are in {config}, and it is safe to run this command again"
+            ),
+        )
+    }
+
+    fn unit(&self) -> &'static str {
+        if self.is_witness {
+            WITNESS_UNIT
+        } else {
+            NODE_UNIT
+        }
+    }
+
+    fn start_commands(&self, layer: &Layer) -> Vec<String> {
+        match (self.has_unit, self.is_witness) {
+            (true, _) => service::unit_commands(self.unit(), &data_dir(layer)),
+            (false, true) => vec![self.command("witness")],
+            (false, false) => vec![self.command("node")],
+        }
+    }
+
+    /// A command line that uses this machine's configuration.
+    pub(super) fn command(&self, name: &str) -> String {
+        match self.has_unit {
+            true => format!("mqraft {name}"),
+            false => format!(
+                "mqraft {name} --config {}",
+                for_shell(&self.config.display().to_string())
+            ),
+        }
+    }
+
+    /// The fields that `setup` and `join` both print as JSON.
+    pub(super) fn json(&self, layer: &Layer) -> Value {
+        let is_started = self.starts(layer);
+        json!({
+            "config": self.config,
+            "id": layer.id,
+            "failover": layer.failover.map(|span| span.to_string()),
+            "direct": layer.direct,
+            "tiebreaker": layer.tiebreaker,
+            "take_over_after": layer.take_over_after.map(|span| span.to_string()),
+            "started": is_started,
+            "start": (!is_started).then(|| self.start_commands(layer)),
+        })
+    }
+}
+
+fn data_dir(layer: &Layer) -> PathBuf {
+    let dir = layer
+        .data_dir
+        .clone()
+        .or_else(|| places::data_dir().ok())
+        .unwrap_or_default();
+    std::path::absolute(&dir).unwrap_or(dir)
+}
+
+/// The address on which the node listens for direct paths.
+pub(super) fn direct_address(layer: &Layer) -> Option<SocketAddr> {
+    layer.direct.as_deref()?.trim().parse().ok()
+}
+
+/// A node exits if its port is taken.
+fn must_have_free_port(layer: &Layer) -> Result<(), Failure> {
+    match direct_address(layer).map(|address| (address, TcpListener::bind(address))) {
+        Some((address, Err(error))) if error.kind() == ErrorKind::AddrInUse => {
+            Err(Failure::usage(format!(
+                "another program listens on TCP port {}: stop it, or choose another port with --direct {}",
+                address.port(),
+                SocketAddr::new(address.ip(), address.port().wrapping_add(1)),
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A line for each recommended setting that the machine has.
+fn meanings(layer: &Layer) -> impl Iterator<Item = String> {
+    let port = |address: SocketAddr| match address.port() {
+        0 => "a free TCP port".to_owned(),
+        port => format!("TCP port {port}"),
+    };
+    let lines = [
+        layer
+            .failover
+            .map(|time| format!("failover: within {time} after a machine fails")),
+        direct_address(layer).map(|address| {
+            format!(
+                "direct path: opens {}, so that services outlast the broker",
+                port(address)
+            )
+        }),
+        layer.is_broker_tiebreaker().then(|| {
+            "tiebreaker: the broker, trusted to be a single process on another machine".to_owned()
+        }),
+        layer.take_over_after.map(|time| {
+            format!("take-over: after {time} alone; writes that only the other had are set aside")
+        }),
+    ];
+    lines.into_iter().flatten()
+}

@@ -1,0 +1,188 @@
+//! `mqraft setup`, `invite` and `join`: one command for each machine of a cluster.
+//!
+//! They combine the doctor's examination, the files of `mqraft init` and the verdict of `mqraft status`. This file has
+//! `setup`. Whatever can be checked is checked before a file is written, so a refused command changes nothing.
+
+mod broker;
+pub(crate) mod invitation;
+mod invite;
+mod join;
+mod machine;
+mod membership;
+mod recommended;
+mod transcript;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use raft_over_mqtt::doctor::Finding;
+
+use super::init::{self, section::SectionArgs};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::settings::{InitFlags, Layer};
+use broker::Examined;
+use invitation::{Invitation, Login};
+pub(crate) use invite::Invite;
+pub(crate) use join::Join;
+use machine::Machine;
+use transcript::Transcript;
+
+/// Sets up the first machine of a cluster: examines the broker, writes the recommended settings, starts the node, and
+/// prints the invitation for the other machines.
+#[derive(Args)]
+pub(crate) struct Setup {
+    /// URL of the MQTT broker, such as mqtt://broker.example
+    #[arg(value_name = "BROKER", conflicts_with = "--broker")]
+    url: Option<String>,
+    #[command(flatten)]
+    shared: SharedArgs,
+}
+
+/// The arguments of both `setup` and `join`.
+#[derive(Args)]
+struct SharedArgs {
+    /// Asks no question. For `setup`, it confirms that the broker is a single process on another machine.
+    #[arg(short, long)]
+    yes: bool,
+    /// Writes the configuration to this directory, and starts nothing [default: /etc/mqraft for root, else
+    /// ~/.config/mqraft]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    flags: InitFlags,
+    #[command(flatten)]
+    section: SectionArgs,
+}
+
+impl Setup {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let SharedArgs {
+            yes,
+            dir,
+            flags,
+            section,
+        } = self.shared;
+        let mut flags = flags.layer();
+        if let Some(url) = self.url {
+            (flags.broker, flags.broker_from) = (Some(vec![url]), Some("the broker".to_owned()));
+        }
+        let flags = flags.tidied();
+        let machine = Machine::find(dir, false)?;
+        let mut transcript = Transcript::new(context.format);
+        let layer = match machine.existing(&flags)? {
+            Some(layer) => machine.report_kept(&mut transcript).map(|()| layer)?,
+            None => configure(&machine, flags, &section, yes, &mut transcript).await?,
+        };
+        let invitation = Invitation::of(&layer)?;
+        machine.start(&layer, &mut transcript)?;
+        if cfg!(feature = "http") {
+            transcript.print(&dashboard(&machine, &layer))?;
+        }
+        let text = invitation.to_text();
+        transcript.print(&format!("\n{}\n\n{text}", next_step(&invitation)))?;
+        let mut document = machine.json(&layer);
+        document["invitation"] = text.into();
+        transcript.finish(document)
+    }
+}
+
+/// Chooses the settings, writes them, and returns them as the node will read them.
+async fn configure(
+    machine: &Machine,
+    flags: Layer,
+    section: &SectionArgs,
+    yes: bool,
+    transcript: &mut Transcript,
+) -> Result<Layer, Failure> {
+    if flags.broker.is_none() {
+        return Err(Failure::usage(
+            "a broker is required, as in `mqraft setup mqtt://broker.example`",
+        ));
+    }
+    if flags.join == Some(true) {
+        return Err(Failure::usage(
+            "`mqraft setup` is for the first machine: on the others, run `mqraft join`",
+        ));
+    }
+    let mut layer = init::with_defaults(flags)?;
+    let files = machine.plan(&mut layer)?;
+    let is_undecided = layer.tiebreaker.is_none() && layer.fence.is_none();
+    let mut trial = files.preview(layer.clone());
+    if is_undecided && layer.broker_count() == 1 {
+        trial.tiebreaker = Some("broker".to_owned());
+    }
+    // The examination writes below the cluster's topics, so it comes second.
+    must_be_first(&trial).await?;
+    let examined = Examined::of(&trial, transcript).await?;
+    examined.must_be_fit(&layer, transcript)?;
+    if examined.has(|it| matches!(it, Finding::NameTaken)) {
+        return Err(join::name_taken(&layer));
+    }
+    layer
+        .failover
+        .get_or_insert(recommended::failover(examined.election_timeout()));
+    if !layer.is_broker_tiebreaker() && layer.fence.is_none() {
+        let why_not = match examined.why_no_tiebreaker() {
+            _ if !is_undecided => Some("you have turned it off"),
+            None if yes || recommended::ask_for_tiebreaker(&layer)? => None,
+            None => Some("you have answered no"),
+            found => found,
+        };
+        match why_not {
+            None => layer.tiebreaker = Some("broker".to_owned()),
+            Some(why) => transcript.say(format!(
+                "no tiebreaker, because {why}: you need a third machine to fail over, which may be a witness (`mqraft join --witness`)"
+            ))?,
+        }
+    }
+    recommended::complete(&mut layer);
+    machine.write(&files, &layer, section, transcript)?;
+    crate::settings::read_file(&machine.config)
+}
+
+/// Fails if the broker has a running cluster of this name with another key, as when `setup` is run on each machine.
+async fn must_be_first(layer: &Layer) -> Result<(), Failure> {
+    if layer.broker_count() == 0 {
+        return Ok(());
+    }
+    let client = membership::connect(layer).await?;
+    client.clone().close().await;
+    let others = Vec::from_iter(client.survey().await.with_other_key());
+    match others.first() {
+        None => Ok(()),
+        Some(node) => Err(Failure::new(
+            Exit::Negative,
+            format!(
+                "this broker already has a cluster called {}, with the node {node}: to add this machine, run `mqraft invite` there and `mqraft join` here. For a separate cluster, add --cluster NAME",
+                layer.cluster()
+            ),
+        )),
+    }
+}
+
+fn dashboard(machine: &Machine, layer: &Layer) -> String {
+    let command = machine.command("ui");
+    match machine.starts(layer) {
+        true => format!(
+            "\nTo open the dashboard, run `{command}` here, or this on your own computer:\n  ssh -tL 7373:127.0.0.1:7373 {} sudo {command}",
+            crate::escape::for_shell(&crate::settings::places::host_name())
+        ),
+        false => format!("\nOpen the dashboard:\n  {command}"),
+    }
+}
+
+fn next_step(invitation: &Invitation) -> String {
+    let login = match invitation.login {
+        Some(Login::User(_)) => {
+            "\nIt holds no login, so add --username NAME --password-file FILE to that command."
+        }
+        Some(Login::Certificate) => {
+            "\nIt holds no login, so add --cert FILE --key FILE to that command."
+        }
+        None => "",
+    };
+    format!(
+        "On each other machine, run `mqraft join` and paste this invitation.\nKeep it secret, like a password. `mqraft invite` prints it again.{login}"
+    )
+}

@@ -1,0 +1,226 @@
+//! `mqraft setup`, `invite` and `join` with `--dir`, where they start nothing. packages/deb/setup.sh has them under
+//! systemd, and `repository::tutorial` with a broker on another machine.
+
+#![cfg(target_os = "linux")]
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use testkit::{Answer, Bench, Broker, Certificates, Process, SlowPath, Text, eventually};
+
+/// The flags that make a folder of the bench a machine.
+fn machine(id: &str) -> String {
+    format!("--id {id} --dir {id} --data-dir {id}/data")
+}
+
+fn setup(bench: &Bench, words: &str) -> Answer {
+    bench.run(&format!("setup {words} --direct 127.0.0.1:0"))
+}
+
+fn join(bench: &Bench, invitation: &str, words: &str) -> Answer {
+    let stdin = File::open(bench.write("pasted", invitation)).expect("a file");
+    let command = bench.command(&format!("join {words}"));
+    Answer::of_process(Process::start_with(command, |command| {
+        command.current_dir(bench).stdin(stdin)
+    }))
+}
+
+/// Runs the command that an answer has printed for starting the node.
+fn start(bench: &Bench, answer: &Answer) -> Process {
+    let (_, rest) = answer
+        .stdout
+        .split_once("Start the node:\n  mqraft ")
+        .expect("a command");
+    bench.process(rest.lines().next().expect("a line"))
+}
+
+fn invite(bench: &Bench, id: &str) -> String {
+    bench
+        .run_ok(&format!("invite --config {id}/mqraft.toml"))
+        .stdout
+}
+
+fn read(bench: &Bench, name: &str) -> String {
+    fs::read_to_string(bench.path(name)).expect("a file")
+}
+
+#[test]
+fn each_machine_invites_the_next_and_the_third_is_a_witness() {
+    let bench = Bench::start();
+    let first = setup(
+        &bench,
+        &format!("{} --cluster plant-a {}", bench.url(), machine("gw-1")),
+    )
+    .expect_exit(0);
+    first.assert_stdout_has(
+        "no tiebreaker, because the broker runs on this machine: you need a third machine",
+    );
+    read(&bench, "gw-1/mqraft.toml").assert_lacks("\ntiebreaker");
+    let invitation = invite(&bench, "gw-1");
+    assert!(invitation.starts_with("-----BEGIN") && first.stdout.ends_with(&invitation));
+
+    // All that `setup` has printed will do, and the first node need not run yet.
+    let second = join(&bench, &first.stdout, &machine("gw-2")).expect_exit(0);
+    second.assert_stdout_has("no node of the cluster is running");
+    read(&bench, "gw-2/mqraft.toml").assert_contains("\njoin = true\n");
+    let key = fs::metadata(bench.path("gw-2/cluster.key")).expect("a key");
+    assert_eq!(key.permissions().mode() & 0o777, 0o600);
+    assert_eq!(invite(&bench, "gw-2"), invitation);
+    let third = join(&bench, &invitation, &format!("--witness {}", machine("w"))).expect_exit(0);
+    third.assert_stdout_has("mqraft witness --config");
+
+    let _nodes = [&first, &second, &third].map(|answer| start(&bench, answer));
+    let status = || bench.run("status --config w/mqraft.toml").stdout;
+    eventually!(|| status().contains("3 of 3 voters online"), "{}", status());
+}
+
+#[test]
+fn a_repeated_command_changes_nothing() {
+    let bench = Bench::start();
+    let first = format!("{} {}", bench.url(), machine("gw-1"));
+    let invitation = setup(&bench, &first).expect_exit(0).stdout;
+    join(&bench, &invitation, &machine("gw-2")).expect_exit(0);
+    let files = || {
+        ["gw-1", "gw-2"].map(|id| {
+            ["mqraft.toml", "cluster.key"].map(|file| read(&bench, &format!("{id}/{file}")))
+        })
+    };
+    let before = files();
+
+    let again = setup(&bench, &format!("{first} -o json"))
+        .expect_exit(0)
+        .json();
+    assert!(invitation.contains(again["invitation"].as_str().expect("text")));
+    assert_eq!(again["started"], false);
+    join(&bench, &invitation, &machine("gw-2"))
+        .expect_exit(0)
+        .assert_stdout_has("set up already");
+    setup(&bench, &format!("{first} --failover 17s")).expect_failure(6, "with another `failover`");
+    let other = setup(&bench, &format!("{} {}", bench.url(), machine("other"))).expect_exit(0);
+    join(&bench, &other.stdout, &machine("gw-2")).expect_failure(6, "another cluster");
+    assert_eq!(files(), before);
+}
+
+#[test]
+fn a_refused_machine_gets_no_file() {
+    let bench = Bench::start();
+    let first = setup(&bench, &format!("{} {}", bench.url(), machine("gw-1"))).expect_exit(0);
+    let stale = setup(&bench, &format!("{} {}", bench.url(), machine("stale")))
+        .expect_exit(0)
+        .stdout;
+    let node = start(&bench, &first);
+    node.expect_log("became leader");
+    let (invitation, second) = (invite(&bench, "gw-1"), machine("gw-2"));
+    let mut lines = Vec::from_iter(invitation.lines());
+    lines.remove(2);
+
+    join(&bench, &lines.join("\n"), &second).expect_failure(2, "checksum");
+    join(&bench, "", &second).expect_failure(2, "no invitation");
+    join(&bench, &stale, &second).expect_failure(1, "gw-1 has another cluster key");
+    join(
+        &bench,
+        &invitation,
+        "--id gw-1 --dir gw-2 --data-dir gw-2/data",
+    )
+    .expect_failure(7, "is called gw-1 too");
+    let port = format!("{second} --direct 127.0.0.1:{}", bench.mosquitto().port());
+    join(&bench, &invitation, &port).expect_failure(2, "another program listens on TCP port");
+    let mut as_argument = bench.command(&format!("join {second}"));
+    as_argument.arg(&invitation);
+    let refused = Answer::of(as_argument, &bench).expect_exit(2).stderr;
+    refused.assert_contains("at its prompt or on stdin");
+    refused.assert_lacks(lines[1]);
+    setup(&bench, &format!("{} {second}", bench.url())).expect_failure(1, "`mqraft join` here");
+    setup(&bench, &format!("{} {second} --join", bench.url()))
+        .expect_failure(2, "run `mqraft join`");
+    setup(&bench, &second).expect_failure(2, "a broker is required");
+    setup(
+        &bench,
+        &format!("mqtt://127.0.0.1:{} {second}", testkit::free_port()),
+    )
+    .expect_failure(3, "cannot reach the broker");
+    assert!(!bench.path("gw-2").exists());
+}
+
+#[test]
+fn the_authority_comes_along_and_the_login_does_not() {
+    let dir = testkit::temp_dir();
+    let certificates = Certificates::generate(dir.path());
+    let bench = Bench::of(
+        Broker::builder()
+            .tls(&certificates)
+            .user("gw-1", "one")
+            .user("gw-2", "two")
+            .start(),
+    );
+    bench.write("one.txt", "one");
+    bench.write("two.txt", "two");
+    let (url, ca) = (bench.mosquitto().tls_url(), certificates.ca.display());
+    let first = setup(
+        &bench,
+        &format!(
+            "{url} --ca {ca} --username gw-1 --password-file one.txt {}",
+            machine("gw-1")
+        ),
+    )
+    .expect_exit(0);
+    first.assert_stdout_has("add --username NAME --password-file FILE");
+
+    let second = machine("gw-2");
+    join(&bench, &first.stdout, &second)
+        .expect_failure(3, "logs in as \"gw-1\", and an invitation holds no login");
+    let login = format!("{second} --username gw-2 --password-file");
+    join(&bench, &first.stdout, &format!("{login} one.txt"))
+        .expect_failure(3, "This machine logs in as \"gw-2\"");
+    let second = join(&bench, &first.stdout, &format!("{login} two.txt")).expect_exit(0);
+    read(&bench, "gw-2/mqraft.toml").assert_contains("gw-2/broker-ca.pem");
+    let nodes = [&first, &second].map(|answer| start(&bench, answer));
+    nodes[1].expect_log("following gw-1");
+}
+
+#[test]
+fn a_fence_command_is_not_passed_on() {
+    let bench = Bench::start();
+    let first = setup(
+        &bench,
+        &format!("{} --fence first-switch {}", bench.url(), machine("gw-1")),
+    )
+    .expect_exit(0);
+    join(&bench, &first.stdout, &machine("gw-2")).expect_failure(2, "add --fence");
+    join(
+        &bench,
+        &first.stdout,
+        &format!("--fence second-switch {}", machine("gw-2")),
+    )
+    .expect_exit(0);
+    read(&bench, "gw-2/mqraft.toml").assert_contains("\nfence = \"second-switch\"\n");
+}
+
+#[test]
+fn a_slow_link_gets_a_longer_failover_time() {
+    let bench = Bench::start();
+    let path = SlowPath::to(bench.mosquitto().port(), Duration::from_millis(60));
+    let said = setup(
+        &bench,
+        &format!("{} {} -o json", path.url(), machine("gw-1")),
+    )
+    .expect_exit(0)
+    .json();
+    let seconds = said["failover"]
+        .as_str()
+        .and_then(|time| time.strip_suffix('s')?.parse::<u32>().ok());
+    assert!(seconds >= Some(5), "{said}");
+}
+
+#[test]
+fn init_makes_up_no_key_for_a_machine_that_joins() {
+    let bench = Bench::without_broker();
+    let said = bench.run_ok(&format!(
+        "init --join --broker mqtt://broker.example {}",
+        machine("gw-2")
+    ));
+    said.assert_stdout_has("cluster.key is missing");
+    read(&bench, "gw-2/mqraft.toml").assert_contains("\ncluster-key-file = \"cluster.key\"\n");
+    assert!(!bench.path("gw-2/cluster.key").exists());
+}
