@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # usage: packages/deb/day-two.sh PACKAGE
 #
-# A part of test.sh. Two clean machines follow the tutorial, and then the manual's own lines for a script in a user's home,
+# A part of test.sh. Two clean machines form a pair, and then follow the manual's own lines for a script in a user's home,
 # for nginx behind an address and for Mosquitto: at most three commands each.
 # shellcheck disable=SC2016 # The machines' shells expand these.
 set -Eeuo pipefail

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154  # The including script sets `here`.
-# A part of day-two.sh, deploy.sh and recipes.sh: the machines gw-1 and gw-2, which are copies of this one, on a bridge with a broker.
+# A part of setup.sh, day-two.sh, deploy.sh and recipes.sh: the machines gw-1 and gw-2, which are copies of this one, on a bridge with a broker.
 
 broker=192.0.2.100
 site=$(mktemp -d)
@@ -28,14 +28,14 @@ runs_on() { on gw-2 "mqraft service list | grep -E '^$1 +(running|healthy) +$2 '
 # The block of a page that has these words.
 block() { awk -v words="$2" '/^```/ { if (index(text, words)) { printf "%s", text; exit } text = ""; next } { text = text $0 "\n" }' "$here/../../docs/$1"; }
 
-# Follows the tutorial on both machines, with this package.
+# Makes both machines a pair with this package, by `mqraft init`. Its failover time suits a machine that is busy with tests.
 install_cluster() {
-  local tutorial="mqraft init --broker mqtt://$broker --tiebreaker broker --failover 15s --service hello --set 'command=exec sleep 1001'"
+  local command="mqraft init --broker mqtt://$broker --tiebreaker broker --failover 15s --service hello --set 'command=exec sleep 1001'"
   for id in gw-1 gw-2; do cp "$1" "$site/$id/root/mqraft.deb"; done
   on_both 'dpkg -i mqraft.deb' &>"$site/dpkg.log"
-  on gw-1 "$tutorial; systemctl enable --now mqraft" &>"$site/init.log"
+  on gw-1 "$command; systemctl enable --now mqraft" &>"$site/init.log"
   cp "$site/gw-1/etc/mqraft/cluster.key" "$site/gw-2/root"
-  on gw-2 "$tutorial --cluster-key-file cluster.key --join; systemctl enable --now mqraft" &>>"$site/init.log"
+  on gw-2 "$command --cluster-key-file cluster.key --join; systemctl enable --now mqraft" &>>"$site/init.log"
   await is_ok
 }
 
@@ -44,8 +44,8 @@ clean_up() {
   set +e
   trap - ERR
   if [ $status != 0 ]; then
-    for id in gw-1 gw-2; do journalctl --directory "$site/$id/var/log/journal" --no-pager -o short-precise -n 120; done
-    tail "$site"/*.log
+    for id in "${!init[@]}"; do journalctl --directory "$site/$id/var/log/journal" --no-pager -o short-precise -n 120; done
+    tail -n 40 "$site"/*.log
   fi
   # shellcheck disable=SC2046
   { kill -KILL "${init[@]}" $(jobs -p); wait; } 2>/dev/null
@@ -54,7 +54,7 @@ clean_up() {
   rmdir "$site"
 }
 
-create() {
+create_disk() {
   mkdir "$site/$1"{,.upper,.work}
   mount -t overlay overlay -o "lowerdir=/,upperdir=$site/$1.upper,workdir=$site/$1.work" "$site/$1"
   # Nothing that this machine has configured or enabled is to run on its copy.
@@ -64,6 +64,10 @@ create() {
   systemd-id128 new >"$site/$1/etc/machine-id"
   # These would act on the kernel that all share, or start this machine's daily jobs.
   for unit in systemd-{sysctl,binfmt}.service timers.target; do ln -s /dev/null "$site/$1/etc/systemd/system/$unit"; done
+}
+
+create() {
+  create_disk "$1"
   ip netns add "$1"
   ip link add "$1" up master lan type veth peer eth0 netns "$1"
   ip -n "$1" address add "192.0.2.${1#gw-}/24" dev eth0
@@ -95,6 +99,12 @@ power_off() {
   unset "init[$1]"
 }
 
+start_broker() {
+  mosquitto -c "$site/broker.conf" &>>"$site/broker.log" &
+  broker_pid=$!
+}
+stop_broker() { kill "$broker_pid" && wait "$broker_pid"; }
+
 trap 'echo "failed in line $LINENO: $BASH_COMMAND"' ERR
 trap clean_up EXIT
 mount -t tmpfs tmpfs /run
@@ -103,7 +113,7 @@ ip link set lo up
 ip link add lan up address 02:00:00:00:00:01 type bridge
 ip address add $broker/24 dev lan
 printf 'user root\nlistener 1883 %s\nallow_anonymous true\n' $broker >"$site/broker.conf"
-mosquitto -c "$site/broker.conf" &>"$site/broker.log" &
+start_broker
 for id in gw-1 gw-2; do
   create $id
   boot $id

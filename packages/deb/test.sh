@@ -2,8 +2,8 @@
 # usage: packages/deb/test.sh [--install] [--no-build]
 #
 # Builds the Debian package, and installs, upgrades and removes it on a copy of this machine: an overlay that systemd
-# boots in a container, with a loopback of its own, and of which nothing is left. Then day-two.sh, deploy.sh and recipes.sh
-# follow the manual on two such machines. Needs root, Rust and dpkg-dev,
+# boots in a container, with a loopback of its own, and of which nothing is left. Then setup.sh, day-two.sh, deploy.sh and
+# recipes.sh follow the manual on several such machines. Needs root, Rust and dpkg-dev,
 # Mosquitto, nginx, Docker, BusyBox, Node.js, Python and systemd-container; `--install` installs what is missing from Debian's packages. MQRAFT_PROFILE names
 # another profile of Cargo than `dist`; with `--no-build` the program is there already.
 set -euo pipefail
@@ -14,7 +14,7 @@ trap 'rm -rf "$folder"' EXIT
 if [ "${1:-}" = --install ]; then
   shift
   "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 nginx:nginx ip:iproute2 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev \
-    dockerd:docker.io busybox:busybox-static node:nodejs
+    dockerd:docker.io busybox:busybox-static node:nodejs openssl:openssl
   # These packages have no program to look for.
   /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || "$here/../../scripts/install-debian.sh" python3-venv:python3-venv
   python3 -m pip --version &>/dev/null || "$here/../../scripts/install-debian.sh" python3-pip:python3-pip
@@ -45,4 +45,4 @@ if ! timeout 600 unshare --mount bash -ec "boot '$folder'" >"$folder/boot.log" 2
   exit 1
 fi
 grep '^ok: ' "$folder/log"
-for part in day-two deploy recipes; do "$here/$part.sh" "$folder/new.deb"; done
+for part in setup day-two deploy recipes; do "$here/$part.sh" "$folder/new.deb"; done

@@ -95,15 +95,23 @@ prints() {
 # Like a reader, it repeats a command that looks until the lines that matter are as on the page.
 follow_tutorial() {
   local line machine command commands=0 begun=$SECONDS
-  # shellcheck disable=SC2162  # A backslash continues a line.
-  while read line; do
+  while read -r line; do
     case $line in
+      'both# '*)
+        commands=$((commands + 1))
+        echo "$line"
+        for machine in gw-1 gw-2; do on "$machine" "${line#*# }"; done
+        ;;
       gw-[12]'# '*)
         machine=${line%%#*} command=${line#*# } commands=$((commands + 1))
         echo "$line"
+        case $command in
+          'mqraft setup '*) command+=' --yes' ;;
+          'mqraft join') command+=" <<<'$(on gw-1 'mqraft invite')'" ;;
+        esac
         on "$machine" "$command" || [[ $command == 'mqraft status' ]]
         ;;
-      'hello '*running*) await prints "$machine" "$command" "$(grep -o '^hello *running *gw-.' <<<"$line")" ;;
+      'meter '*running*) await prints "$machine" "$command" "$(grep -o '^meter *running *gw-.' <<<"$line")" ;;
       survives:* | 'hello from '*) await prints "$machine" "$command" "$line" ;;
       '## Pull the plug')
         on gw-1 'journalctl -u mqraft | grep -q "hello from gw-1"'

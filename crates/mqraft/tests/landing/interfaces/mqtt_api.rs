@@ -1,5 +1,5 @@
-//! Clients that know nothing of a cluster but MQTT. Mosquitto's own tools run the commands of docs/mqtt-api.md and the
-//! README, word for word but for the broker's address.
+//! Clients that know nothing of a cluster but MQTT. Mosquitto's own tools run the commands of docs/mqtt-api.md,
+//! word for word but for the broker's address.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -12,7 +12,6 @@ use testkit::{
 };
 
 const DOC: &str = include_str!("../../../../../docs/mqtt-api.md");
-const README: &str = include_str!("../../../../../README.md");
 
 const PANEL: &str = "raft/plant-a/req/panel";
 
@@ -135,7 +134,6 @@ fn the_page_is_what_happens() {
     let _nodes = cluster(&bench, &format!("{} {FLAGS}", bench.insecure()));
     await_answers(&bench);
     check(DOC, 7, &mut bench);
-    check(README, 1, &mut bench);
 }
 
 fn client(bench: &Bench) -> PlainClient {

@@ -3,14 +3,19 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
+use std::process::Command;
 
-use testkit::page::{code_lines, prompted, root};
-use testkit::{Answer, Bench, Lan, Process, eventually, require_mosquitto, skip, todays_program};
+use testkit::page::{code_lines, comparable, prompted, root};
+use testkit::terminal::command_in_terminal;
+use testkit::{
+    Answer, Bench, Lan, Process, eventually, mosquitto_clients_or_skip, require, require_mosquitto,
+    skip, todays_program,
+};
 
 /// By their numbers in the [`Lan`].
 const MACHINES: [&str; 3] = ["broker.example", "gw-1", "gw-2"];
 
-/// A command on a gateway, and the output that the page shows.
+/// A command on a gateway or on `both`, and the output that the page shows.
 struct Step {
     host: String,
     command: String,
@@ -73,49 +78,73 @@ impl Site {
         Some(Site { broker, lan, bench })
     }
 
-    fn run(&self, host: &str, line: &str) -> Answer {
+    fn command(&self, host: &str, line: &str) -> Command {
         let machine = MACHINES
             .iter()
             .position(|name| *name == host)
             .expect("a machine");
-        let mut command = self.lan.command(
-            machine,
-            root().join("crates/mqraft/tests/landing/repository/tutorial/machine.sh"),
-        );
+        let mut command = self.lan.command(machine, "env");
         command
-            .args([host, line])
-            .env("PROGRAM", todays_program())
-            .env("UNIT", root().join("contrib/systemd/mqraft.service"));
-        Answer::of(command, &self.bench)
+            .arg(format!("PROGRAM={}", todays_program().display()))
+            .arg(format!(
+                "UNIT={}",
+                root().join("contrib/systemd/mqraft.service").display()
+            ))
+            .arg(root().join("crates/mqraft/tests/landing/repository/tutorial/machine.sh"))
+            .args([host, line]);
+        command
     }
 
-    /// Returns the output. A command that only looks is repeated until it agrees with the page.
-    fn follow(
-        &self,
-        Step {
-            host,
-            command,
-            shown,
-        }: &Step,
-    ) -> String {
-        let only_looks = command.starts_with("mqraft status") || command.starts_with("journalctl");
+    fn run(&self, host: &str, line: &str) -> Answer {
+        Answer::of(self.command(host, line), &self.bench)
+    }
+
+    /// Runs a line at a terminal. `setup` gets Enter for an answer, and `join` the invitation.
+    fn type_in(&self, host: &str, line: &str) -> Answer {
+        let typed = match line {
+            "mqraft join" => self.run("gw-1", "mqraft invite").expect_exit(0).stdout,
+            _ => "\n".to_owned(),
+        };
+        let (process, terminal) = command_in_terminal(&self.bench, &self.command(host, line));
+        rustix::io::write(&terminal, typed.as_bytes()).expect("it reads");
+        Answer::of_process(process)
+    }
+
+    fn follow(&self, step: &Step) {
+        if step.host != "both" {
+            return self.follow_on(&step.host, step);
+        }
+        self.follow_on("gw-1", step);
+        if step.command.starts_with("mqraft service add") {
+            self.await_service_on("gw-1");
+        }
+        self.follow_on("gw-2", step);
+    }
+
+    /// A command that only looks is repeated until it agrees with the page.
+    fn follow_on(&self, host: &str, Step { command, shown, .. }: &Step) {
+        let only_looks = ["mqraft status", "journalctl", "mosquitto_sub"]
+            .iter()
+            .any(|start| command.starts_with(start));
+        let shown = comparable(&shown.join("\n"), false);
         let mut output = String::new();
         let agrees = || {
-            let answer = self.run(host, command);
-            let lines: Vec<_> = answer.stdout.lines().collect();
-            let agrees = answer.code == Some(0) && (shown.is_empty() || is_as_shown(shown, &lines));
+            let answer = self.type_in(host, command);
+            let lines = comparable(&answer.stdout, false);
+            let lines: Vec<_> = lines.iter().map(String::as_str).collect();
+            let agrees =
+                answer.code == Some(0) && (shown.is_empty() || is_as_shown(&shown, &lines));
             assert!(agrees || only_looks, "{host}# {command}\n{answer:?}");
             output = answer.stdout + &answer.stderr;
             agrees
         };
         eventually!(agrees, "{host}# {command}\n{output}");
         println!("{host}# {command}\n{output}");
-        output
     }
 
     /// A user needs longer to reach the second machine than the first needs to start its service.
     fn await_service_on(&self, host: &str) {
-        let list = || self.run(host, "mqraft service list --broker mqtt://broker.example");
+        let list = || self.run(host, "mqraft service list");
         eventually!(
             || list().stdout.contains(&format!("running  {host}")),
             "{:?}",
@@ -139,20 +168,7 @@ fn ten_commands_lead_from_the_package_to_a_failover() {
     let (before, after) = (steps(before), steps(after));
     assert!(!after.is_empty() && before.len() + after.len() <= 10);
 
-    let (first, second): (Vec<_>, Vec<_>) = before.iter().partition(|step| step.host == "gw-1");
-    let printed: String = first.iter().map(|step| site.follow(step)).collect();
-    let init = second
-        .iter()
-        .find(|step| step.command.starts_with("mqraft init"))
-        .expect("a second init");
-    assert!(
-        printed
-            .lines()
-            .any(|line| line.split_whitespace().eq(init.command.split_whitespace())),
-        "{printed}"
-    );
-    site.await_service_on("gw-1");
-    for step in second {
+    for step in &before {
         site.follow(step);
     }
     site.lan.power_off(1);
@@ -190,21 +206,78 @@ fn ten_commands_lead_from_the_package_to_a_failover() {
 #[test]
 fn the_service_of_the_readme_fails_over() {
     require_mosquitto!();
+    require!(mosquitto_clients_or_skip());
     let Some(site) = Site::start_or_skip() else {
         return;
     };
-    let equip = r"apt install ./mqraft_*.deb; printf '#!/bin/sh\nexec tail -f /dev/null\n' >collector; chmod +x collector";
+    let equip = r"apt install ./mqraft_*.deb; printf '#!/bin/sh\nexec tail -f /dev/null\n'  | install /dev/stdin /usr/local/bin/meter";
     for host in &MACHINES[1..] {
         site.run(host, equip).expect_exit(0);
     }
     for step in steps(&page("README.md")) {
-        if step.host == "gw-2" {
-            site.await_service_on("gw-1");
-        }
         site.follow(&step);
     }
     site.lan.power_off(1);
     site.await_service_on("gw-2");
+}
+
+#[test]
+fn the_tutorial_has_the_lines_of_the_readme() {
+    let lines = |name| {
+        steps(&page(name))
+            .into_iter()
+            .map(|step| (step.host, step.command))
+    };
+    let tutorial: Vec<_> = lines("docs/two-gateways.md").collect();
+    let ours: Vec<_> = lines("README.md")
+        .filter(|(_, command)| command.starts_with("mqraft "))
+        .collect();
+    assert!(
+        ours.len() >= 3 && ours.iter().all(|line| tutorial.contains(line)),
+        "{ours:?}"
+    );
+}
+
+#[test]
+fn setup_asks_only_what_it_cannot_find_out() {
+    require_mosquitto!();
+    let Some(site) = Site::start_or_skip() else {
+        return;
+    };
+    let setup = |host: &str, dir: &str, flags: &str| {
+        let program = todays_program().display();
+        site.run(
+            host,
+            &format!("{program} setup mqtt://broker.example --id a --dir {dir} {flags}"),
+        )
+    };
+    setup("gw-1", "unasked", "").expect_failure(2, "add --yes if it is");
+    let agreed = setup("gw-1", "agreed", "--yes -o json")
+        .expect_exit(0)
+        .json();
+    assert_eq!(
+        (&agreed["tiebreaker"], &agreed["direct"]),
+        (&"broker".into(), &"0.0.0.0:7374".into())
+    );
+    assert!(agreed["take_over_after"].is_string(), "{agreed}");
+    let declined = setup("gw-1", "declined", "--tiebreaker none").expect_exit(0);
+    declined.assert_stdout_has("you need a third machine");
+    // The address is none of loopback.
+    let local = setup("broker.example", "local", "--yes").expect_exit(0);
+    local.assert_stdout_has("no tiebreaker, because the broker runs on this machine");
+
+    let bridge = "listener 1884\nallow_anonymous true\nconnection up\naddress 127.0.0.1:1883\ntopic doors/# both\n";
+    site.bench.write("bridged.conf", bridge);
+    let mut command = site.lan.command(0, "mosquitto");
+    command.args(["-c", "bridged.conf"]);
+    let _bridged = Process::start(command, &site.bench);
+    site.broker.expect_log("New bridge connected");
+    let line = format!(
+        "{} setup mqtt://broker.example:1884 --dir bridged --yes",
+        todays_program().display()
+    );
+    let bridged = site.run("gw-1", &line).expect_exit(0);
+    bridged.assert_stdout_has("no tiebreaker, because the broker is bridged");
 }
 
 #[test]
