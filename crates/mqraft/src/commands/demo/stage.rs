@@ -217,10 +217,15 @@ impl Stage {
         let name = self.nodes[victim].name.clone();
         self.cables[victim].set_cut(true);
         self.cut_off = Some((victim, Instant::now(), script));
-        self.view
-            .say(&format!("{name} is cut off, but keeps running"));
+        self.view.say(&format!(
+            "{name} is cut off: it keeps running, but its file is no longer copied"
+        ));
         self.until("the service did not move", |stage| {
             stage.counter.machine() != Some(victim) && stage.counter.counted_here() >= times
+        })
+        .await?;
+        self.until("the machine that is cut off stayed online", |stage| {
+            !stage.online.borrow().contains(&name)
         })
         .await?;
         self.cables[victim].set_cut(false);
