@@ -94,6 +94,17 @@ create gw-3
 boot gw-3
 for id in gw-1 gw-2 gw-3; do equip $id; done
 
+# A container may lack the right to lower the OOM score. A higher score then shows who inherits it.
+oom_score=-900
+if ! on gw-1 'echo -1 >/proc/self/oom_score_adj' 2>/dev/null; then
+  oom_score=300
+  for unit in mqraft mqraft-service@; do
+    { echo '[Service]' && on gw-1 "systemctl cat $unit.service" | sed -n '/^[^#].*-900/s/-900/300/p'; } >"$site/oom.conf"
+    install -D -m 644 -t "$site/gw-1/etc/systemd/system/$unit.service.d" "$site/oom.conf"
+  done
+  on gw-1 'systemctl daemon-reload'
+fi
+
 says "sudo" on gw-1 "runuser -u nobody -- $setup"
 typed gw-1 "$setup" <<<""
 has_said "single process on another machine? [Y/n]"
@@ -127,9 +138,8 @@ echo "ok: a repeated command changes nothing, and a duplicate host name is refus
 
 on gw-1 'mqraft service add own --user nobody --check "test \$(nice) = 0" -- sleep 1004' >>"$site/typed.log"
 await on gw-1 'mqraft service list | grep -E "^own +healthy"'
-raised=$(priority_of '^mqraft node')
-# A container may lack the right to lower the OOM score, and systemd then leaves it.
-[ "$raised" = "-10 -900" ] || { [ "$raised" = "-10 0" ] && fails on gw-1 'echo -1 >/proc/self/oom_score_adj' 2>/dev/null; }
+raised="-10 $oom_score"
+[ "$(priority_of '^mqraft node')" = "$raised" ]
 [ "$(on gw-1 'for pid in $(pgrep -f "^mqraft __watchdog"); do echo $(ps -o ni= -p $pid) $(cat /proc/$pid/oom_score_adj); done' | xargs)" = "$raised $raised" ]
 [ "$(priority_of '^sleep 1003') $(priority_of '^sleep 1004')" = "0 0 0 0" ]
 on gw-1 'mqraft service remove own --here' >>"$site/typed.log"
@@ -160,7 +170,12 @@ outlasts_broker gw-1 'gw-1 or gw-2 or gw-3'
 fails_over gw-1 gw-2 gw-3
 echo "ok: of three machines, the service outlasts the broker, and fails over in $took ms"
 
-for id in gw-2 gw-3; do cut_power $id; done
+renew gw-1
+joins gw-1 gw-3 '--id gw-4'
+has_said "it gets that of gw-1 once that machine has been offline for five minutes"
+echo "ok: under another name, the replacement of one of three is told when it will vote"
+
+for id in gw-1 gw-2 gw-3; do cut_power $id; done
 stop_broker
 (
   cd "$site"
@@ -183,7 +198,7 @@ login() { echo "--username $1 --password-file password"; }
 
 typed gw-1 "${setup/mqtt:/mqtts:} --ca ca.pem $(login gw-1)" <<<""
 fails joins gw-2 gw-1
-has_said 'The inviting machine logs in as "gw-1"'
+has_said "an invitation holds no login"
 firewall() { for id in gw-1 gw-2; do ip -n $id rule "$1" ipproto tcp dport 7374 prohibit; done; }
 firewall add
 joins gw-2 gw-1 "$(login gw-2)"

@@ -18,7 +18,7 @@ use crate::settings::{self, NodeFlags, Reader};
 pub(crate) enum ConfigCommand {
     /// Checks a file and what its services need on this machine. It starts and changes nothing, and needs no broker.
     Check {
-        /// The file [default: --config, or the file that `mqraft init` wrote]
+        /// The file [default: --config, or this machine's configuration]
         file: Option<PathBuf>,
         /// Also prints each service's user, directory, program and other values as they resolve now, without secrets.
         #[arg(long)]

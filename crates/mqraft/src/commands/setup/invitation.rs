@@ -66,7 +66,7 @@ pub(crate) struct Invitation {
     pub(super) tiebreaker: Option<Tiebreaker>,
     #[serde(skip_serializing_if = "Option::is_none")]
     take_over_after: Option<String>,
-    /// How the inviting machine logs in to the broker. It serves messages, and is never used to log in.
+    /// How the inviting machine logs in to the broker. It only serves to explain a refusal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) login: Option<Login>,
 }
@@ -91,7 +91,8 @@ pub(super) enum Tiebreaker {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Login {
-    User(String),
+    /// The CRC-32 of the user name, since some brokers take a secret token for the name.
+    User(u32),
     Certificate,
 }
 
@@ -243,19 +244,13 @@ impl Login {
     pub(super) fn of(layer: &Layer) -> Option<Login> {
         let in_url = |url: &String| {
             let (login, _) = url.split_once("://")?.1.rsplit_once('@')?;
-            // Without a colon, it may be a token instead of a name.
-            Some(
-                login
-                    .split_once(':')
-                    .map_or("", |(user, _)| user)
-                    .to_owned(),
-            )
+            Some(login.split(':').next()?.to_owned())
         };
         let user = layer.username.clone();
         let user = user.or_else(|| layer.brokers().iter().find_map(in_url));
         match layer.cert {
             Some(_) => Some(Login::Certificate),
-            None => user.map(Login::User),
+            None => user.map(|name| Login::User(crc32fast::hash(name.as_bytes()))),
         }
     }
 }
@@ -421,7 +416,7 @@ mod tests {
             "{json}"
         );
         assert_eq!(invitation.authority().unwrap(), Some(certificate));
-        assert_eq!(invitation.login, Some(Login::User("ann".to_owned())));
+        assert_eq!(invitation.login, Some(Login::User(crc32fast::hash(b"ann"))));
         let joins = invitation.settings().unwrap();
         assert_eq!(joins.direct.as_deref(), Some("0.0.0.0:7000"));
         assert_eq!((joins.join, joins.fence), (Some(true), None));

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
+use raft_over_mqtt::DisconnectReason::{ConnectTimeout, Unreachable};
 use raft_over_mqtt::doctor::Finding;
 
 use super::broker::Examined;
@@ -10,9 +11,9 @@ use super::invitation::{Invitation, Login, Tiebreaker};
 use super::machine::Machine;
 use super::transcript::Transcript;
 use super::{SharedArgs, membership, recommended};
+use crate::commands::init;
 use crate::commands::init::section::SectionArgs;
 use crate::commands::init::service::Copied;
-use crate::commands::init::{self};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::settings::{self, Layer};
@@ -61,9 +62,10 @@ impl Join {
         if machine.starts(&layer) && has_one_session {
             transcript.say("the broker allows each user one session, so this command cannot watch the node: run `mqraft status` as another user of the broker")?;
         } else if machine.starts(&layer) {
+            transcript.say("waiting for the cluster to accept this machine")?;
             let joined = membership::await_vote(&machine, &layer).await?;
             joined
-                .lines(&layer)
+                .lines(&layer, machine.is_witness())
                 .into_iter()
                 .try_for_each(|line| transcript.say(line))?;
             joined.add_to(&mut document);
@@ -140,6 +142,7 @@ async fn configure(
         return Err(name_taken(&layer));
     }
     must_find_cluster(&trial, machine.starts(&layer), transcript).await?;
+    // A warning needs a clear margin, since this is one short measurement.
     let needed = recommended::failover(examined.election_timeout());
     if let Some(time) = layer.failover.filter(|time| 2 * time.0 < needed.0) {
         transcript.say(format!(
@@ -152,7 +155,7 @@ async fn configure(
 
 /// The invitation's settings, with this machine's flags over them.
 fn merge(flags: Layer, invitation: &Invitation, is_witness: bool) -> Result<Layer, Failure> {
-    let mut shared = invitation.settings()?.tidied();
+    let shared = invitation.settings()?.tidied();
     let has_choice = flags.fence.is_some() || flags.tiebreaker.is_some();
     if invitation.tiebreaker == Some(Tiebreaker::Fence) && !has_choice && !is_witness {
         return Err(Failure::usage(
@@ -164,7 +167,7 @@ fn merge(flags: Layer, invitation: &Invitation, is_witness: bool) -> Result<Laye
         ..shared.clone()
     });
     if layer.is_broker_tiebreaker() || layer.fence.is_some() {
-        layer.take_over_after = layer.take_over_after.or(shared.take_over_after.take());
+        layer.take_over_after = layer.take_over_after.or(shared.take_over_after);
     }
     init::with_defaults(layer)
 }
@@ -176,7 +179,6 @@ fn with_login_hint(
     layer: &Layer,
     invitation: &Invitation,
 ) -> Failure {
-    use raft_over_mqtt::DisconnectReason::{ConnectTimeout, Unreachable};
     let is_unreached = examined.has(|it| {
         matches!(
             it,
@@ -189,12 +191,12 @@ fn with_login_hint(
         (Some(Login::Certificate), None | Some(Login::User(_))) => {
             "\nThe inviting machine logs in with a certificate, and an invitation holds no login: add this machine's own with --cert FILE --key FILE".to_owned()
         }
-        (Some(Login::User(user)), None) => format!(
-            "\nThe inviting machine logs in as {user:?}, and an invitation holds no login: add this machine's own with --username NAME --password-file FILE"
-        ),
-        (Some(Login::User(theirs)), Some(Login::User(ours))) => format!(
-            "\nThis machine logs in as {ours:?}, and the inviting machine as {theirs:?}. If the broker has an access list, the user usually needs the name of its node"
-        ),
+        (Some(Login::User(_)), None) => {
+            "\nThe inviting machine logs in with a user name, and an invitation holds no login: add this machine's own with --username NAME --password-file FILE".to_owned()
+        }
+        (Some(Login::User(theirs)), Some(Login::User(ours))) if theirs != ours => {
+            "\nThis machine has another user than the inviting one: check that the broker knows it, and gives it the same rights".to_owned()
+        }
         _ => String::new(),
     };
     failure

@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::machine::{Machine, direct_address};
 use crate::escape::for_shell;
 use crate::exit::{Exit, Failure};
-use crate::settings::{Connection, Layer};
+use crate::settings::{Connection, Layer, places};
+use crate::status::report::survives_json;
 use crate::status::service_table::now_ms;
 use crate::status::statuses::{ask_all, facts};
 
@@ -58,10 +59,7 @@ pub(super) async fn await_vote(machine: &Machine, layer: &Layer) -> Result<Joine
 
 /// The error is the cluster's last known state.
 async fn watch(client: &Client, layer: &Layer, is_witness: bool) -> Result<Joined, String> {
-    let id = layer
-        .id
-        .clone()
-        .unwrap_or_else(crate::settings::places::host_name);
+    let id = layer.id.clone().unwrap_or_else(places::host_name);
     let (started, patience) = (
         Instant::now(),
         PATIENCE.saturating_add(layer.take_over_after.map_or(Duration::ZERO, |it| it.0)),
@@ -163,7 +161,7 @@ impl Joined {
     }
 
     /// The result, ending with the line `survives`.
-    pub(super) fn lines(&self, layer: &Layer) -> Vec<String> {
+    pub(super) fn lines(&self, layer: &Layer, is_witness: bool) -> Vec<String> {
         let id = &self.id;
         let mut lines = vec![match &self.place {
             Place::Voter => format!("{id} has joined, and votes"),
@@ -189,7 +187,7 @@ impl Joined {
             ));
         }
         lines.extend(self.verdict.problems.iter().map(ToString::to_string));
-        for service in self.facts.services.iter().flatten() {
+        for service in self.facts.services.iter().flatten().filter(|_| !is_witness) {
             if !layer
                 .services
                 .iter()
@@ -208,6 +206,6 @@ impl Joined {
     pub(super) fn add_to(&self, document: &mut Value) {
         document["votes"] = json!(self.place == Place::Voter);
         document["direct_paths"] = json!(self.direct_peers(true));
-        document["survives"] = crate::status::report::survives_json(&self.verdict);
+        document["survives"] = survives_json(&self.verdict);
     }
 }

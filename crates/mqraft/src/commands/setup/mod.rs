@@ -19,8 +19,9 @@ use raft_over_mqtt::doctor::Finding;
 
 use super::init::{self, section::SectionArgs};
 use crate::context::Context;
+use crate::escape::for_shell;
 use crate::exit::{Exit, Failure};
-use crate::settings::{InitFlags, Layer};
+use crate::settings::{self, InitFlags, Layer, places};
 use broker::Examined;
 use invitation::{Invitation, Login};
 pub(crate) use invite::Invite;
@@ -138,7 +139,7 @@ async fn configure(
     }
     recommended::complete(&mut layer);
     machine.write(&files, &layer, section, transcript)?;
-    crate::settings::read_file(&machine.config)
+    settings::read_file(&machine.config)
 }
 
 /// Fails if the broker has a running cluster of this name with another key, as when `setup` is run on each machine.
@@ -166,7 +167,7 @@ fn dashboard(machine: &Machine, layer: &Layer) -> String {
     match machine.starts(layer) {
         true => format!(
             "\nTo open the dashboard, run `{command}` here, or this on your own computer:\n  ssh -tL 7373:127.0.0.1:7373 {} sudo {command}",
-            crate::escape::for_shell(&crate::settings::places::host_name())
+            for_shell(&places::host_name())
         ),
         false => format!("\nOpen the dashboard:\n  {command}"),
     }

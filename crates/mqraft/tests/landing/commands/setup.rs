@@ -168,11 +168,13 @@ fn the_authority_comes_along_and_the_login_does_not() {
     first.assert_stdout_has("add --username NAME --password-file FILE");
 
     let second = machine("gw-2");
-    join(&bench, &first.stdout, &second)
-        .expect_failure(3, "logs in as \"gw-1\", and an invitation holds no login");
+    join(&bench, &first.stdout, &second).expect_failure(
+        3,
+        "logs in with a user name, and an invitation holds no login",
+    );
     let login = format!("{second} --username gw-2 --password-file");
     join(&bench, &first.stdout, &format!("{login} one.txt"))
-        .expect_failure(3, "This machine logs in as \"gw-2\"");
+        .expect_failure(3, "has another user than the inviting one");
     let second = join(&bench, &first.stdout, &format!("{login} two.txt")).expect_exit(0);
     read(&bench, "gw-2/mqraft.toml").assert_contains("gw-2/broker-ca.pem");
     let nodes = [&first, &second].map(|answer| start(&bench, answer));

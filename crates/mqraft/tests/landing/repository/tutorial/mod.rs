@@ -281,6 +281,33 @@ fn setup_asks_only_what_it_cannot_find_out() {
 }
 
 #[test]
+fn join_says_why_a_machine_has_no_vote() {
+    require_mosquitto!();
+    for (flags, why) in [
+        ("--tiebreaker none", "join a third machine to fail over"),
+        (
+            "--yes --voters gw-1,gw-2,gw-3",
+            "gw-2 has joined without a vote: the cluster is not formed yet",
+        ),
+    ] {
+        let Some(site) = Site::start_or_skip() else {
+            return;
+        };
+        for host in &MACHINES[1..] {
+            site.run(host, "apt install ./mqraft_*.deb").expect_exit(0);
+        }
+        site.run(
+            "gw-1",
+            &format!("mqraft setup mqtt://broker.example {flags}"),
+        )
+        .expect_exit(0);
+        let joined = site.type_in("gw-2", "mqraft join").expect_exit(0);
+        joined.assert_stdout_has(why);
+        assert!(!joined.stdout.contains("survives:"), "{joined:?}");
+    }
+}
+
+#[test]
 fn output_that_differs_from_the_page_is_noticed() {
     let shown = ["hello  gw-2  3s ago", "…", "ok: 2 of 2"].map(str::to_owned);
     assert!(is_as_shown(
