@@ -10,6 +10,10 @@ const OF_KEYS: [&str; 7] = ["get", "del", "delete", "list", "watch", "put", "exp
 const KEY_PREFIX: &str = "--prefix is the first part of the cluster's MQTT topics, not of keys. For keys with a prefix: \
     `mqraft list PREFIX`, `watch PREFIX`, `export PREFIX` or `delete PREFIX --all`";
 
+/// The tip for an argument of `join` that may be an invitation, and so must not be repeated.
+pub(crate) const INVITATION: &str = "`mqraft join` takes the invitation at its prompt or on stdin, as in \
+    `mqraft join < FILE`, because other users can see arguments";
+
 /// Commands and flags of other programs, and what they are here.
 const OTHERS: [(&[&str], &str); 20] = [
     (
@@ -123,9 +127,7 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
         None if is_hex && (has("lease") || has("--lease")) => {
             "a lease is the decimal number that `mqraft lease grant` printed"
         }
-        None if has("join") && (is_unexpected || refused.contains("BEGIN")) => {
-            "`mqraft join` takes the invitation at its prompt or on stdin, because other users can see arguments"
-        }
+        None if has("join") && (is_unexpected || refused.contains("BEGIN")) => INVITATION,
         None if is_missing && has("put") => "for a value on stdin write `mqraft put KEY --file -`",
         None if is_unexpected && has("lock") => {
             "write -- before the program, as in `mqraft lock NAME -- CMD`"

@@ -105,6 +105,9 @@ fn refusal(words: &[String], said: &clap::Error) -> String {
         "a key or certificate stands on the command line: name its file instead".to_owned()
     });
     match of_key.or_else(|| habits::tip(words, said)) {
+        Some(tip) if tip == habits::INVITATION => {
+            format!("error: unexpected argument\n\n  tip: {tip}")
+        }
         Some(tip) => format!(
             "{}\n\n  tip: {tip}",
             text.split("\n\n").next().unwrap_or_default()

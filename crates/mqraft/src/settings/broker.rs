@@ -150,5 +150,17 @@ pub(super) fn keys(layer: &Layer) -> Result<KeyRing, Failure> {
 
 /// The cluster key from its file, and the one that is replacing it.
 pub(crate) fn read_key_file(path: &Path) -> Result<KeyFile, Failure> {
-    Ok(KeyFile::read(path)?)
+    KeyFile::read(path).map_err(|error| {
+        let mut failure = Failure::from(error);
+        // The usual remedy, to make the file readable, is wrong for a secret.
+        let denied = std::fs::File::open(path).err();
+        if let Some(hint) = denied
+            .as_ref()
+            .map(places::sudo_hint)
+            .filter(|it| !it.is_empty())
+        {
+            failure.message = format!("cannot read {}: permission denied{hint}", path.display());
+        }
+        failure
+    })
 }

@@ -182,6 +182,13 @@ impl Layer {
         brokers.count()
     }
 
+    /// Whether a broker's URL has a loopback address, which means another broker on each machine.
+    pub(crate) fn has_loopback_broker(&self) -> bool {
+        let mut brokers = self.brokers().iter().filter_map(|url| Mqtt::new(url).ok());
+        let hosts = ["://127.", "://localhost:", "://[::1]"];
+        brokers.any(|broker| hosts.iter().any(|host| broker.url().contains(host)))
+    }
+
     pub(crate) fn voters(&self) -> &[String] {
         self.voters.as_deref().unwrap_or_default()
     }

@@ -155,8 +155,10 @@ fn complete(layer: Layer) -> Result<Layer, Failure> {
                 "a broker is required: --broker URL, as in --broker mqtt://broker.example:1883",
             ));
         }
-        let answer = ask("MQTT broker, as in mqtt://broker.example:1883")?;
-        layer.broker = Some(input::urls(&answer));
+        while layer.brokers().is_empty() {
+            let answer = ask("MQTT broker, as in mqtt://broker.example:1883")?;
+            layer.broker = Some(input::urls(&answer));
+        }
     }
     Ok(layer)
 }

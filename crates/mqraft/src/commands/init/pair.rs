@@ -1,7 +1,5 @@
 //! The question of `mqraft init` for two machines: what decides when they no longer hear each other?
 
-use raft_over_mqtt::Mqtt;
-
 use crate::commands::question::ask;
 use crate::exit::Failure;
 use crate::settings::Layer;
@@ -57,15 +55,7 @@ pub(super) fn complete(layer: &mut Layer) -> Result<(), Failure> {
 
 /// The broker, unless the URLs show that there is not exactly one on another machine.
 fn recommended(layer: &Layer) -> &'static str {
-    let is_loopback = |url: &String| {
-        let url = Mqtt::new(url)
-            .map(|broker| broker.url())
-            .unwrap_or_default();
-        ["://127.", "://localhost:", "://[::1]"]
-            .iter()
-            .any(|host| url.contains(host))
-    };
-    match layer.broker_count() == 1 && !layer.brokers().iter().any(is_loopback) {
+    match layer.broker_count() == 1 && !layer.has_loopback_broker() {
         true => "broker",
         false => "none",
     }

@@ -33,6 +33,10 @@ pub(crate) struct SectionArgs {
 }
 
 impl SectionArgs {
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.service.as_deref()
+    }
+
     /// Asks for a service, unless the flags name one.
     pub(super) fn complete(
         &mut self,

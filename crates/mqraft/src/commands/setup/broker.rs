@@ -1,5 +1,6 @@
 //! What `setup` and `join` find out about the broker, by the doctor's examination.
 
+use std::iter::repeat;
 use std::time::Duration;
 
 use raft_over_mqtt::doctor::{AsTiebreaker, Finding, Report, Severity};
@@ -8,6 +9,9 @@ use super::transcript::Transcript;
 use crate::commands::doctor;
 use crate::exit::{Exit, Failure};
 use crate::settings::Layer;
+
+const SHARED_USER: &str = "the broker allows each user one session, and another node has this user: \
+    give this machine its own with --username NAME --password-file FILE";
 
 /// The findings about all brokers. There are none if the settings have only `direct://` addresses.
 pub(super) struct Examined(Vec<Report>);
@@ -41,15 +45,13 @@ impl Examined {
         transcript: &mut Transcript,
     ) -> Result<(), Failure> {
         let mut faults = Vec::new();
-        for (report, finding) in self
-            .0
-            .iter()
-            .flat_map(|it| it.findings.iter().map(move |one| (it, one)))
-        {
+        let all = self.0.iter();
+        for (report, finding) in all.flat_map(|it| repeat(it).zip(&it.findings)) {
             let text = doctor::in_words(layer, report, finding);
             match (finding, finding.severity()) {
                 (Finding::NotConnected(_), _) => return Err(Failure::new(Exit::Broker, text)),
                 (Finding::NoTime(_), _) => return Err(Failure::new(Exit::NoAnswer, text)),
+                (Finding::NotLoggedIn, _) => return Err(Failure::usage(SHARED_USER)),
                 (Finding::Timeouts(_), _) => {}
                 (Finding::Tiebreaker(_), _) if !layer.is_broker_tiebreaker() => {}
                 (_, Severity::Fault) => faults.push(text),

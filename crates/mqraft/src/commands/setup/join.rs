@@ -19,6 +19,8 @@ use crate::exit::{Exit, Failure};
 use crate::settings::{self, Layer};
 use crate::status::statuses::ask_all;
 
+const NO_NODE: &str = "no node of the cluster is running: this one will wait for them";
+
 /// Adds this machine to a cluster, or replaces a dead one: reads an invitation from the terminal or stdin, writes the
 /// settings, starts the node, and waits until it votes.
 #[derive(Args)]
@@ -40,7 +42,7 @@ impl Join {
         } = self.shared;
         let flags = flags.layer().tidied();
         let machine = Machine::find(dir, self.witness)?;
-        let existing = machine.existing(&flags)?;
+        let existing = machine.existing(&flags, &section)?;
         let invitation = read_invitation()?;
         let mut transcript = Transcript::new(context.format);
         let (layer, has_one_session) = match existing {
@@ -113,7 +115,11 @@ async fn configure(
     invitation: &Invitation,
     transcript: &mut Transcript,
 ) -> Result<Examined, Failure> {
+    let has_own_broker = flags.broker.is_some();
     let mut layer = merge(flags, invitation, machine.is_witness())?;
+    if layer.has_loopback_broker() && !has_own_broker {
+        transcript.say("warning: the invitation names the broker by a loopback address, which leads to this machine: if the broker runs on the inviting machine, add --broker with that machine's address")?;
+    }
     let mut files = machine.plan(&mut layer)?;
     if let (None, Some(pem)) = (&layer.ca, invitation.authority()?) {
         files
@@ -133,11 +139,6 @@ async fn configure(
     let examined = Examined::of(&trial, transcript).await?;
     let fit = examined.must_be_fit(&trial, transcript);
     fit.map_err(|failure| with_login_hint(failure, &examined, &layer, invitation))?;
-    if examined.has(|it| matches!(it, Finding::NotLoggedIn)) {
-        return Err(Failure::usage(
-            "the broker allows each user one session, and the inviting machine has this user: give this machine its own with --username NAME --password-file FILE",
-        ));
-    }
     if examined.has(|it| matches!(it, Finding::NameTaken)) {
         return Err(name_taken(&layer));
     }
@@ -195,7 +196,7 @@ fn with_login_hint(
             "\nThe inviting machine logs in with a user name, and an invitation holds no login: add this machine's own with --username NAME --password-file FILE".to_owned()
         }
         (Some(Login::User(theirs)), Some(Login::User(ours))) if theirs != ours => {
-            "\nThis machine has another user than the inviting one: check that the broker knows it, and gives it the same rights".to_owned()
+            "\nThis machine has a login of its own: check its --password-file, and that the broker gives it the same rights as the inviting machine".to_owned()
         }
         _ => String::new(),
     };
@@ -218,7 +219,11 @@ async fn must_find_cluster(
     starts: bool,
     transcript: &mut Transcript,
 ) -> Result<(), Failure> {
-    let client = membership::connect(layer).await?;
+    let client = match membership::connect(layer).await {
+        // With only `direct://` addresses, there is nothing to connect to until a node runs.
+        Err(_) if !starts && layer.broker_count() == 0 => return transcript.say(NO_NODE),
+        connected => connected?,
+    };
     let answers = ask_all(&client).await;
     let is_forming = !client.not_formed().is_empty();
     client.clone().close().await;
@@ -243,6 +248,6 @@ async fn must_find_cluster(
     }
     match starts {
         true => Err(failure),
-        false => transcript.say("no node of the cluster is running: this one will wait for them"),
+        false => transcript.say(NO_NODE),
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Machine {
     /// Whether systemd runs, and has the packaged units, which read `config`.
     has_unit: bool,
     is_witness: bool,
+    /// Whether `config` existed before this command.
+    was_set_up: bool,
 }
 
 impl Machine {
@@ -54,6 +56,7 @@ impl Machine {
         };
         let is_witness = !is_enabled(NODE_UNIT) && (is_witness || is_enabled(WITNESS_UNIT));
         Ok(Machine {
+            was_set_up: config.exists(),
             dir,
             config,
             has_unit,
@@ -66,7 +69,11 @@ impl Machine {
     }
 
     /// The settings that the machine has already. Fails if a flag contradicts them.
-    pub(super) fn existing(&self, flags: &Layer) -> Result<Option<Layer>, Failure> {
+    pub(super) fn existing(
+        &self,
+        flags: &Layer,
+        section: &SectionArgs,
+    ) -> Result<Option<Layer>, Failure> {
         if !self
             .config
             .try_exists()
@@ -75,6 +82,15 @@ impl Machine {
             return Ok(None);
         }
         let old = settings::read_file(&self.config)?.tidied();
+        if section
+            .name()
+            .is_some_and(|name| old.services.iter().all(|it| it.name != name))
+        {
+            return Err(Failure::new(
+                Exit::Disk,
+                "this machine is set up already, without that service: add it with `mqraft service add`",
+            ));
+        }
         let new = flags.clone().over(old.clone());
         let tiebreaker = |layer: &Layer| (layer.is_broker_tiebreaker(), layer.fence.clone());
         let changes = [
@@ -131,7 +147,11 @@ impl Machine {
         must_have_free_port(layer)?;
         files.write(layer, section)?;
         let id = layer.id.as_deref().unwrap_or_default();
-        let mut lines = vec![format!("wrote {}: node {id}", self.config.display())];
+        let mut lines = vec![format!(
+            "wrote {}: node {id}, data directory {}",
+            self.config.display(),
+            data_dir(layer).display()
+        )];
         lines.extend(files.told().chain(section.told()).chain(meanings(layer)));
         lines.extend(unlisted(id, layer.voters()).map(|doubt| format!("warning: {doubt}")));
         lines.into_iter().try_for_each(|line| transcript.say(line))
@@ -143,6 +163,13 @@ impl Machine {
     }
 
     pub(super) fn start(&self, layer: &Layer, transcript: &mut Transcript) -> Result<(), Failure> {
+        // Only an enabled unit records which of the two a machine is.
+        if self.was_set_up && !self.has_unit {
+            let (node, witness) = (self.command("node"), self.command("witness"));
+            return transcript.print(&format!(
+                "\nStart the node:\n  {node}\nor, if it has joined as a witness:\n  {witness}"
+            ));
+        }
         if !self.starts(layer) {
             return transcript.print(&format!(
                 "\nStart the node:\n  {}",

@@ -66,12 +66,12 @@ impl Setup {
         } = self.shared;
         let mut flags = flags.layer();
         if let Some(url) = self.url {
-            (flags.broker, flags.broker_from) = (Some(vec![url]), Some("the broker".to_owned()));
+            (flags.broker, flags.broker_from) = (Some(vec![url]), Some("BROKER".to_owned()));
         }
         let flags = flags.tidied();
         let machine = Machine::find(dir, false)?;
         let mut transcript = Transcript::new(context.format);
-        let layer = match machine.existing(&flags)? {
+        let layer = match machine.existing(&flags, &section)? {
             Some(layer) => machine.report_kept(&mut transcript).map(|()| layer)?,
             None => configure(&machine, flags, &section, yes, &mut transcript).await?,
         };
@@ -81,7 +81,7 @@ impl Setup {
             transcript.print(&dashboard(&machine, &layer))?;
         }
         let text = invitation.to_text();
-        transcript.print(&format!("\n{}\n\n{text}", next_step(&invitation)))?;
+        transcript.print(&format!("\n{}\n\n{text}", next_step(&invitation, &layer)))?;
         let mut document = machine.json(&layer);
         document["invitation"] = text.into();
         transcript.finish(document)
@@ -173,17 +173,23 @@ fn dashboard(machine: &Machine, layer: &Layer) -> String {
     }
 }
 
-fn next_step(invitation: &Invitation) -> String {
+fn next_step(invitation: &Invitation, layer: &Layer) -> String {
     let login = match invitation.login {
         Some(Login::User(_)) => {
-            "\nIt holds no login, so add --username NAME --password-file FILE to that command."
+            "\nIt holds no login, so give `mqraft join` --username NAME --password-file FILE."
         }
         Some(Login::Certificate) => {
-            "\nIt holds no login, so add --cert FILE --key FILE to that command."
+            "\nIt holds no login, so give `mqraft join` --cert FILE --key FILE."
         }
         None => "",
     };
+    let address = match layer.has_loopback_broker() {
+        true => {
+            "\nOther machines cannot reach the broker at a loopback address, so give\n`mqraft join` --broker with an address of this machine."
+        }
+        false => "",
+    };
     format!(
-        "On each other machine, run `mqraft join` and paste this invitation.\nKeep it secret, like a password. `mqraft invite` prints it again.{login}"
+        "On each other machine, run `mqraft join` and paste this invitation.\nKeep it secret, like a password. `mqraft invite` prints it again.{login}{address}"
     )
 }

@@ -191,7 +191,7 @@ fn a_person_is_asked_what_must_be_known() {
 fn a_broker_on_this_machine_is_not_recommended_and_ctrl_d_agrees_to_nothing() {
     let bench = Bench::without_broker();
     let (mut asking, terminal) = in_terminal(&bench, "init --id gw-1 --data-dir data --dir etc");
-    rustix::io::write(&terminal, b"mqtt://localhost\n\n").expect("it reads");
+    rustix::io::write(&terminal, b"\nmqtt://localhost\n\n").expect("it reads");
     asking.expect_log("Tiebreaker (Enter for none)");
     rustix::io::write(&terminal, b"\x04").expect("it reads");
     asking.expect_exit(2);

@@ -63,6 +63,9 @@ fn each_machine_invites_the_next_and_the_third_is_a_witness() {
     // All that `setup` has printed will do, and the first node need not run yet.
     let second = join(&bench, &first.stdout, &machine("gw-2")).expect_exit(0);
     second.assert_stdout_has("no node of the cluster is running");
+    for answer in [&first, &second] {
+        answer.assert_stdout_has("loopback address");
+    }
     read(&bench, "gw-2/mqraft.toml").assert_contains("\njoin = true\n");
     let key = fs::metadata(bench.path("gw-2/cluster.key")).expect("a key");
     assert_eq!(key.permissions().mode() & 0o777, 0o600);
@@ -95,7 +98,9 @@ fn a_repeated_command_changes_nothing() {
     assert_eq!(again["started"], false);
     join(&bench, &invitation, &machine("gw-2"))
         .expect_exit(0)
-        .assert_stdout_has("set up already");
+        .assert_stdout_has("if it has joined as a witness");
+    setup(&bench, &format!("{first} --service x --set command=true"))
+        .expect_failure(6, "`mqraft service add`");
     setup(&bench, &format!("{first} --failover 17s")).expect_failure(6, "with another `failover`");
     let other = setup(&bench, &format!("{} {}", bench.url(), machine("other"))).expect_exit(0);
     join(&bench, &other.stdout, &machine("gw-2")).expect_failure(6, "another cluster");
@@ -126,11 +131,13 @@ fn a_refused_machine_gets_no_file() {
     .expect_failure(7, "is called gw-1 too");
     let port = format!("{second} --direct 127.0.0.1:{}", bench.mosquitto().port());
     join(&bench, &invitation, &port).expect_failure(2, "another program listens on TCP port");
-    let mut as_argument = bench.command(&format!("join {second}"));
-    as_argument.arg(&invitation);
-    let refused = Answer::of(as_argument, &bench).expect_exit(2).stderr;
-    refused.assert_contains("at its prompt or on stdin");
-    refused.assert_lacks(lines[1]);
+    for argument in [&invitation, &lines[1..lines.len() - 1].concat()] {
+        let mut command = bench.command(&format!("join {second}"));
+        command.arg(argument);
+        let refused = Answer::of(command, &bench).expect_exit(2).stderr;
+        refused.assert_contains("at its prompt or on stdin");
+        refused.assert_lacks(lines[1]);
+    }
     setup(&bench, &format!("{} {second}", bench.url())).expect_failure(1, "`mqraft join` here");
     setup(&bench, &format!("{} {second} --join", bench.url()))
         .expect_failure(2, "run `mqraft join`");
@@ -165,7 +172,7 @@ fn the_authority_comes_along_and_the_login_does_not() {
         ),
     )
     .expect_exit(0);
-    first.assert_stdout_has("add --username NAME --password-file FILE");
+    first.assert_stdout_has("`mqraft join` --username NAME --password-file FILE");
 
     let second = machine("gw-2");
     join(&bench, &first.stdout, &second).expect_failure(
@@ -174,11 +181,42 @@ fn the_authority_comes_along_and_the_login_does_not() {
     );
     let login = format!("{second} --username gw-2 --password-file");
     join(&bench, &first.stdout, &format!("{login} one.txt"))
-        .expect_failure(3, "has another user than the inviting one");
+        .expect_failure(3, "check its --password-file");
     let second = join(&bench, &first.stdout, &format!("{login} two.txt")).expect_exit(0);
     read(&bench, "gw-2/mqraft.toml").assert_contains("gw-2/broker-ca.pem");
     let nodes = [&first, &second].map(|answer| start(&bench, answer));
     nodes[1].expect_log("following gw-1");
+}
+
+#[test]
+fn a_user_with_one_session_is_not_shared() {
+    testkit::require_mosquitto!();
+    let broker = Broker::builder()
+        .user("gw-1", "one")
+        .line("use_username_as_clientid true");
+    let bench = Bench::of(broker.start());
+    bench.write("one.txt", "one");
+    let login = "--username gw-1 --password-file one.txt";
+    let first = setup(
+        &bench,
+        &format!("{} {login} {}", bench.url(), machine("gw-1")),
+    )
+    .expect_exit(0);
+    join(
+        &bench,
+        &first.stdout,
+        &format!("{login} {}", machine("gw-2")),
+    )
+    .expect_failure(2, "another node has this user");
+}
+
+#[test]
+fn a_cluster_without_a_broker_is_joined_before_it_runs() {
+    let bench = Bench::without_broker();
+    let url = format!("direct://127.0.0.1:{}", testkit::free_port());
+    let first = setup(&bench, &format!("{url} {}", machine("gw-1"))).expect_exit(0);
+    join(&bench, &first.stdout, &machine("gw-2")).expect_exit(0);
+    read(&bench, "gw-2/mqraft.toml").assert_contains(&url);
 }
 
 #[test]
