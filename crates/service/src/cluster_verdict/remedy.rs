@@ -1,7 +1,5 @@
 //! The problems of a service, each with its remedy.
 
-use std::collections::BTreeSet;
-
 use replica::Problem;
 
 use super::{ClusterFacts, Finding};
@@ -32,7 +30,7 @@ impl ServiceStatus {
                     for_shell(&self.name)
                 )),
                 "has files that are no longer copied" => files_remedy(self, now_ms),
-                "has no ready standby" => standby_remedy(self, other_key),
+                "has no ready standby" => standby_remedy(self, facts),
                 _ => None,
             };
             // The remedy is a sentence of its own, since the cause has a colon already.
@@ -73,7 +71,7 @@ impl FilesBehind {
 }
 
 /// The remedy for a working service without a ready standby. An unfit standby names its own.
-fn standby_remedy(service: &ServiceStatus, other_key: &BTreeSet<String>) -> Option<String> {
+fn standby_remedy(service: &ServiceStatus, facts: &ClusterFacts) -> Option<String> {
     let has_ready = service
         .standbys
         .iter()
@@ -83,14 +81,18 @@ fn standby_remedy(service: &ServiceStatus, other_key: &BTreeSet<String>) -> Opti
         .first()
         .filter(|_| service.state.works() && !has_ready)?;
     let (name, machine) = (for_shell(&service.name), for_shell(&next.machine));
+    let is_online = facts.nodes.iter().any(|it| it.status.node == next.machine);
     match next.state {
         StandbyState::Failed => Some(format!(
             "once {machine} is repaired, run `mqraft service start {name}`"
         )),
         StandbyState::Drained => Some(format!("run `mqraft service undrain {machine}`")),
-        StandbyState::Offline if other_key.contains(&next.machine) => {
+        StandbyState::Offline if facts.other_key.contains(&next.machine) => {
             Some(format!("give {machine} this cluster's key file"))
         }
+        StandbyState::Offline if is_online => Some(format!(
+            "add it on {machine} with `mqraft service add`, or run `mqraft service remove {name} --machine {machine}`"
+        )),
         StandbyState::Offline => Some(format!(
             "start it on {machine}, or if that is gone for good run `mqraft service remove {name} --machine {machine}`"
         )),

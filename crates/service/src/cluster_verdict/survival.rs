@@ -45,6 +45,9 @@ impl fmt::Display for Survival {
             None => "",
         };
         match (self.at_once, self.needed.is_empty()) {
+            (..=1, true) if may_fail.is_empty() => {
+                write!(f, "does not survive: the loss of any voter")
+            }
             (0, _) => write!(f, "does not survive: the loss of {needed}"),
             (1, true) => write!(f, "survives: the loss of {may_fail}{by}"),
             (1, false) => write!(

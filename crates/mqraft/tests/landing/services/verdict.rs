@@ -55,6 +55,7 @@ fn a_standby_that_lacks_the_program_is_listed_with_its_reason_until_it_has_it() 
     bench.run(&forget).expect_failure(1, "no offline machine");
     reload(&bench, &second, "gw-2", "");
     expect_status(&bench, "gw-2 does not offer it");
+    expect_status(&bench, "Add it on gw-2 with `mqraft service add`");
     bench.run_ok(&forget);
     expect_status(&bench, "\nok: ");
 }
