@@ -565,7 +565,9 @@ impl Trouble {
                         other.as_str()
                     }
                 ),
-                "If that node does not rejoin by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md",
+                format!(
+                    "Leave {goes_on} running. If the other node does not rejoin by itself within a minute, stop it, keep a copy of its data directory, and start it with an empty one: docs/pair.md"
+                ),
             ),
             Trouble::Rejoins { other } => Problem::new(
                 format!("{other} and this node have different histories"),

@@ -82,7 +82,7 @@ fn warning(node: &str, pair: &PairStatus) -> String {
             "{node} will go on without {peer}, also without a broker and after a restart, until it hears from {peer}.\n\
              Make sure that {peer} is off, and that it stays off until it can reach {node} through the broker or a direct \
              path. Otherwise services will run twice.\nIf {peer} had gone on alone, the writes that it acknowledged meanwhile will be \
-             missing on {node}. They stay in the data directory of {peer}."
+             missing on {node}, and services will start on the last files that {node} received. The newer data stays on {peer}."
         ),
     }
 }

@@ -82,6 +82,10 @@ impl Pair {
         // A peer that was removed never returns.
         let is_needless = !has_rival && node.reaches_broker;
         self.notebook.notes.is_vouched &= votes_alone && !is_needless;
+        // Two histories under different keys never meet, so the node that worked first goes on.
+        let peer_leads = self.peer_leads_with_other_key(node);
+        self.defers_to_peer = votes_alone && peer_leads && !self.has_worked;
+        self.has_worked |= !self.defers_to_peer && node.is_exclusive();
         let has_reason = match &self.timed {
             _ if self.is_vouched() => true,
             _ if node.split_brain.has_foreign_nodes() => false,

@@ -69,8 +69,12 @@ pub(crate) struct Pair {
     starts_at: Time,
     may_work_offline: bool,
     is_system_stopping: bool,
-    /// When a frame last came under the name of a rival, whichever key had sealed it.
+    /// When a frame last came under the name of a rival, whichever key had sealed it, or a session began.
     sign_at: Option<Time>,
+    /// Whether this process has been the exclusive leader.
+    has_worked: bool,
+    /// Whether this node starts no work, because its peer leads with another cluster key.
+    defers_to_peer: bool,
     was_ready: bool,
     /// The fencing tokens that a take-over has had this process skip.
     skipped_tokens: u64,
@@ -131,6 +135,8 @@ impl Pair {
             may_work_offline: false,
             is_system_stopping: false,
             sign_at: None,
+            has_worked: false,
+            defers_to_peer: false,
             was_ready: false,
             skipped_tokens: 0,
             actions: Vec::new(),
@@ -219,7 +225,10 @@ impl Pair {
     ) -> [Option<Trouble>; 3] {
         [
             self.tiebreaker_trouble(node, root, is_silent),
-            self.take_over_trouble(node, outage),
+            match self.defers_to_peer {
+                true => self.other_key_trouble(node),
+                false => self.take_over_trouble(node, outage),
+            },
             self.vouched_trouble(node),
         ]
     }

@@ -31,6 +31,11 @@ impl Pair {
         Some((peer, leads))
     }
 
+    pub(super) fn peer_leads_with_other_key(&self, node: &Situation<'_>) -> bool {
+        self.peer_with_other_key(node)
+            .is_some_and(|(_, leads)| leads)
+    }
+
     pub(super) fn other_key_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
         let (peer, peer_leads) = self.peer_with_other_key(node)?;
         let node = node.name.clone();
@@ -88,10 +93,7 @@ impl Pair {
         outage: Option<&Trouble>,
     ) -> Option<String> {
         // Such a peer may be running the services, and would never learn of the take-over.
-        if self
-            .peer_with_other_key(node)
-            .is_some_and(|(_, leads)| leads)
-        {
+        if self.peer_leads_with_other_key(node) {
             return None;
         }
         let is_cut_off = node.is_cut_off && node.is_running && !self.is_vouched();
@@ -99,7 +101,10 @@ impl Pair {
             Some(Trouble::Undecided { peer, .. }) => return Some(peer.clone()),
             Some(Trouble::PeerHasOtherKey { peer, .. }) => Some(peer.clone()),
             _ if is_cut_off => node.rival(),
-            _ => self.overdue_peer(node).filter(|_| node.votes_alone()),
+            _ if !node.votes_alone() => None,
+            // Its permit will run out, so the order may come before the services stop.
+            _ if self.is_on_other_broker(node) => node.rival(),
+            _ => self.overdue_peer(node),
         };
         let peer = peer.or_else(|| node.split_brain.split_from().cloned());
         peer.map(|peer| peer.to_string())

@@ -141,7 +141,8 @@ impl Pair {
     /// Whether the peer cannot take over by time before this much has passed.
     pub(super) fn is_permitted_for(&self, ttl: Duration, now: Time) -> bool {
         let timed = self.timed.as_ref();
-        self.is_vouched() || timed.is_none_or(|timed| timed.silence.permits(ttl, now))
+        let is_in_time = timed.is_none_or(|timed| timed.silence.permits(ttl, now));
+        !self.defers_to_peer && (self.is_vouched() || is_in_time)
     }
 
     /// Whether nothing may begin that lasts this long.
@@ -183,6 +184,8 @@ impl Pair {
     // Inputs.
 
     pub(crate) fn on_connected(&mut self, node: &Situation<'_>, session: Session) {
+        // The peer's retained status counts until its frames have had time to arrive.
+        self.sign_at = Some(node.now);
         let Some(timed) = &mut self.timed else { return };
         timed.silence.ask_now();
         if session.link == Link::FIRST {
@@ -390,6 +393,13 @@ impl Pair {
         rival.map(|_| timed.silence.ask_at(node.votes_alone(), node.now))
     }
 
+    /// Whether this node has no order, and has not met its peer on the broker that it uses.
+    pub(super) fn is_on_other_broker(&self, node: &Situation<'_>) -> bool {
+        let since = self.timed.as_ref().and_then(|it| it.place.unknown_since());
+        let is_elsewhere = since.is_some_and(|since| has_lasted(node, since));
+        is_elsewhere && node.reaches_broker && !self.is_vouched()
+    }
+
     /// `outage` is the trouble of a missing majority.
     pub(super) fn take_over_trouble(
         &self,
@@ -398,14 +408,12 @@ impl Pair {
     ) -> Option<Trouble> {
         let timed = self.timed.as_ref()?;
         let (me, after) = (node.name.clone(), timed.silence.after());
-        let unknown_since = timed.place.unknown_since().filter(|_| node.reaches_broker);
-        let is_elsewhere = unknown_since.is_some_and(|since| has_lasted(node, since));
         match self.overdue_peer(node) {
             _ if self.peer_with_other_key(node).is_some() => {
                 let is_blocked = node.votes_alone() && self.overdue_peer(node).is_some();
                 self.other_key_trouble(node).filter(|_| is_blocked)
             }
-            _ if is_elsewhere && !self.is_vouched() => Some(Trouble::OtherBroker {
+            _ if self.is_on_other_broker(node) => Some(Trouble::OtherBroker {
                 node: me,
                 peer: node.rival()?,
             }),

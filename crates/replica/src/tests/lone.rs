@@ -187,6 +187,23 @@ fn the_echo_of_another_broker_prolongs_no_permit() {
 }
 
 #[test]
+fn an_order_on_another_broker_may_come_before_the_services_stop() {
+    let mut plant = b_alone();
+    let starts = plant.starts.len();
+    plant.world.forget_retained();
+    plant.world.broker_address = "192.0.2.2";
+    plant.world.connect(&name("b"));
+    plant.run(AFTER / 4);
+    assert!(status(&plant, "b").awaits_operator);
+    order_take_over(&mut plant, "b");
+    plant.run(2 * AFTER);
+    assert_eq!(
+        (plant.sole_runner(), plant.starts.len()),
+        ("b".to_owned(), starts)
+    );
+}
+
+#[test]
 fn a_new_address_of_the_same_broker_strands_no_node() {
     let mut plant = pair();
     plant.world.vanish("a");
@@ -328,6 +345,44 @@ fn a_peer_with_another_key_is_named_and_only_the_leading_side_may_go_on() {
     assert_eq!(plant.sole_runner(), "b");
     reboot(&mut plant, "b");
     plant.run(AFTER);
+    assert_eq!(plant.sole_runner(), "b");
+}
+
+#[test]
+fn a_machine_that_was_alone_starts_nothing_beside_a_leader_with_another_key() {
+    let mut plant = pair_with(Tiebreaker::Broker, false, [None; 2]);
+    plant.kill("a");
+    plant.run(FAILOVER);
+    plant.put("b", "only on b");
+    plant.kill("b");
+    plant.boot("a");
+    plant.run(2 * FAILOVER);
+    order_take_over(&mut plant, "a");
+    plant.run(2 * FAILOVER);
+    assert_eq!(plant.sole_runner(), "a");
+
+    let starts = plant.starts.len();
+    let mut disk = plant.disk("b");
+    disk.config = disk.config.with_key(cluster_key(9));
+    plant.boot_from(disk);
+    plant.run(2 * AFTER);
+    order_take_over(&mut plant, "b");
+    plant.run(2 * FAILOVER);
+    assert_eq!(
+        (plant.sole_runner(), plant.starts.len()),
+        ("a".to_owned(), starts)
+    );
+    let trouble = plant.trouble("b");
+    assert!(
+        trouble.contains("a is online with another cluster key"),
+        "{trouble}"
+    );
+
+    // Whichever works first goes on, also against an operator's earlier order.
+    plant.kill("a");
+    plant.run(2 * FAILOVER);
+    plant.boot("a");
+    plant.run(2 * AFTER);
     assert_eq!(plant.sole_runner(), "b");
 }
 
