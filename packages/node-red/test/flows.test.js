@@ -153,6 +153,10 @@ test('no start, outage or takeover sets the context back', async (t) => {
   const options = { broker: broker.url, insecure: true, voters: ['a', 'b', 'w'] };
   const witness = await RaftNode.start({ ...options, id: 'w', witness: true, dataDir: temporary() });
   t.after(() => witness.stop());
+  const rules = [
+    { t: 'set', p: 'level', pt: 'global', to: '0', tot: 'num' },
+    { t: 'set', p: '#:(memory)::hasStarted', pt: 'flow', to: 'true', tot: 'bool' },
+  ];
   const nodes = [
     ...LEADER,
     onStart(`flow.set('seen', global.get('count'), 'memory');
@@ -160,7 +164,8 @@ test('no start, outage or takeover sets the context back', async (t) => {
       global.set('mode', 'default');`),
     node('slow', 'function', {
       func: '',
-      initialize: `await new Promise((resolve) => setTimeout(resolve, 200));
+      initialize: `do await new Promise((resolve) => setTimeout(resolve, 200));
+        while (!flow.get('hasStarted', 'memory'));
         global.set('total', 0);
         let ticks = 0;
         const timer = setInterval(() => {
@@ -170,7 +175,7 @@ test('no start, outage or takeover sets the context back', async (t) => {
         }, 1);`,
     }),
     node('once', 'inject', { props: [], once: true }, ['reset']),
-    node('reset', 'change', { rules: [{ t: 'set', p: 'level', pt: 'global', to: '0', tot: 'num' }] }, ['isReset']),
+    node('reset', 'change', { rules }, ['isReset']),
     sink('isReset'),
   ];
   const start = async (member, dir, ready) =>

@@ -383,7 +383,7 @@ fn a_machine_that_was_alone_starts_nothing_beside_a_leader_with_another_key() {
     plant.run(2 * FAILOVER);
     plant.boot("a");
     plant.run(2 * AFTER);
-    assert_eq!(plant.sole_runner(), "b");
+    assert_eq!(plant.running(), ["b"]);
 }
 
 /// One service, whose copy changes with the key `file`.
