@@ -149,10 +149,11 @@ Meet ==
     /\ node' = [n \in Node |-> [node[n] EXCEPT !.met = node[n].broker]]
     /\ UNCHANGED decided
 
+\* The operator switches the peer off, and this node on if it was kept off.
 Vouch(n) ==
     /\ "vouch" \in With /\ ~node[Peer(n)].claim
     /\ node' = [node EXCEPT
-            ![n].alone = TRUE, ![n].vouched = TRUE, ![n].answer = FALSE,
+            ![n].alone = TRUE, ![n].vouched = TRUE, ![n].answer = FALSE, ![n].off = FALSE,
             ![Peer(n)] = [Restarted(@) EXCEPT !.off = TRUE]]
     /\ UNCHANGED decided
 
@@ -183,11 +184,11 @@ Rejoin(n) ==
 
 Next ==
     \/ Tick \/ Meet
-    \/ \E n \in Node : Return(n)
+    \/ \E n \in Node : Return(n) \/ Vouch(n)
     \/ \E n \in {m \in Node : ~node[m].off} :
          \/ Ask(n) \/ Broker(n) \/ TakeSign(n) \/ TakeEcho(n) \/ Answer(n) \/ TakeAnswer(n)
          \/ Renew(n) \/ Reconnect(n) \/ Restart(n) \/ Tiebreak(n) \/ Rejoin(n)
-         \/ Store(n) \/ Move(n) \/ Vouch(n)
+         \/ Store(n) \/ Move(n)
 
 Spec == Init /\ [][Next]_vars
 
