@@ -114,6 +114,8 @@ fn a_removed_member_leaves_its_services() {
     let second = node(&bench, "gw-2", &section("door", "1").replace("10m", "15s"));
     second.expect_log("is held by \"gw-1\"");
     bench.ask_ok("member add gw-2 --learner");
+    // A node that never learns of its membership stays an observer, and goes on offering the service.
+    first.expect_soon(|| !bench.ask_ok("member list").stdout.contains("catching up"));
     bench.ask_ok("member remove gw-2");
     first.expect_soon(|| !bench.ask_ok("service list").stdout.contains("gw-2"));
 }
