@@ -14,7 +14,7 @@ use service::files::{FileKeys, Head};
 use crate::error::Result;
 use crate::state::kv::Kv;
 
-/// What moves with a service.
+/// The floating addresses of a service, and the time of the last copy of its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceResources {

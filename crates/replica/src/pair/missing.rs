@@ -36,7 +36,7 @@ const LEADER_TIMEOUTS: u32 = 2;
 /// command has failed. Reconnects are up to 5 s apart.
 pub(crate) const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
-/// What a node has heard of its peer.
+/// The times of the last contact with the peer, used to decide when it is missing.
 #[derive(Default)]
 pub(super) struct PeerContact {
     /// When consensus last worked with the peer.

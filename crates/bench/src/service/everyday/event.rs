@@ -33,7 +33,7 @@ pub(super) enum Event {
     Alone(Lone),
 }
 
-/// What happens to a machine that works alone.
+/// A fault that occurs while only one machine of the pair is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lone {
     BrokerRestarts,

@@ -209,7 +209,7 @@ impl Stage {
         .await
     }
 
-    /// The machine of the service loses its connection and stops the service. Another one then counts on so many `times`.
+    /// Disconnects the active machine, and waits until its successor has incremented the counter `times` times.
     pub(super) async fn cut_counter_off(&mut self, times: u64) -> Result<(), Failure> {
         let Some((victim, script)) = self.counter.machine().zip(self.counter.script()) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What `setup` and `join` find out about the broker, by the doctor's examination.
+//! Broker checks for `setup` and `join`, based on those of `mqraft doctor`.
 
 use std::iter::repeat;
 use std::time::Duration;
@@ -93,8 +93,8 @@ impl Examined {
 
     /// The shortest election timeout that suits the measured link.
     ///
-    /// It follows the usual round trip, and only has to exceed the longest one, so that a single busy moment of this
-    /// machine does not slow the cluster down for good. A heartbeat may wait behind four large frames.
+    /// The timeout scales with the typical round trip, and only has to exceed the longest one, so that one load spike
+    /// during setup does not slow the cluster permanently. A heartbeat may wait behind four large frames.
     pub(super) fn election_timeout(&self) -> Duration {
         let needed = self.findings().map(|finding| match finding {
             Finding::RoundTrip(trip) => (10 * trip.p50).max(3 * trip.max),

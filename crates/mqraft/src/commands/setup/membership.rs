@@ -26,7 +26,7 @@ const SETTLING: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq)]
 enum Place {
     Voter,
-    /// It has no vote and is not about to get one, for this reason.
+    /// The node is not a voter and will not be promoted soon. Holds the reason.
     NoVote(String),
 }
 

@@ -1,7 +1,7 @@
 //! `mqraft setup`, `invite` and `join`: one command for each machine of a cluster.
 //!
-//! They combine the doctor's examination, the files of `mqraft init` and the verdict of `mqraft status`. This file has
-//! `setup`. Whatever can be checked is checked before a file is written, so a refused command changes nothing.
+//! The commands reuse the checks of `mqraft doctor`, the files of `mqraft init` and the verdict of `mqraft status`.
+//! This file implements `setup`. Whatever can be checked is checked before a file is written, so a refused command changes nothing.
 
 mod broker;
 pub(crate) mod invitation;
