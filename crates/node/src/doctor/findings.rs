@@ -265,6 +265,8 @@ pub enum AsTiebreaker {
     OutOfOrder(Disorder),
     /// The order could not be tested, since test messages were not retained or did not come back.
     OrderUnknown,
+    /// The broker, of this product, lists one running node. It may belong to a cluster whose other nodes are down.
+    OneNodeRunning(String),
 }
 
 /// How a broker has broken the order of one session's requests.
@@ -286,7 +288,7 @@ impl AsTiebreaker {
             AsTiebreaker::InOrder(_) => Severity::Fine,
             AsTiebreaker::Flags { .. } | AsTiebreaker::Clustered(_) => Severity::Fault,
             AsTiebreaker::OutOfOrder(_) => Severity::Fault,
-            AsTiebreaker::OrderUnknown => Severity::Warning,
+            AsTiebreaker::OrderUnknown | AsTiebreaker::OneNodeRunning(_) => Severity::Warning,
             AsTiebreaker::Unknown | AsTiebreaker::Bridged(_) | AsTiebreaker::Local => {
                 Severity::Warning
             }

@@ -3,8 +3,10 @@
 //!
 //! No client can prove that a broker is one process. So the doctor names those that are known not to be.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use mqtt::Qos;
+use mqtt::{Incoming, Qos};
 use tokio::time::Instant;
 
 use super::retained::FIRST_PAUSE;
@@ -32,6 +34,9 @@ const EMQX_NODES: &str = "$SYS/brokers";
 
 /// The topics that the doctor has to read. Mosquitto withholds them silently unless its access list allows them.
 pub(super) const SYSTEM_TOPICS: [&str; 3] = [VERSION, BRIDGES, EMQX_NODES];
+
+/// How long the doctor waits for the list of nodes after its subscription is granted.
+const NODES_PATIENCE: Duration = Duration::from_millis(500);
 
 /// How often a value is written and read: behind one name, the next session may reach another broker.
 const ROUNDS: u8 = 3;
@@ -75,27 +80,47 @@ impl Examination {
 
     async fn identify(&mut self) -> Step<Vec<AsTiebreaker>> {
         let filters = SYSTEM_TOPICS.map(str::to_owned);
-        let kept = self.kept(&filters).await?.unwrap_or_default();
+        let mut kept = self.kept(&filters).await?.unwrap_or_default();
+        if kept.is_empty() {
+            kept.extend(self.read_emqx_nodes().await?);
+        }
         let said = |topic: &str| {
             let message = kept.iter().find(|message| message.topic == topic)?;
-            Some(service::short_line(
-                &String::from_utf8_lossy(&message.payload),
-                80,
-            ))
+            Some(String::from_utf8_lossy(&message.payload).into_owned())
         };
+        let short = |text: &str| service::short_line(text, 80);
         let mut findings = vec![match (said(VERSION), said(EMQX_NODES)) {
             (_, Some(nodes)) if nodes.contains(',') => {
-                AsTiebreaker::Clustered(format!("EMQX with the nodes {nodes}"))
+                AsTiebreaker::Clustered(format!("EMQX with the nodes {}", short(&nodes)))
             }
             (Some(version), _) if version.starts_with("mosquitto") => {
-                AsTiebreaker::OneProcess(version)
+                AsTiebreaker::OneProcess(short(&version))
             }
+            (_, Some(_)) => AsTiebreaker::OneNodeRunning("EMQX".to_owned()),
             _ => AsTiebreaker::Unknown,
         }];
         let bridges = kept.iter().filter(|kept| kept.topic.ends_with("/state"));
         let bridges = bridges.count();
         findings.extend((bridges > 0).then_some(AsTiebreaker::Bridged(bridges)));
         Ok(findings)
+    }
+
+    /// Subscribes to EMQX's list of nodes alone, and waits for it.
+    ///
+    /// EMQX sends retained messages asynchronously, so the list can arrive after the marker that ends `kept`. Its
+    /// access list may also allow this topic and refuse Mosquitto's.
+    async fn read_emqx_nodes(&mut self) -> Step<Option<Incoming>> {
+        let filters = [EMQX_NODES.to_owned()];
+        let Ok(mut test) = self.try_open(&filters).await? else {
+            return Ok(None);
+        };
+        let until = self.until(NODES_PATIENCE, WHAT)?;
+        let news = test.hear(until).await;
+        test.close().await;
+        match news {
+            News::Message(message) => Ok(Some(message)),
+            News::Refused { .. } | News::Ended(_) | News::Silence => Ok(None),
+        }
     }
 
     /// A node's own flag is only read. It is never written back: an old flag could give permission.

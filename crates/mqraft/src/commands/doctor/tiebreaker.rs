@@ -18,6 +18,10 @@ pub(super) fn verdict(finding: &AsTiebreaker) -> Verdict {
         .or("allow retained messages, and let each node write its own flag and read both (`mqraft doctor --print-acl mosquitto --tiebreaker broker`)"),
         AsTiebreaker::Clustered(what) => clustered(what),
         AsTiebreaker::OneProcess(what) => said(format!("{what} is one process")),
+        AsTiebreaker::OneNodeRunning(what) => said(format!(
+            "{what} has one running node, but does not list stopped nodes or bridges"
+        ))
+        .or(format!("if it belongs to a cluster or is bridged, {OTHER_WAY}")),
         AsTiebreaker::Bridged(count) => said(format!(
             "the broker has {count} bridge(s): a flag that comes back over one may let both nodes go on"
         ))
@@ -40,7 +44,7 @@ pub(super) fn verdict(finding: &AsTiebreaker) -> Verdict {
             "the broker does not say whether it is one process, and its bridges could not be looked for: this user gets nothing from $SYS".to_owned(),
         )
         .or(format!(
-            "let it read $SYS/#, and try again. If the broker is a cluster (HiveMQ, EMQX, VerneMQ, RabbitMQ and NATS can be), is bridged, or its name leads to several brokers, {OTHER_WAY}"
+            "let it read $SYS/#, and try again (by default, EMQX allows that only from its own machine). If the broker is a cluster (HiveMQ, EMQX, VerneMQ, RabbitMQ and NATS can be), is bridged, or its name leads to several brokers, {OTHER_WAY}"
         )),
     }
 }

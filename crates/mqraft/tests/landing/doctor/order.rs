@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::{Answer, Bench, Broker, SlowPath, Text, eventually};
+use testkit::{Answer, Bench, Broker, PlainClient, SlowPath, Text, eventually, require_mosquitto};
 
 use super::retained;
 
@@ -62,4 +62,24 @@ fn a_broker_that_delivers_out_of_order_is_no_tiebreaker() {
     let report = examine_tiebreaker(&SlowPath::holding_back(broker.port(), is_held));
     let report = report.expect_exit(1);
     report.assert_stdout_has("delivers one client's messages out of order");
+}
+
+#[test]
+fn emqx_is_recognised_although_its_list_of_nodes_arrives_late() {
+    require_mosquitto!();
+    let _turn = testkit::Turn::timed();
+    // Below a mount point, Mosquitto hides its own `$SYS` and lets a client write one.
+    let broker = Broker::builder().line("mount_point emqx/").start();
+    let path = SlowPath::holding_back(broker.port(), |packet| is_on(packet, "$SYS/brokers"));
+    // Under Kubernetes, one name can be longer than the part of the list that the report shows.
+    let node = format!("emqx@{}.svc.cluster.local", "a".repeat(63));
+    let cases = [
+        (format!("{node},emqx@b"), 1, "is a cluster: when it splits"),
+        (node, 0, "EMQX has one running node"),
+    ];
+    for (nodes, code, words) in cases {
+        PlainClient::connect(&broker.url()).retain("$SYS/brokers", nodes);
+        let report = examine_tiebreaker(&path).expect_exit(code);
+        report.assert_stdout_has(words);
+    }
 }
