@@ -28,9 +28,9 @@ jobs:
         with:
           persist-credentials: false
       # Debian 12's own is too old for the package.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 24
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - run: .ci/run

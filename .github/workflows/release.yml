@@ -37,7 +37,7 @@ jobs:
       - run: packages/release/compile.sh "$TARGET"
       # An artifact would lose the files' modes.
       - run: tar -cf "$TARGET.tar" "target/$TARGET/dist/mqraft" "target/$TARGET"/dist/libraft_over_mqtt_*
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: compiled-${{ matrix.target }}
           path: ${{ matrix.target }}.tar
@@ -58,7 +58,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           pattern: compiled-*
           merge-multiple: true
@@ -68,7 +68,7 @@ jobs:
           for archive in "${archives[@]}"; do tar -xf "$archive"; done
           scripts/release.sh --no-build "${archives[@]%.tar}"
       - run: timeout 60 target/x86_64-unknown-linux-gnu/dist/mqraft demo --kill-leader-after 5s --exit
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-folder
           path: target/release-folder
