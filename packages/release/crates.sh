@@ -3,6 +3,7 @@
 #
 # Runs `cargo publish` on a copy of the last commit that is made for crates.io: the library has its examples, the README
 # has no relative links, and the manifests name MQRAFT_REPOSITORY if that is set. Needs Rust, git and Node.js.
+# It waits for the registry's rate limit, and can be run again after an interruption.
 set -euo pipefail
 # shellcheck source=packages/release/common.sh
 source "$(dirname "$0")/common.sh"
@@ -24,4 +25,4 @@ sed -i 's|"\.\./\.\./examples/|"examples/|' crates/node/Cargo.toml
 if [ -n "${MQRAFT_REPOSITORY:-}" ]; then
   sed -i "/^\[package\]/a repository = \"$MQRAFT_REPOSITORY\"" crates/*/Cargo.toml
 fi
-CARGO_TARGET_DIR=$target_dir cargo publish --workspace --locked "$@"
+CARGO_TARGET_DIR=$target_dir packages/release/publish.sh --locked "$@"
