@@ -124,6 +124,11 @@ pub fn generate_cluster_key() -> Result<ClusterKey> {
 #[doc = include_str!("../../../docs/library.md")]
 struct LibraryPage;
 
+/// Runs the Rust example of the migration guide as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/legacy.md")]
+struct LegacyPage;
+
 // Released paths, which must keep compiling: `tests/released/names.rs` uses each of them. Most of these items are
 // documented in a module above. The others exist for `mqraft` and the language bindings.
 #[cfg(all(unix, feature = "sync-dir"))]

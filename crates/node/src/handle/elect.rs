@@ -39,8 +39,8 @@ impl RaftNode {
     /// Any later call on the builder overrides these.
     ///
     /// - The node uses [`refound`](NodeBuilder::refound), and the broker as [`tiebreaker`](NodeBuilder::tiebreaker).
-    /// - The lead follows a metric that is better by a fifth or more within a second, unless the metric often swings that
-    ///   far. A smaller difference must last for 3.5 s.
+    /// - The lead follows a metric that is better by a fifth or more within a second, unless the metric has swung that
+    ///   far eight times in a minute. Any other difference must last for 3.5 s.
     /// - The data directory is below `$XDG_STATE_HOME/raft-over-mqtt` or `~/.local/state/raft-over-mqtt`, and its path
     ///   depends on the broker's address, the cluster and the name. Set [`data_dir`](NodeBuilder::data_dir) if you store
     ///   keys, so that they do not depend on that address.

@@ -51,7 +51,11 @@ impl RaftNode {
     /// `.await??` to propagate both errors.
     ///
     /// Another node also takes over if the work blocks its thread for longer than the
-    /// [`stall_timeout`](crate::NodeBuilder::stall_timeout).
+    /// [`stall_timeout`](crate::NodeBuilder::stall_timeout). The back-off then starts when the blocked call returns.
+    /// The node itself is a task on your runtime, so blocking all of its threads loses the lead, by default within a
+    /// second.
+    ///
+    /// After a failure, other nodes see this node's metric as `1e307`, or as `1e308` while its work is not running.
     ///
     /// # Errors
     ///

@@ -33,6 +33,9 @@ pub struct Assignment {
 /// A member's share of a group's shards, from [`Session::work`] or [`Kv::node_work`].
 ///
 /// When a member joins or leaves, only the shards that it gains or loses move. Dropping this value leaves the group.
+///
+/// In a group of more than about five hundred members, the members may disagree about the assignment until the group
+/// next changes.
 #[derive(Debug)]
 pub struct Work {
     kv: Kv,

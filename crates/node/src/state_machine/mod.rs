@@ -64,17 +64,39 @@
 //! [`submit`](Replicated::submit) retries through leader changes and outages until its timeout, without applying a
 //! command twice.
 //!
-//! No command is ever skipped. If a copy cannot decode a command, if `apply` panics, or if the copy's results differ
-//! from those of another process, the copy stops and its methods return a [`Fault`]. Copies compare digests whenever a
-//! command is submitted, so a difference shows with a later command. The digests ignore the order within a collection,
-//! so a `Vec` that differs only in order is noticed when that changes an output. To change your types or `apply` in a
-//! running system, see [`StateMachine::VERSION`].
+//! No command is ever skipped. A copy that cannot continue stops, and its methods return a [`Fault`]. The stored
+//! commands are kept.
+//!
+//! | fault | cause | remedy |
+//! |---|---|---|
+//! | `UnknownCommand`, `NewerVersion` | A newer program has submitted a command. | Upgrade this program. |
+//! | `Panicked` | `apply` panicked. | Fix `apply`, and start the program again. |
+//! | `Diverged` | The same commands gave another process a different state or different outputs. | Make `apply` deterministic, and raise `VERSION`. |
+//! | `Serialization` | The state or an output cannot be serialized and read back. | Correct its serde attributes. |
+//! | `Damaged` | Something else changed the machine's keys. | Restore a backup, or delete all keys below `state-machine/NAME/` to start with an empty state. |
+//!
+//! Copies compare digests when commands are submitted, so divergence shows with a later command. A state above 8 KiB is
+//! compared less often, about once in as many commands as it has 4 KiB pages. The digests ignore the order within a
+//! collection, so a `Vec` that differs only in order is noticed when that changes an output.
+//!
+//! # Changing a running machine
+//!
+//! To add a command, upgrade all programs before any of them submits it. If you change the state's fields or what
+//! `apply` does, also raise [`StateMachine::VERSION`]. The new program applies the commands since the last snapshot
+//! with its new `apply`.
 //!
 //! # Limits
 //!
 //! A command may have [60 KiB](MAX_COMMAND_SIZE) and a state [8 MiB](MAX_STATE_SIZE) when serialized. Commands and
 //! snapshots are stored as keys below `state-machine/NAME/`, which you must not change. They count towards the
 //! cluster's 60 MiB of keys, and take up to four times the size of the state, or about 2 MiB more for a small one.
+//!
+//! When the log is as large as the state, and at least 1 MiB, a process that submits commands writes a snapshot and
+//! trims the log. A process that is still reading the previous snapshot starts again, so catching up can take several
+//! attempts while others write at full speed.
+//!
+//! For processes that fall behind, the last outputs of 1,024 processes are kept, up to 1 MiB. Beyond that, `submit`
+//! returns [`Error::Unknown`](crate::Error::Unknown).
 //!
 //! A machine is as durable as other keys. If a cluster loses acknowledged writes in a take-over or is restored from a
 //! backup, all copies return to what the cluster has.
@@ -90,8 +112,3 @@ mod task;
 pub use fault::{Fault, MAX_COMMAND_SIZE, MAX_STATE_SIZE};
 pub use machine::StateMachine;
 pub use replicated::Replicated;
-
-/// Runs the code block of the manual's page as a doctest.
-#[cfg(doctest)]
-#[doc = include_str!("../../../../docs/state.md")]
-struct ManualPage;
