@@ -1,4 +1,22 @@
 // Decides which is newer: a `set` of this instance that is not stored yet, or what the cluster has for that key.
+//
+// What an instance sets before it is active stays local, and is stored when it takes over. The cluster's value wins
+// instead in these cases:
+//
+// - The flow set or removed a key or a path below it, and the cluster's key was set later or removed meanwhile.
+// - The flow read the key and then set it, as for a counter or a default, and the cluster's value is not the one that
+//   it read. The `set` may come later or in another node, unless a new value arrived in between. A key with more than
+//   1,000 unstored paths is treated in the same way.
+// - The flow set the key because it started: in On Start, behind an inject node that fires once, or behind the first
+//   `false` of a leader or election node. The cluster's value wins if the flows started without it. It also wins if
+//   another instance was active last, unless that value was set at a start too.
+//
+// A standby measures the offset of the active instance's clock. For changes that it missed, it relies on the machines'
+// clocks. Setting a key to its current value counts as a later `set` only once a minute.
+//
+// On Start includes what that code does after an `await` or in a callback. These count as an ordinary `set`: a
+// statement that sets the same key again, as in a `setInterval`; On Message code after it has awaited a timer or I/O;
+// and a node that gets a message which On Start sent after a timer or I/O.
 
 const { stampOf } = require('./encoding.js');
 

@@ -1,4 +1,7 @@
 // A copy of the context in a file, with which the flows start if the cluster does not answer in time.
+//
+// It is saved at shutdown and while values change. A copy with a key that the cluster lacks is saved again once that
+// key is stored.
 
 const fs = require('node:fs/promises');
 const path = require('node:path');
