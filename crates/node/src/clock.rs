@@ -20,7 +20,7 @@ pub fn now() -> Time {
 
 /// Reads the clock on which leases are measured.
 ///
-/// On this platform it may stop during suspend or be slewed. `docs/timing.md` states the resulting limits.
+/// On this platform it may stop during suspend or be slewed. `docs/cli.md` states the resulting limits.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 pub fn now() -> Time {
     Time(nanos(ClockId::Monotonic).max(0).unsigned_abs() / 1_000)

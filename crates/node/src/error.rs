@@ -152,7 +152,7 @@ pub enum Error {
         /// The system's error.
         source: std::io::Error,
     },
-    /// A file that a user wrote cannot be read as text.
+    /// An input file cannot be read as text.
     #[error(transparent)]
     Input(#[from] mqtt::input::InputError),
     /// A key file is invalid.
@@ -274,15 +274,15 @@ pub enum ErrorKind {
     Broker,
     /// The data directory cannot be used.
     DataDir,
-    /// No answer came in time; nothing was changed.
+    /// The request timed out. Nothing was changed.
     TimedOut,
-    /// No answer came in time; the write may have been applied or may yet be.
+    /// A write got no answer in time. It may have been applied, or may still be.
     Unknown,
     /// The cluster's first start still waits for voters.
     NotFormed,
     /// A key, value or transaction is too large; nothing was sent.
     TooLarge,
-    /// Too many requests are under way; nothing was changed.
+    /// Too many requests are in progress. Nothing was changed.
     Busy,
     /// The lease has ended, or never existed.
     LeaseEnded,
@@ -290,9 +290,9 @@ pub enum ErrorKind {
     Full,
     /// Changes that a watch has not seen are no longer kept.
     Compacted,
-    /// The leader refuses the request; nothing was changed.
+    /// The leader refused the request. Nothing was changed.
     Refused,
-    /// The leader could not do it in time; nothing was changed.
+    /// The leader could not carry out the request in time. Nothing was changed.
     NotYet,
     /// The node was shut down, or the client closed.
     Closed,

@@ -54,7 +54,7 @@
 //! | `broker` | the module `broker`, with an MQTT broker inside the process |
 //! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only) |
 //!
-//! Paths such as `docs/timing.md` refer to the manual in this crate's repository.
+//! Paths such as `docs/cli.md` refer to the manual in this crate's repository.
 
 #![warn(missing_debug_implementations, unnameable_types)]
 

@@ -1,8 +1,8 @@
 // Cuts a large value into parts, so that a small change of it changes few of them. A value is its parts in the order of
 // their names. The names are numbers with room between them, so that parts can be added anywhere.
 //
-// Values above 2 KiB are cut. When an array of 220 kB grows or slides by one element, 6 to 8 kB are sent
-// (test/records.test.js).
+// When a value above 2 KiB changes, only the parts that differ are sent. That is 6 to 8 kB when an array of 220 kB
+// grows or slides by one element (test/records.test.js).
 
 /** @typedef {[name: string, bytes: Buffer]} Part */
 

@@ -1,4 +1,7 @@
-//! Connections to brokers: their options, client ids and sessions.
+//! Connections to MQTT brokers.
+//!
+//! A node or client can use several brokers at once. `connection.rs` defines the options that a user sets, and
+//! `links.rs` manages the session with each broker. The MQTT client itself is in the `mqtt` crate.
 
 pub(crate) mod client_id;
 pub(crate) mod common_name;

@@ -1,8 +1,10 @@
-//! A process that is no node and uses the cluster: one connection, any number of handles.
+//! A client, which uses a cluster without being one of its nodes.
 //!
-//! `engine.rs` holds the sessions with the brokers, `task.rs` runs it and answers the handles, `nodes.rs` asks
-//! single nodes. All else goes to the leader, through [`Kv`]. `relay.rs` stands in for the first two while the client
-//! goes through a node on its machine. `own_node.rs` finds such a node as one more way beside the brokers.
+//! All clones of a [`Client`] share one background task (`task.rs`), which drives the broker sessions (`engine.rs`).
+//! Most requests go to the leader through [`Kv`], and `nodes.rs` has those for individual nodes.
+//!
+//! A client can also use a node on its own machine. `relay.rs` sends all requests through that node instead of a
+//! broker, whereas `own_node.rs` adds a direct connection to it beside the brokers.
 
 mod engine;
 mod nodes;

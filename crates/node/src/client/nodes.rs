@@ -195,7 +195,7 @@ impl Client {
 
     /// Returns the status of every node that answers within `wait`, sorted by name.
     ///
-    /// Once all voters have answered, the other nodes get only as much time again as that took.
+    /// Once all voters have answered, the call waits for other nodes only for as long as the voters took.
     ///
     /// # Errors
     /// [`Error::Closed`] once the client is closed.

@@ -13,8 +13,7 @@ use crate::client::{Client, replacing};
 use crate::error::Result;
 use crate::timeout::Timeout;
 
-/// A [`Client`] that asks one thing at a time: the first form of it, for programs that have it. New ones
-/// take [`Client`], which does the same and more through any number of handles.
+/// A [`Client`] that makes one request at a time. It is kept for compatibility, so use [`Client`] in new code.
 ///
 /// ```no_run
 /// use std::time::Duration;

@@ -1,13 +1,14 @@
-//! Direct paths: MQTT between nodes without the broker, and from a client to the node on its machine.
+//! Direct MQTT connections, which keep a cluster working without its broker.
 //!
-//! `mqtt::direct` has the protocol. This module decides where to listen and whom to call:
+//! Nodes connect to each other, and a client connects to the node on its machine. `mqtt::direct` implements the
+//! protocol. This module decides where to listen and which peers to connect to:
 //!
-//! - `setting.rs`: the address that the user gave, and the rules for it;
-//! - `pass.rs`: the keys for the login, and the name under which a client finds its machine's node;
-//! - `listening.rs`: the listener, and the addresses to announce;
-//! - `book.rs`: the addresses of other nodes, and the file that keeps them over a restart;
-//! - `calling.rs`: connecting again and again;
-//! - `paths.rs`: all of it as one link of the pure node.
+//! - `setting.rs` validates the configured address.
+//! - `pass.rs` derives the login keys, and the name under which a client finds its local node.
+//! - `listening.rs` runs the listener, and chooses the addresses to announce.
+//! - `book.rs` remembers the addresses of other nodes across restarts.
+//! - `calling.rs` connects and reconnects to a peer.
+//! - `paths.rs` presents all these connections to the replica as one link.
 
 mod book;
 mod calling;

@@ -16,13 +16,13 @@ pub struct Report {
 }
 
 impl Report {
-    /// The worst of all findings.
+    /// Returns the highest severity among the findings.
     pub fn severity(&self) -> Severity {
         let all = self.findings.iter().map(Finding::severity);
         all.max().unwrap_or(Severity::Fine)
     }
 
-    /// Whether every check was made.
+    /// Returns whether all checks ran.
     pub fn is_complete(&self) -> bool {
         let cut_short = |f: &Finding| {
             matches!(
@@ -52,22 +52,22 @@ pub enum Finding {
     NotConnected(DisconnectReason),
     /// The test was skipped, because logging in might have disconnected a running node with the same user.
     NotLoggedIn,
-    /// The broker as the tiebreaker of a pair.
+    /// A finding about the broker's suitability as the tiebreaker of a pair.
     Tiebreaker(AsTiebreaker),
-    /// A second session of this user ends its first.
+    /// The broker allows only one session per user: a second login disconnects the first.
     OneSession,
     /// The broker's packet limit is below a node's largest packet. Nodes adapt to it.
     PacketLimit {
-        /// In bytes.
+        /// The limit, in bytes.
         max: usize,
-        /// The broker announced the limit on connecting; otherwise it disconnects at a larger packet.
+        /// Whether the broker announced the limit. If not, it disconnects a client that exceeds it.
         announced: bool,
     },
-    /// A process under this node's name answers. It may be the very node whose settings are checked.
+    /// A running process already uses this node's name. It may be the node that is being checked.
     NameTaken,
-    /// Other nodes of the cluster that were heard.
+    /// Messages from other nodes of the cluster were received.
     Heard(Vec<String>),
-    /// One topic that a node needs.
+    /// The result of testing a topic that a node needs.
     Topic {
         /// The topic or filter.
         topic: String,
@@ -76,9 +76,9 @@ pub enum Finding {
         /// The outcome of a message on the topic.
         outcome: Outcome,
     },
-    /// Statuses do not work, and the node has no list of voters: it cannot find the others.
+    /// The status topics do not work, so a node without a list of voters cannot find the others.
     NoStatusForAuto,
-    /// The broker ends the session for a message on this topic, on which every node publishes.
+    /// The broker disconnects a client that publishes on this topic, which every node must do.
     EndsSessions(String),
     /// Whether the broker stores and clears retained messages.
     Retain {
@@ -108,30 +108,30 @@ pub enum Finding {
     Nagle {
         /// The median round trip of the second of two consecutive messages.
         second_of_two: Duration,
-        /// The median of our own messages.
+        /// The median round trip with this library's socket options.
         ours: Duration,
     },
     /// The largest frame that came back.
     Payload {
-        /// In bytes; 0 if none did.
+        /// Its size in bytes, or 0 if no frame came back.
         largest: usize,
-        /// The largest that a node sends.
+        /// The size of the largest frame that a node sends.
         needed: usize,
-        /// How long the largest took.
+        /// The round trip of the largest frame.
         took: Duration,
     },
     /// A burst of frames at QoS 0.
     Burst {
-        /// The number that were sent.
+        /// The number of messages that were sent.
         sent: usize,
         /// The size of each message, in bytes.
         size: usize,
-        /// How many came back.
+        /// The number of messages that came back.
         arrived: usize,
     },
-    /// The node's timing, given this broker.
+    /// The node's timeouts, compared with this broker's speed.
     Timeouts(Timeouts),
-    /// The timeout ended before this check and those after it.
+    /// The test timed out, so this check and all later ones were skipped.
     NoTime(&'static str),
     /// The examination was stopped before its end.
     Interrupted,
@@ -155,9 +155,9 @@ pub enum Purpose {
     Status,
     /// The leader's name.
     Leader,
-    /// Requests of any MQTT client.
+    /// JSON requests from MQTT clients.
     Requests,
-    /// Answers to them.
+    /// Answers to JSON requests.
     Answers,
     /// Mirrored keys.
     Mirror,
@@ -166,7 +166,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// Whether the topic tells which nodes are online. Voters that were named elect and write without that.
+    /// Returns whether the topic carries presence. A cluster with a list of voters can elect and write without it.
     pub fn is_for_presence(self) -> bool {
         matches!(self, Purpose::Status | Purpose::Roll | Purpose::OwnRoll)
     }
@@ -182,15 +182,15 @@ impl Purpose {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// The message came back, or the broker took it where a node only publishes.
+    /// The message came back. For a topic on which a node only publishes, the broker accepted it.
     Works,
-    /// The broker said that we must not publish there.
+    /// The broker denied permission to publish.
     PublishRefused(String),
-    /// The broker did not take the message for now, because of a quota or its load.
+    /// The broker temporarily rejected the message, because of a quota or its load.
     Throttled(String),
-    /// The broker said that we must not subscribe.
+    /// The broker denied permission to subscribe.
     SubscribeRefused,
-    /// The message was taken, as far as MQTT 5 tells, and did not come back: reading is forbidden.
+    /// An MQTT 5 broker accepted the message but did not deliver it, so reading is forbidden.
     NotReadable,
     /// The message did not come back. MQTT 3.1.1 does not tell whether writing or reading is
     /// forbidden.
@@ -206,13 +206,13 @@ pub enum Outcome {
 pub struct RoundTrip {
     /// The number of messages that came back.
     pub samples: usize,
-    /// The number that did not.
+    /// The number of messages that were lost.
     pub lost: usize,
     /// The median.
     pub p50: Duration,
     /// The 99th percentile.
     pub p99: Duration,
-    /// The longest.
+    /// The longest round trip.
     pub max: Duration,
 }
 
@@ -246,7 +246,7 @@ pub enum AsTiebreaker {
     Flags {
         /// The topic of this node's flag.
         topic: String,
-        /// Whether it did.
+        /// Whether every subscription received the latest flag.
         work: bool,
     },
     /// The broker is known to be a cluster.

@@ -181,25 +181,25 @@ impl Doctor {
         self
     }
 
-    /// Whether the node forms its cluster without a list of voters, so that it has to read who led last. Default: no.
+    /// Sets whether the node has no list of voters, and so must be able to read the leader topic. Off by default.
     pub fn auto(mut self, on: bool) -> Doctor {
         self.auto = on;
         self
     }
 
-    /// Whether the node answers requests of any MQTT client. Default: no.
+    /// Sets whether to test the topics for JSON requests. Off by default.
     pub fn requests(mut self, on: bool) -> Doctor {
         self.requests = on;
         self
     }
 
-    /// Whether the node mirrors keys. Default: no.
+    /// Sets whether to test the topics for mirrored keys. Off by default.
     pub fn mirror(mut self, on: bool) -> Doctor {
         self.mirror = on;
         self
     }
 
-    /// Whether the broker is to be the tiebreaker of a pair. Default: no.
+    /// Sets whether to test the broker as the tiebreaker of a pair. Off by default.
     pub fn tiebreaker(mut self, on: bool) -> Doctor {
         self.tiebreaker = on;
         self
@@ -221,14 +221,14 @@ impl Doctor {
         self
     }
 
-    /// Whether the broker is known to allow one session for each user or client id, as
-    /// [`crate::NodeBuilder::one_session`] says for a node. Default: it is found out.
+    /// Declares that the broker allows only one session per user or client id, like
+    /// [`crate::NodeBuilder::one_session`]. By default, the doctor detects this.
     pub fn one_session(mut self, on: bool) -> Doctor {
         self.one_session = on;
         self
     }
 
-    /// Logs in even if that may end the session of a node with the same user. Default: no.
+    /// Logs in even if that may disconnect a node with the same user. Off by default.
     pub fn force_login(mut self, on: bool) -> Doctor {
         self.force_login = on;
         self

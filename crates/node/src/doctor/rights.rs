@@ -18,7 +18,7 @@ pub enum Access {
     Read,
     /// Publishing.
     Write,
-    /// Both.
+    /// Subscribing and publishing.
     ReadWrite,
 }
 
@@ -58,22 +58,22 @@ impl Rights {
         })
     }
 
-    /// Whether nodes answer requests of any MQTT client. Default: no.
+    /// Sets whether to include the topics for JSON requests. Off by default.
     pub fn requests(self, requests: bool) -> Rights {
         Rights { requests, ..self }
     }
 
-    /// Whether nodes mirror keys. Default: no.
+    /// Sets whether to include the topics for mirrored keys. Off by default.
     pub fn mirror(self, mirror: bool) -> Rights {
         Rights { mirror, ..self }
     }
 
-    /// Whether the broker is the tiebreaker of a pair. Default: no.
+    /// Sets whether to include the topics for the broker as tiebreaker. Off by default.
     pub fn tiebreaker(self, tiebreaker: bool) -> Rights {
         Rights { tiebreaker, ..self }
     }
 
-    /// The discovery prefix, if nodes show the cluster in Home Assistant. Default: they do not.
+    /// Sets Home Assistant's discovery prefix. By default, its topics are not included.
     pub fn home_assistant(self, prefix: Option<String>) -> Rights {
         Rights {
             home_assistant: prefix,
@@ -89,7 +89,7 @@ impl Rights {
         }
     }
 
-    /// `<prefix>/<cluster>`.
+    /// Returns the cluster's root topic, `<prefix>/<cluster>`.
     pub fn root(&self) -> &str {
         self.topics.root()
     }
@@ -103,8 +103,7 @@ impl Rights {
         Ok(self.node_called(me.as_str()))
     }
 
-    /// The rights of a node, with a placeholder that the broker replaces by the client's own name, as Mosquitto does
-    /// with `%u`.
+    /// Returns the rules for any node, with a placeholder for its name, such as Mosquitto's `%u`.
     pub fn any_node(&self, placeholder: &str) -> Vec<Right> {
         self.node_called(placeholder)
     }

@@ -24,7 +24,7 @@ const SHORTEST: Duration = Duration::from_millis(50);
 pub struct Timeouts {
     /// The configured election timeout.
     pub election_timeout: Duration,
-    /// The heartbeat interval that goes with it.
+    /// The node's heartbeat interval.
     pub heartbeat_interval: Duration,
     /// The measured speed. If it was too low, this is the better of two measurements.
     pub pace: Pace,
@@ -36,12 +36,12 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// The heartbeat interval of a node that is given only an election timeout.
+    /// Returns the default heartbeat interval for an election timeout.
     pub fn heartbeat_interval(election_timeout: Duration) -> Duration {
         raft::Options::heartbeat_interval(election_timeout)
     }
 
-    /// Judges a node's timing by what was measured.
+    /// Compares a node's timeouts with the broker's measured speed.
     pub fn of(election_timeout: Duration, heartbeat_interval: Duration, pace: Pace) -> Timeouts {
         let behind_frames = WINDOW * pace.large_frame.unwrap_or_default();
         let shortest = round_up(behind_frames.max(COMFORTABLE * pace.round_trip)).max(SHORTEST);

@@ -25,7 +25,7 @@ pub const DEFAULT_CLUSTER: &str = "default";
 /// The default request timeout.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default of [`NodeBuilder::stall_timeout`]: as long as node-raft-over-mqtt 1.2.1 waited for a leader that hung.
+/// The default of [`NodeBuilder::stall_timeout`]. It equals the election timeout of node-raft-over-mqtt 1.2.1.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The settings of a node, from [`RaftNode::elect`] or [`RaftNode::initialize`].
@@ -204,8 +204,9 @@ impl NodeBuilder {
     /// Like [`auto`](Self::auto), but a cluster that holds no keys is replaced by a new one when a majority of its voters
     /// has been gone for 5 s. The remaining nodes empty their data directories for that. [`RaftNode::elect`] includes this.
     ///
-    /// Fencing tokens keep growing in the new cluster, as far as a remaining node, the broker or a clock that is set can
-    /// tell. **This trusts one broker process.** Behind a cut bridge, a node may lead beside the other side's leader.
+    /// Fencing tokens keep growing in the new cluster, provided that a remaining node or the broker remembers the last
+    /// one, or that the clock is set. **The broker must be a single process.** If a bridge between brokers is cut, each
+    /// side may have a leader.
     pub fn refound(mut self) -> NodeBuilder {
         self.refounds = true;
         self.auto()
@@ -227,7 +228,7 @@ impl NodeBuilder {
     /// needed at all.
     ///
     /// Only holders of the cluster key can connect. Without a key, the address must be a loopback address. See
-    /// `docs/direct.md`.
+    /// `docs/choosing.md`.
     pub fn direct(mut self, address: impl Into<String>) -> NodeBuilder {
         self.direct = Some(address.into());
         self
@@ -264,7 +265,7 @@ impl NodeBuilder {
     /// [`direct`](Self::direct).
     ///
     /// The election timeout, lease, heartbeat interval and MQTT keep-alive are derived from it, unless you set them.
-    /// See `docs/timing.md`.
+    /// See `docs/cli.md`.
     pub fn failover(mut self, time: Duration) -> NodeBuilder {
         self.failover = Some(time);
         self
@@ -308,7 +309,7 @@ impl NodeBuilder {
     ///
     /// The default is 1 s, and grows on a slow link. A value set here is fixed. It also becomes the leader's lease when
     /// the cluster is formed, so all voters must use the same value at their first start. At 40 s, an idle cluster
-    /// sends almost no messages. See `docs/timing.md`.
+    /// sends almost no messages. See `docs/cli.md`.
     pub fn election_timeout(mut self, timeout: Duration) -> NodeBuilder {
         self.election_timeout = timeout;
         self.follows_link = false;
@@ -344,7 +345,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Gives the vote of a voter that stays silent to a node without one.
+    /// Automatically replaces an unresponsive voter with a node that has no vote.
     ///
     /// This is off by default. Use the same setting on all voters.
     pub fn autopilot(mut self, autopilot: Autopilot) -> NodeBuilder {
@@ -414,7 +415,7 @@ impl NodeBuilder {
 
     /// Shows the cluster as a device in Home Assistant. `prefix` is the MQTT discovery prefix, usually `homeassistant`.
     ///
-    /// Set it on all voters. See `docs/homeassistant.md`, and
+    /// Set it on all voters. See `docs/http.md`, and
     /// [`remove_from_home_assistant`](crate::admin::remove_from_home_assistant) to remove the device.
     pub fn home_assistant(mut self, prefix: impl Into<String>) -> NodeBuilder {
         self.home_assistant = Some(prefix.into());

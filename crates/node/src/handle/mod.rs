@@ -1,4 +1,8 @@
-//! A node as its owner holds it: the builder, the handle, and the status that it shares with its event loop.
+//! The public API of a node.
+//!
+//! [`NodeBuilder`](crate::NodeBuilder) configures a node, and [`RaftNode`](crate::RaftNode) is the handle to a running
+//! one. A handle sends commands to the event loop in `runtime`, and reads the status that the loop publishes through
+//! `shared.rs`.
 
 pub(crate) mod builder;
 mod elect;

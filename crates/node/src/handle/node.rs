@@ -90,7 +90,7 @@ impl RaftNode {
 
     /// Returns whether this node is the only leader right now.
     ///
-    /// At most one node at a time returns `true`, provided that clocks stay within the drift bound in `docs/timing.md`.
+    /// At most one node at a time returns `true`, provided that clocks stay within the drift bound in `docs/cli.md`.
     /// The answer can change at any moment, so use [`lead`](Self::lead) for work that takes time.
     pub fn is_leader(&self) -> bool {
         self.shared.current_lease().is_some()

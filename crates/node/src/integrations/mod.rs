@@ -1,8 +1,7 @@
-//! Services for MQTT clients that know nothing of the cluster: the legacy fleet, Home Assistant, and the topics of
-//! services.
+//! Publishes the cluster's status for other MQTT software.
 //!
-//! They see the leader and little else of the cluster, and consensus sees nothing of them: whatever goes wrong out
-//! there does not disturb the node.
+//! This covers nodes of node-raft-over-mqtt 1.2.1, Home Assistant, and the retained topics of the leader and of
+//! services. Consensus does not depend on any of them, so a failing integration does not disturb the node.
 
 pub(crate) mod leader_topic;
 pub(crate) mod mqtt_api;

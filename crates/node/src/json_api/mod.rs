@@ -1,7 +1,8 @@
-//! The JSON requests of docs/mqtt-api.md for callers inside the process, such as its HTTP server.
+//! Answers JSON requests for callers in this process, such as the HTTP server.
 //!
-//! Requests are parsed and answers are written by the same code as over MQTT (`replica`'s `json_api`). There the leader
-//! does reads and writes itself; here they are sent to the leader as by any client, so every node and client can answer.
+//! The requests are described in docs/mqtt-api.md, and the `integrations` crate parses them and formats the answers.
+//! Over MQTT only the leader answers. This module forwards reads and writes to the leader, so it works on any node or
+//! client.
 
 mod calls;
 mod changes;

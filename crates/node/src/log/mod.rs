@@ -1,5 +1,7 @@
-//! The log of a node: lines for people to `tracing`, with their values as fields, and to the hook where one
-//! was set.
+//! A node's log.
+//!
+//! Turns cluster events into readable lines, and suppresses repeats. Each line goes to `tracing` with structured
+//! fields, and to the user's log function. If the program has neither, warnings go to stderr.
 
 mod cluster;
 pub(crate) mod history;

@@ -1,4 +1,7 @@
-//! Coordination built on keys and leases: sessions, locks, elections, services, barriers and shared work.
+//! Coordination primitives built on keys, leases and watches.
+//!
+//! This module implements the sessions, locks, elections, barriers and work sharing that [`crate::coordination`]
+//! exports. They work in the same way on a node and on a client.
 
 pub(crate) mod barrier;
 pub(crate) mod contender;

@@ -1,4 +1,8 @@
-//! A running node: its start, its event loop and the thread that writes to its disk.
+//! Runs a node on tokio.
+//!
+//! The `replica` crate holds a node's logic, and performs no I/O. This module connects it to the network, the clock and
+//! the disk. `start.rs` checks the settings and opens the data directory, `driver.rs` is the event loop, and
+//! `writer.rs` writes to disk on a separate thread.
 
 mod default_dir;
 pub(crate) mod disk_watch;

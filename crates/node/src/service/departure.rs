@@ -55,7 +55,8 @@ impl Kv {
         )
     }
 
-    /// Forgets a machine in each service that has another one, and ends its drain. Returns the names of those services.
+    /// Removes a machine from every service that has another machine, and ends its drain. Returns the names of those
+    /// services.
     ///
     /// A candidate of the machine that is still online stays listed until it ends.
     ///

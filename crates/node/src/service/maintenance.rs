@@ -33,7 +33,7 @@ impl Kv {
     ///
     /// # Errors
     /// [`Error::Refused`] for an unknown service, and for a restart or a pause of one that runs nowhere, or whose holder
-    /// cannot obey; as [`Kv::propose`].
+    /// cannot obey, and the errors of [`Kv::propose`].
     pub async fn maintain(&self, name: &str, order: Maintenance) -> Result<GivenMaintenance> {
         let before = self.known_keys(name).await?;
         let write = order.write(&before.view(name));

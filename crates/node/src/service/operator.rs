@@ -32,7 +32,7 @@ impl Services {
         self.feed.keys.drained()
     }
 
-    /// Waits until a service may have changed. Safe to cancel.
+    /// Waits until a service may have changed. This method is cancel safe.
     ///
     /// # Errors
     /// As [`Kv::get`]. After a [transient](Error::is_transient) error it can be called again.
@@ -93,10 +93,10 @@ impl Kv {
         order.await?.target.ok_or(Error::Unexpected)
     }
 
-    /// Forgets the last move of a service, so that priorities count again.
+    /// Clears the last move of a service, so that priorities decide again where it runs.
     ///
     /// # Errors
-    /// [`Error::Refused`] for an unknown service; as [`Kv::propose`].
+    /// [`Error::Refused`] for an unknown service, and the errors of [`Kv::propose`].
     pub async fn clear_move(&self, name: &str) -> Result<()> {
         self.amend_order(name, |order| order.target = None).await
     }
@@ -167,10 +167,11 @@ impl Kv {
         self.act([], keys.map(Action::Delete)).await.map(drop)
     }
 
-    /// Forgets a machine that no longer offers a service, so that it is not missed as a standby.
+    /// Removes a machine that no longer offers a service, so that it is not reported as a missing standby.
     ///
     /// # Errors
-    /// [`Error::Refused`] for an unknown service, and for a machine that is not listed as offline; as [`Kv::propose`].
+    /// [`Error::Refused`] for an unknown service, and for a machine that is not listed as offline, and the errors of
+    /// [`Kv::propose`].
     pub async fn forget_machine(&self, name: &str, machine: &str) -> Result<()> {
         let view = self.known_service(name).await?;
         if !view.offline().contains(&machine) {
@@ -192,7 +193,7 @@ impl Kv {
     /// stops. One whose newest files are only on this machine stays until they are copied.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a machine that no service knows; as [`Kv::propose`].
+    /// [`Error::Refused`] for a machine that no service knows, and the errors of [`Kv::propose`].
     pub async fn drain(&self, machine: &str) -> Result<()> {
         let services = self.services().await?;
         let known: BTreeSet<&str> = services.iter().flat_map(machines).collect();
@@ -209,7 +210,7 @@ impl Kv {
     /// Lets a drained machine take services again.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a machine that is neither drained nor known; as [`Kv::propose`].
+    /// [`Error::Refused`] for a machine that is neither drained nor known, and the errors of [`Kv::propose`].
     pub async fn undrain(&self, machine: &str) -> Result<()> {
         let services = self.watch_services().await?;
         let (drained, services) = (services.drained(), services.list());

@@ -1,4 +1,7 @@
-//! The replicated state as a node or a client asks it: keys, leases, watches and members.
+//! Access to the replicated state: keys, leases, watches and members.
+//!
+//! [`Kv`](crate::kv::Kv) turns each call into a command for the task of a node or client, and waits for the answer. The
+//! store itself is in the `replica` crate.
 
 pub(crate) mod agreed;
 pub(crate) mod command;

@@ -1,10 +1,11 @@
-//! The leader's service for clients outside the cluster: it answers requests of any MQTT client and keeps a mirror of
-//! chosen keys (docs/mqtt-api.md).
+//! Answers JSON requests over MQTT, and mirrors keys as retained messages (docs/mqtt-api.md).
 //!
-//! The service has a session of its own, which lasts as long as it leads. So a flood of the topics of requests fills
-//! that session's queues and not those that carry consensus; followers hear nothing of requests; and a new leader is
-//! told by the broker what is mirrored. Where the broker allows no second session the node's own carries it, within
-//! bounds (`carrier.rs`). To the node this is one more user of its state, without any right that others do not have.
+//! Only the leader does this, on a separate broker session that lasts as long as it leads. A flood of requests
+//! therefore cannot fill the queues that carry Raft messages, and followers receive no requests. The new session also
+//! gets the retained messages, from which a new leader learns what is already mirrored.
+//!
+//! If the broker allows only one session, `carrier.rs` shares the node's session and limits the traffic. In both cases
+//! this module accesses the state like any other client, without special rights.
 
 mod carrier;
 pub(crate) mod own_session;

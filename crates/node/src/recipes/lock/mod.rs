@@ -1,10 +1,11 @@
-//! Locks, semaphores and named elections: queues of keys under leases.
+//! Locks, semaphores and named elections.
 //!
-//! Each contender writes a key of its own under its session's lease, beside those of the others. The
-//! first so many, by the revisions at which their keys came to be, are in; the others wait for keys
-//! before theirs to go, which a watch tells. So it is first come, first served, in the order of the
-//! log; a contender that ends, is dropped or loses its lease leaves the queue; and the revision of the key is a
-//! token that only ever grows from holder to holder.
+//! All three are queues of keys. Each contender creates a key under its session's lease, and the keys are ordered by
+//! the revision that created them. The first contender holds the lock, or the first N for a semaphore. The others watch
+//! for the keys ahead of them to be deleted.
+//!
+//! A contender leaves the queue when it is released or dropped, or when its lease expires. Its key's revision serves as
+//! the fencing token, which therefore grows from one holder to the next.
 
 mod fence;
 mod owned;

@@ -1,17 +1,23 @@
-//! A directory that follows its service. The formats and rules are the pure ones of `service::files`.
+//! Replicates a service's directory through the cluster's state.
+//!
+//! This module performs the I/O. The formats and decisions are in the `files` module of the `service` crate.
 //!
 //! ```text
-//!  holder:     directory ── shadow.rs ──▶ memory ── upload.rs ──▶ the replicated state
+//!  active:     directory ── shadow.rs ──▶ memory ── upload.rs ──▶ the replicated state
 //!  standby:                               memory ◀── download.rs ──┘
-//!  takeover:   directory ◀── restore.rs ──┘
+//!  failover:   directory ◀── restore.rs ──┘
 //! ```
 //!
-//! `synced/` is the handle that does these in order, and `stored.rs` reads a copy for an operator. `listing.rs` walks
-//! the directory, `exclude.rs` has the patterns, `chunks.rs` cuts and compresses, `owners.rs` translates users and groups.
-//! `copier.rs` takes one copy. `custodian.rs` tells the cluster whether it is current, and `anchor.rs` the directory.
-//! `survey.rs` gathers the evidence for a takeover, and `plan.rs` and `open_files.rs` work out the restore.
-//! `evict.rs` frees space in the state, and `set_aside.rs` on the disk.
-//! All access to the disk goes through `cap_std`, so that no link leads out of the directory.
+//! Start reading at `synced/`, the public handle that drives these steps.
+//!
+//! - To take a copy, `copier.rs` walks the directory (`listing.rs`, `exclude.rs`), and splits and compresses the files
+//!   (`chunks.rs`). `custodian.rs` records in the cluster whether the copy is current, and `anchor.rs` records that in
+//!   the directory.
+//! - At a failover, `survey.rs` gathers the facts that decide which files to use. `plan.rs` and `open_files.rs` plan
+//!   the restore, and `owners.rs` maps users and groups.
+//! - `evict.rs` frees space in the state, and `set_aside.rs` on the disk. `stored.rs` reads a copy for an operator.
+//!
+//! All disk access goes through `cap_std`, so a symbolic link cannot lead out of the directory.
 
 mod anchor;
 mod blocking;

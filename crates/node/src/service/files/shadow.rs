@@ -25,12 +25,13 @@ const BETWEEN_TRIES: Duration = Duration::from_millis(100);
 
 /// The processes that write to a [`SyncedDir`](crate::SyncedDir). `()` stands for processes that are not known.
 pub trait Program: Send + Sync {
-    /// The inode numbers of the files that it has mapped for writing. Their times do not tell when they change.
+    /// Returns the inode numbers of the files that the program has mapped for writing. Their modification times do not
+    /// reveal changes.
     fn mapped_inodes(&self) -> BTreeSet<u64> {
         BTreeSet::new()
     }
 
-    /// Pauses it, if that is possible, until the result is dropped.
+    /// Pauses the program until the returned guard is dropped. Returns `None` if it cannot be paused.
     fn pause(&self) -> Option<Box<dyn Pause>> {
         None
     }
@@ -38,9 +39,9 @@ pub trait Program: Send + Sync {
 
 impl Program for () {}
 
-/// A pause of a [`Program`].
+/// A guard that keeps a [`Program`] paused.
 pub trait Pause {
-    /// Whether every thread has stood still since [`Program::pause`] returned.
+    /// Returns whether all threads have been stopped ever since [`Program::pause`] returned.
     fn is_complete(&self) -> bool;
 }
 

@@ -33,11 +33,11 @@ pub struct StoredFiles {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredFile {
-    /// Its path within the directory.
+    /// The entry's path, relative to the directory.
     pub path: PathBuf,
-    /// Its kind.
+    /// The kind of entry.
     pub kind: StoredFileKind,
-    /// Its permission bits.
+    /// The Unix permission bits.
     pub mode: u32,
 }
 
@@ -58,7 +58,7 @@ impl StoredFiles {
     /// Lists the copy of a service's files, if it has one.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a damaged copy; as [`Kv::get`](crate::Kv::get).
+    /// [`Error::Refused`] for a damaged copy, and the errors of [`Kv::get`](crate::Kv::get).
     pub async fn list(cluster: &Cluster, service: &str) -> Result<Option<StoredFiles>> {
         StoredFiles::read(cluster, download(service)?, None).await
     }

@@ -1,4 +1,7 @@
-//! The handle of a directory that follows its service.
+//! [`SyncedDir`], the handle of a directory that moves with its service.
+//!
+//! Its methods follow a machine's role. A standby prefetches the stored copy (`standby.rs`), a machine that becomes
+//! active restores it (`take_over.rs`), and the active machine stores its changes (`holding.rs`).
 
 mod holding;
 mod patterns;
