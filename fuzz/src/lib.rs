@@ -1,4 +1,4 @@
-//! Turning the fuzzer's bytes into inputs, for all targets.
+//! Helpers that turn the fuzzer's raw bytes into structured inputs for the fuzz targets.
 
 mod message;
 mod reader;

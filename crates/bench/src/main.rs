@@ -1,5 +1,7 @@
-//! The product's figures beside their floors and beside etcd and NATS, through a real Mosquitto on loopback
-//! and real disks.
+//! The project's benchmarks, which use a real local Mosquitto and real disks.
+//!
+//! They compare the product with etcd, NATS and keepalived, and with the *floor*: the cost of the
+//! broker and the disk alone. docs/bench.md has the results.
 //!
 //! ```console
 //! $ just bench             # commits, then idle
@@ -33,7 +35,7 @@
 //!
 //! `--rounds N` sets the number of samples. `size --only watches` takes one line, and
 //! `commits --only sealed,etcd` the rows with either word;
-//! `soak --kill-every 5m` kills a node now and then. `keepalived` and `steady` take `--speed defaults`, `2s` or
+//! `soak --kill-every 5m` kills a node now and then. `keepalived` and `steady` take `--speed setup`, `defaults`, `2s` or
 //! `fastest`. `BENCH_PROGRAM=/path/to/mqraft` starts nodes of
 //! another build. Machines are noisy: the contenders take turns within one run, and the figures are medians
 //! over the rounds.

@@ -1,14 +1,18 @@
-//! The shared part of the packages for Node.js and Python: everything between a call in their language and
-//! [`raft_over_mqtt`].
+//! The code that the Node.js and Python packages share.
 //!
-//! A package gives an [`Engine`] a [`Request`] that its serializer has read, and hands the answer back when it
-//! comes. So a package holds no logic but that of its language, and neither waits for anything here.
+//! This crate translates calls from those languages into calls of [`raft_over_mqtt`]. A package
+//! deserializes a [`Request`], submits it to an [`Engine`], and receives the answer later through a
+//! callback. Submitting never blocks. Options, errors and behaviour are implemented once, here, so
+//! a package contains only what is specific to its language.
 //!
 //! ```text
 //! await node.put('door', 'open')
 //!   └ { op: 'put', on: 3, key, value } ─► Engine::ask ─► Kv::put
 //!                  promise, future     ◄─ answers(17, …) ◄┘
 //! ```
+//!
+//! Start with `request.rs`, which lists the operations. `engine.rs` runs each request in a task,
+//! and `operations.rs` calls the library.
 
 mod abandoned;
 mod answer;

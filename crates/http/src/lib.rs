@@ -1,20 +1,20 @@
-//! The HTTP server of a node, or of `mqraft ui`: dashboard, metrics, health and JSON requests.
+//! The HTTP server for the dashboard, metrics, health checks and the JSON API.
 //!
-//! It runs on a thread of its own, and every request passes `guard.rs`, so that a flood takes time
-//! from this thread and not from consensus. What it knows of the cluster it learns as any program
-//! does, through the library.
+//! Both `mqraft node --http` and `mqraft ui` use this server. It reaches the cluster through the
+//! `raft-over-mqtt` library, like any other application. It runs on its own thread and passes every
+//! request through `guard.rs`, so a flood of requests slows this thread and not consensus.
 //!
-//! | file | holds |
+//! | File | Purpose |
 //! |---|---|
-//! | `server.rs` | connections, their limits, and the way of a request to its answer |
-//! | `guard.rs` | which clients may ask: host, origin, token, rate |
-//! | `token.rs`, `frame.rs` | the tokens; the sites that may frame the page |
-//! | `metrics.rs` | `/metrics`, `/healthz`, `/readyz` |
-//! | `active.rs` | `/active/NAME` |
-//! | `confirmed.rs` | the services as a majority confirms them, for both |
-//! | `requests.rs` | `/api`: the JSON requests of docs/mqtt-api.md |
-//! | `view/` | what the dashboard shows, gathered while it is open |
-//! | `page.rs` | the dashboard itself, from `page/` |
+//! | `server.rs` | Accepts and limits connections, and routes requests. Start here. |
+//! | `guard.rs` | Checks a request's host, origin, token and rate. |
+//! | `token.rs`, `frame.rs` | Define access tokens, and the sites that may embed the dashboard. |
+//! | `metrics.rs` | Serves `/metrics`, `/healthz` and `/readyz`. |
+//! | `active.rs` | Serves `/active/NAME` for load balancers. |
+//! | `confirmed.rs` | Reads majority-confirmed service states for `/metrics` and `/active`. |
+//! | `requests.rs` | Serves `/api`, the JSON requests of docs/mqtt-api.md. |
+//! | `view/` | Collects the dashboard's data. |
+//! | `page.rs` | Serves the dashboard's static files from `page/`. |
 
 #![warn(missing_debug_implementations, unnameable_types)]
 #![allow(

@@ -1,10 +1,14 @@
-//! The cluster as other MQTT clients see it, as pure state machines and formats.
+//! Exposes a cluster to ordinary MQTT clients, such as panels and Home Assistant.
 //!
-//! - `json_api`, `api_server`: JSON requests, and the leader's handling of those that arrive over MQTT;
-//! - `mirror`: keys as retained topics;
-//! - `service_topics`: the state of each service as a topic;
-//! - `homeassistant`: discovery messages for Home Assistant;
-//! - `legacy`: living beside nodes of node-raft-over-mqtt.
+//! This crate contains only message formats and state machines, and does no I/O. The
+//! `raft-over-mqtt` library connects them to the broker.
+//!
+//! - `json_api` defines JSON requests, and `api_server` handles those that reach the leader over
+//!   MQTT.
+//! - `mirror` publishes keys as retained messages.
+//! - `service_topics` publishes the state of each service.
+//! - `homeassistant` builds discovery messages for Home Assistant.
+//! - `legacy` lets a cluster coexist with nodes of node-raft-over-mqtt 1.2.1.
 
 mod age;
 mod api_server;

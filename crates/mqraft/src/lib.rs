@@ -1,10 +1,15 @@
-//! The program `mqraft`: nodes, client commands and tools.
+//! The `mqraft` program, which runs nodes and services and administers a cluster.
 //!
-//! It uses the library `raft-over-mqtt` and the pure rules of `service`. `cli` lists the commands, `commands` has their
-//! arguments and code, `settings` merges flags, environment and file, and `exit` has the exit codes. One thread runs
-//! everything but the disk, the log and the HTTP server.
+//! It is built on the `raft-over-mqtt` library and the rules in the `service` crate. Everything
+//! runs on one thread, except for disk I/O, logging and the HTTP server.
 //!
-//! All but the call of [`main`] is a library, so that cargo compiles it in parallel with its dependencies.
+//! - `cli` lists the commands, and `commands` implements them. Start there.
+//! - `settings` merges flags, environment variables and the configuration file.
+//! - `service` runs a program on one machine at a time, and `process` controls its processes.
+//! - `exit` defines the exit codes.
+//!
+//! The binary only calls [`main`]. The rest is a library so that Cargo can compile it in parallel
+//! with its dependencies.
 
 mod arguments;
 #[cfg(feature = "demo")]

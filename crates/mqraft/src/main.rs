@@ -1,4 +1,4 @@
-//! `mqraft`, whose parts are in `lib.rs`.
+//! The entry point of `mqraft`. The program is implemented in `lib.rs`.
 
 use std::process::ExitCode;
 

@@ -1,19 +1,21 @@
-//! One MQTT session that comes back: connect, subscribe, will, reconnect.
+//! An MQTT client that reconnects automatically and never sends stale messages.
 //!
-//! This crate turns a broker, third-party and possibly far away, into bounded queues of messages
-//! and the plain news of a session's life: [`Event::Connected`], [`Event::Disconnected`] and why.
-//! It is the only place that knows an MQTT library, a socket or TLS. [`connect`] starts a task;
-//! [`Publisher`] and [`Events`] are its two ends.
+//! [`connect`] spawns a task that maintains the connection. Send messages through the
+//! [`Publisher`], and receive them from [`Events`], which also reports [`Event::Connected`] and
+//! [`Event::Disconnected`]. The broker needs to support only MQTT 5 or 3.1.1 with QoS 0 and 1. The
+//! rest of the product leaves MQTT packets and TLS to this crate.
 //!
-//! What it relies on: MQTT 5 or 3.1.1, QoS 0 and 1, nothing else of the broker. What it refuses:
+//! # Guarantees
 //!
-//! - to carry anything from one session into the next. Every session is clean and every publish
-//!   belongs to the session in which it was made, so nothing stale goes out after a reconnect.
-//! - to wait in [`Publisher::publish`]. A full queue is an error, not a pause.
-//! - to grow. Each queue is bounded by items and by bytes. When [`Events`] is not read, the session
-//!   stops reading from the broker.
-//! - to believe in a silent broker: see [`Options::progress_timeout`].
-//! - to hide latency: see the module `stream` on Nagle's algorithm, 42 ms against 0.1.
+//! - Every session starts clean. A publish belongs to the session in which it was made, and is
+//!   never sent after a reconnect.
+//! - [`Publisher::publish`] never blocks. It returns an error if the queue is full.
+//! - Every queue is bounded in items and in bytes. If [`Events`] is not read, the session stops
+//!   reading from the broker.
+//! - A broker that stops responding is detected. See [`Options::progress_timeout`].
+//! - Sockets avoid the delay of Nagle's algorithm (42 ms instead of 0.1 ms). See `stream.rs`.
+//!
+//! # Example
 //!
 //! ```no_run
 //! use mqtt::{Event, Options, Qos, SessionSetup};
@@ -41,8 +43,15 @@
 //! # }
 //! ```
 //!
-//! Read on in `client` (session after session), then `session` (one of them). [`direct`] is MQTT between nodes, without
-//! a broker.
+//! # Implementation
+//!
+//! `client.rs` has the reconnect loop, and `session.rs` handles one connection. [`direct`] connects
+//! nodes without a broker.
+//!
+//! The session loop is our own because the existing clients that were evaluated queue stale
+//! messages across reconnects, scan all packet ids on each flush, or hang when a broker stops
+//! reading. We use rumqttc's codecs, except for packets with reason codes (`acks.rs`), where they
+//! reject codes that real brokers send.
 
 #![forbid(unsafe_code)]
 

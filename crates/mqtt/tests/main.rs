@@ -1,4 +1,4 @@
-//! Sessions with real brokers and scripted ones.
+//! Tests the MQTT client against real and scripted brokers.
 
 mod alpn;
 mod certificates;

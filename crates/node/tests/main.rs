@@ -1,4 +1,4 @@
-//! The library as its users meet it, on real brokers.
+//! Tests the library's public API against real brokers.
 
 mod blocking;
 mod bridged;

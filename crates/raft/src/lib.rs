@@ -1,28 +1,34 @@
-//! Raft for a broadcast medium, as a pure state machine.
+//! The Raft consensus algorithm, adapted to a broadcast medium such as an MQTT broker.
 //!
-//! [`Raft`] holds one node's part in consensus. It is driven by four verbs: [`Raft::new`] from
-//! what the disk gave back, [`Raft::step`] with an [`Input`] and the time, which returns the
-//! [`Effect`]s to carry out in order, and [`Raft::next_deadline`], when to step again if nothing
-//! happens. There is no clock, no randomness, no thread and no I/O in here: the simulator and
-//! production run the same code, and the same inputs from the same seed give the same bytes.
+//! [`Raft`] is the state machine of one node. Create it with [`Raft::new`] from the state that was
+//! recovered from disk. Pass each [`Input`] and the current time to [`Raft::step`], and carry out
+//! the resulting [`Effect`]s in order. [`Raft::next_deadline`] says when to step again if no input
+//! arrives.
 //!
-//! It is Raft with PreVote, CheckQuorum, ReadIndex and a no-op at the start of each term, with
-//! one difference that shapes the rest: an append is published **once**, to all.
-//! A broadcast cannot fit itself to each follower, so
+//! The crate does no I/O and has no clock, thread or source of randomness. The same seed and inputs
+//! always produce the same output, so the simulator runs the same code as production.
 //!
-//! - each follower checks `(prev_index, prev_term)` itself and remembers how far it has
-//!   *verified* its log against this term's leader; it commits no further than that;
-//! - a member that cannot place an append says so once, and is brought up to date on a unicast
-//!   *catch-up stream*; messages of an older stream are inert;
-//! - an observer, which is no member, costs the leader nothing: it pulls what it missed from another
-//!   voter.
+//! # Differences from standard Raft
 //!
-//! Read next: [`Effect`] and [`Input`] for the vocabulary, [`message`] for what travels, then
-//! `raft.rs` (the door), `election.rs`, `follow.rs`, `lead.rs`, `lease.rs`, `reads.rs`, `catch_up.rs`,
-//! `fetch.rs`, `reconfigure.rs`, `transfer.rs`, `alone.rs` and `checksum/`.
+//! This is Raft with PreVote, CheckQuorum, ReadIndex and a no-op entry at the start of each term.
+//! The main difference is that the leader publishes each append **once**, to all nodes, and cannot
+//! tailor it to each follower. As a result:
 //!
-//! What is deliberately absent: names and topics (the replica maps keys to them), the metric
-//! (only its rank comes in), encryption, presence, the state machine.
+//! - Each follower checks `(prev_index, prev_term)` and tracks how far it has *verified* its log
+//!   against the current leader's. It never commits beyond that point.
+//! - A member whose log does not match an append reports that once. The leader updates it over a
+//!   unicast *catch-up stream*. Messages of an earlier stream are ignored.
+//! - An *observer*, which follows the log without being a member, fetches missed entries from
+//!   another voter and puts no load on the leader.
+//!
+//! # Where to start
+//!
+//! Read [`Input`], [`Effect`] and [`message`] first. `raft.rs` dispatches the inputs, and
+//! `election.rs`, `follow.rs` and `lead.rs` implement the roles. The other files each add one
+//! feature, such as leases, reads or membership changes.
+//!
+//! Node names, topics, encryption, presence and the key-value store belong to the `replica` crate.
+//! So do metrics: this crate sees only a node's rank among the candidates.
 
 mod alone;
 mod catch_up;

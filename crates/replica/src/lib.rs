@@ -1,21 +1,21 @@
-//! One node of a cluster, as a pure state machine: everything between topics and consensus.
+//! The complete protocol logic of a node, without I/O.
 //!
-//! [`Replica`] is driven like [`raft::Raft`]: [`Input`]s and the time go in, [`Effect`]s come
-//! out, and nothing in here reads a clock, a random source, a socket or a file. It adds to
-//! consensus what a node on a broker needs:
+//! [`Replica`] wraps [`raft::Raft`] and adds what a node needs to work over an MQTT broker. It is
+//! driven in the same way: the caller passes in [`Input`]s and the current time, and carries out
+//! the resulting [`Effect`]s. It never touches a clock, a random source, a socket or a file. The
+//! `raft-over-mqtt` library provides those in production, and the simulator does in tests.
 //!
-//! - `wire`: the bodies of frames;
-//! - `channel`: sealed frames, fresh and for us, and the sessions they come by;
-//! - `formation`: how a cluster is founded, once;
-//! - `split_brain`: other clusters under its name, and other histories of it;
-//! - `presence`: which nodes are there, from births, wills and answers, and as the cluster has agreed;
-//! - `pair`: the tiebreaker that lets one of two voters go on without the other;
-//! - `state`: the replicated keys, leases and history, and what makes retries harmless; its snapshots;
-//! - `client`: a caller's requests and watches until they are answered. [`Client`] is a process that is no node;
-//! - `replica`: all of it as one node.
+//! - `replica` combines the modules below into a node. Start there.
+//! - `wire` defines the messages.
+//! - `channel` encrypts messages and rejects replays.
+//! - `formation` creates a new cluster.
+//! - `split_brain` handles a second cluster, or a diverged log, under the same name.
+//! - `presence` tracks which nodes are online.
+//! - `pair` lets one of two voters continue when the other fails.
+//! - `state` is the replicated key-value store, with its leases and snapshots.
+//! - `client` tracks pending requests and watches. [`Client`] uses a cluster without being a node.
 //!
-//! What is deliberately absent: sockets, TLS, files and threads (the `node` crate), any rule of consensus (`raft`),
-//! the rules of services (`service`), and the topics for other MQTT clients (`integrations`).
+//! The `service` and `integrations` crates build on this one.
 
 mod channel;
 mod client;

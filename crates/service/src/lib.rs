@@ -1,4 +1,11 @@
-//! The rules of a service: a program that runs on one machine at a time, and moves when that machine fails.
+//! Decides where and when a service runs.
+//!
+//! A *service* is a program that runs on one machine at a time, and moves when that machine fails.
+//! Each machine that offers it is a *candidate* and waits in an election queue. The first in the
+//! queue is the *holder* of the *claim*, a time-limited right to run the program.
+//!
+//! [`Machine`] is the state machine of one candidate, and the place to start reading. It does no
+//! I/O, so `mqraft run`, the library and the simulator all drive the same code.
 //!
 //! ```text
 //!                                        Machine
@@ -7,26 +14,24 @@
 //!   claim, checks, program ── step ──▶ supervisor ──▶ spawn, stop, kill, demote, vacate
 //! ```
 //!
-//! The crate is pure. `mqraft run`, the library's candidates and the simulator all drive the same [`Machine`].
+//! The queue and the supervisor's deadlines keep a service from running twice. Placement only
+//! decides who joins the queue, in which order, and when the holder steps down. A bug in placement
+//! can therefore cause downtime, but not a second instance. It also means that a candidate of an
+//! earlier version can take part: it counts as fit, with the default priority.
 //!
-//! The election's queue and the supervisor's deadlines keep a service from running twice. Placement only decides who
-//! stands in that queue, in which order, and when the winner gives way. So a fault in placement can cost time but not
-//! safety, and a candidate of an earlier version still takes part: it counts as fit, with the default priority.
-//!
-//! - `placement`: which machine is to have the claim;
-//! - `supervisor`, `timing`: when its program is started and ended;
-//! - `health`: when the results of checks make a program unhealthy; `lifespan`: when exit code 0 is a failure;
-//! - `definition`, `reservation`: machines that define a service differently, and services that name one resource;
-//! - `back_off`: how failures delay a restart and count against a machine. `crash_loop` counts the failures of
-//!   candidates that die with their program;
-//! - `files`: whose files count at a takeover, and the formats of the copy;
-//! - `record`, `view`: the keys that candidates and operators write and read;
-//! - `order`: an operator's orders. They are keys, so they outlast restarts, and no leader has to know of services;
-//! - `maintenance`: the orders to restart, pause and resume;
-//! - `drill`, `drill_plan`: trying each standby;
-//! - `history`: the last events of a service;
-//! - `status`, `fault`, `verdict`: a service as operators see it;
-//! - `cluster_verdict`: the verdict on the whole cluster, and the losses that it survives.
+//! - `placement` chooses the machine that should hold the claim.
+//! - `supervisor` and `timing` decide when the program is started and stopped.
+//! - `health` evaluates checks, and `lifespan` decides when exit code 0 is a failure.
+//! - `back_off` delays restarts and counts failures against a machine. `crash_loop` covers
+//!   candidates that die together with their program.
+//! - `definition` detects machines that configure a service differently, and `reservation` detects
+//!   services that use the same resource.
+//! - `files` has the formats and rules of a replicated directory.
+//! - `record` and `view` define and read the keys of a service.
+//! - `order`, `maintenance`, `drill` and `drill_plan` implement an operator's commands.
+//! - `history` stores recent events.
+//! - `status`, `fault` and `verdict` describe a service to operators. `cluster_verdict` judges the
+//!   whole cluster, and works out which failures it would survive.
 
 mod back_off;
 mod cluster_verdict;

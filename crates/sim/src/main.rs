@@ -1,30 +1,30 @@
-//! A seeded world for nodes to live in: brokers, links, disks and clocks that fail, and a judge.
+//! A deterministic simulator that tests clusters under broker, network, disk and clock faults.
 //!
-//! Everything runs in one thread on virtual time, the same code as in production
-//! ([`replica::Replica`], [`replica::Client`], [`store::Store`]), and a seed replays bit for bit:
+//! It runs the production code ([`replica::Replica`], [`replica::Client`], [`store::Store`]) and
+//! checks invariants along the way. Each simulation, or *world*, uses one thread and virtual time,
+//! and no real sockets or files. A seed therefore reproduces a run exactly.
 //!
 //! ```text
 //! cargo run --release -p sim -- --seed 42 --trace      one seed, told event by event
 //! cargo run --release -p sim -- --seeds 0..1000        a campaign
 //! ```
 //!
-//! - `plan.rs`: what a seed makes of a world, in words that can be kept; `shrink.rs`: fewer words;
-//! - `world.rs`: time, the hosts, and what a run consists of; `quiet.rs`: what is due once all has healed;
-//! - `broker.rs`, `node.rs`, `disk.rs`, `clock.rs`, `client.rs`: what nodes live in;
-//! - `faults.rs`, `plot.rs`, `intruder.rs`: what goes wrong;
-//! - `operator.rs`: members, settings and leaders come and go meanwhile;
-//! - `sites/`: clusters that are founded apart and meet, and what must hold of their retirement;
-//! - `pair.rs`: two voters with a tiebreaker; `direct.rs`: their direct path; `standby.rs`: a service that faults beside it
-//!   must not interrupt;
-//! - `services/`: a world of its own, for where a service runs;
-//! - `state/`: transactions, leases, locks and watches, and what must hold of them;
-//! - `outsiders.rs`, `json_api.rs`: MQTT clients with JSON requests, and the leader's endpoints for them;
-//! - `check/`, `history/`, `linearizability/`: what must hold anyway;
-//! - `campaign.rs`: many seeds, and what came of them;
-//! - `event.rs`, `rng.rs`, `seal.rs`, `trace.rs`: the order of events, chance, what sealed frames
-//!   say, and the tale.
-//!
-//! What is deliberately absent: threads within a world, sockets, files and real time.
+//! - `world.rs` has the event loop. Start there. `quiet.rs` checks that the cluster recovers once
+//!   the faults end.
+//! - `plan.rs` turns a seed into a scenario that can be saved as text, and `shrink.rs` minimizes a
+//!   failing one. `campaign.rs` runs many seeds.
+//! - `broker.rs`, `node.rs`, `disk.rs`, `clock.rs` and `client.rs` simulate the environment.
+//! - `faults.rs`, `plot.rs` and `intruder.rs` inject faults, while `operator.rs` changes members,
+//!   settings and leaders.
+//! - `check/`, `history/` and `linearizability/` check safety. Such checkers are called *judges*.
+//! - `state/` exercises transactions, leases, locks and watches. `outsiders.rs` and `json_api.rs`
+//!   exercise JSON requests.
+//! - `pair.rs`, `direct.rs` and `standby.rs` cover two voters with a tiebreaker.
+//! - `sites/` covers clusters that are created separately and meet later.
+//! - `services/` and `topology/` are separate simulations of service placement and of the cluster's
+//!   verdict.
+//! - `event.rs`, `rng.rs`, `seal.rs` and `trace.rs` provide the event queue, randomness, frame
+//!   decryption and tracing.
 
 mod broker;
 mod campaign;

@@ -1,17 +1,15 @@
-//! What a node may never forget, on disk: term and vote, the log, the newest snapshot, its identity.
+//! Durable storage for a node's log, term, vote, latest snapshot and identity.
 //!
-//! The problem: Raft is only safe if a vote or an acknowledgement speaks of bytes that survive a
-//! power cut. So [`Store::write`] returns only after one `fdatasync` has covered everything it was
-//! given, and [`Store::open`] gives back exactly what such a write promised: a write that was under
-//! way when the power went is there whole or not at all, and bytes that changed behind our back are
-//! an error that names them. Nothing is ever cut off unless the bytes prove that it was never
-//! acknowledged.
+//! Raft is safe only if votes and acknowledged entries survive a power cut. [`Store::write`]
+//! therefore returns only after one `fdatasync` has covered the whole batch, and [`Store::open`]
+//! recovers every write that returned. An interrupted write is recovered completely or not at all.
+//! The log is truncated only where the bytes prove that a write was never acknowledged. Any other
+//! damage is an error that gives its location, and is never repaired automatically.
 //!
-//! It relies on this: the disk writes a sector of 512 bytes wholly or not at all, `fdatasync` means
-//! what it says, and a rename is atomic. It refuses to go on after a failed write or sync (the page
-//! cache may have dropped the bytes), to open a directory that is another node's, in use, of a newer
-//! format or damaged, and to repair any damage by itself. It knows nothing of consensus beyond the
-//! types that `raft` asks it to keep.
+//! The store assumes that 512-byte sector writes and renames are atomic, and that `fdatasync`
+//! really persists data. After a failed write or sync it refuses to continue, because the page
+//! cache may have dropped the data. It also refuses a directory that is in use, belongs to another
+//! node or has a newer format. It contains no consensus logic.
 //!
 //! ```text
 //! Store ── write ─→ record (CBOR) ─→ frame (checksums, one a batch) ─→ segment files wal-…
@@ -21,8 +19,11 @@
 //! everything above ─→ trait Disk ─→ RealDisk, or CrashDisk in the simulator
 //! ```
 //!
-//! Read next: [`Store`], then `frame.rs` (the reasoning about torn writes) and `recover.rs`. The
-//! bytes are drawn in `docs/internals/disk.md`.
+//! Start with [`Store`]. Then read `frame.rs`, which tells torn writes from corruption, and
+//! `recover.rs`. `docs/internals/disk.md` describes the format, and why this is not an embedded
+//! database.
+//!
+//! # Example
 //!
 //! ```
 //! use raft::{HardState, NodeKey, Persist, PersistSeq, Term};

@@ -1,11 +1,13 @@
-//! Real brokers, certificates, legacy nodes and (feature `program`) processes of `mqraft`, for tests and benchmarks.
+//! Fixtures for tests and benchmarks: brokers, certificates, networks and legacy nodes.
 //!
-//! Our claims about MQTT are about brokers that we did not write, so tests start a real
-//! Mosquitto, RabbitMQ or NATS on loopback ports of its own, in a directory of its own, and kill and
-//! restart it. Without Mosquitto, the embedded broker takes its place. Nothing here sleeps blindly: [`Broker::start`]
-//! returns when every listener accepts, and [`wait_for`] polls a condition up to a deadline.
+//! The product must work with third-party brokers, so tests start a real Mosquitto, RabbitMQ or
+//! NATS, which they can kill and restart. Each has its own loopback ports and directory. If
+//! Mosquitto is not installed, the embedded broker replaces it. The `program` feature adds fixtures
+//! that run `mqraft`.
 //!
-//! This crate is a dev-dependency only. It panics freely: a broken test bench is a failed test.
+//! Fixtures wait for conditions instead of sleeping for a fixed time. [`Broker::start`] returns
+//! once every listener accepts connections, and [`wait_for`] polls until a deadline. This crate is
+//! only a dev-dependency, so it panics on errors, which fails the test.
 //!
 //! ```no_run
 //! let broker = testkit::Broker::builder().nodelay(true).start();

@@ -1,8 +1,10 @@
-//! The native part of the npm package: an `Engine` for each thread of JavaScript.
+//! The native addon of the npm package.
 //!
-//! Requests come in as objects and answers go back through one callback, by number. What makes promises,
-//! events and classes of them is in `lib/`. Nothing here keeps the process alive: `lib/` does, while a node
-//! lives.
+//! Each JavaScript thread gets an `Engine`, which passes request objects to the `bindings` crate.
+//! All answers return through one callback, tagged with the request's number. The JavaScript in
+//! `lib/` builds promises, events and classes on top of that.
+//!
+//! The addon never keeps the process alive. `lib/` does so while a node is running.
 
 use std::sync::Arc;
 use std::time::Duration;

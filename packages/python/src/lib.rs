@@ -1,8 +1,10 @@
-//! The native part of the Python package: an `Engine` for each event loop.
+//! The native extension of the Python package.
 //!
-//! Requests come in as dictionaries. Answers wait in a queue, and a socket wakes the event loop to take them: no
-//! thread of ours ever touches Python, which would crash processes that are ending. What makes coroutines and classes
-//! of them is in `python/`.
+//! Each event loop gets an `Engine`, which passes request dictionaries to the `bindings` crate. The
+//! code in `python/` builds coroutines and classes on top of that.
+//!
+//! Answers are queued, and a socket wakes the event loop to collect them. Rust threads never call
+//! into Python, because that would crash an interpreter that is shutting down.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};

@@ -1,9 +1,9 @@
-//! One of two brokers killed under load: how long nothing is committed.
+//! Measures how long commits pause when one of two brokers is killed.
 //!
-//! Three nodes and a client at the leader use both brokers at once; the client puts one value after the
-//! other. A broker is killed, and started again once that has been borne; the next kill is the other's
-//! turn. The figure is the longest time between two commits from just before a kill to a second after
-//! it, beside what the same client sees while both brokers run.
+//! Three nodes use both brokers at once, while a client at the leader writes sequentially. The
+//! brokers are killed and restarted in turn. The result is the longest gap between two commits,
+//! from just before a kill until a second after it. It is shown next to the gap with both brokers
+//! running.
 
 use std::path::Path;
 use std::time::Duration;

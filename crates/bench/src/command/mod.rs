@@ -1,4 +1,4 @@
-//! The program that is measured, and its own `bench` command.
+//! Locates the `mqraft` program under test, and runs its `bench` command.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Commits: how long one takes and how many a second there are, beside the floor, etcd and NATS JetStream.
+//! Measures commit latency and throughput, and compares them with etcd, NATS JetStream and the
+//! baseline in `floor`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Mosquitto's own counters. It needs `sys_interval 1`.
+//! Reads Mosquitto's traffic counters. The broker must be configured with `sys_interval 1`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Instant;

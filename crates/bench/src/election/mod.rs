@@ -1,4 +1,4 @@
-//! The time until the right node leads, for nodes that use `RaftNode::elect`.
+//! Measures how long nodes that use `RaftNode::elect` take to elect the right leader.
 
 #[path = "../../../node/tests/elect/events.rs"]
 pub(crate) mod events;

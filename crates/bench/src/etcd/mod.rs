@@ -1,9 +1,9 @@
-//! etcd beside us: three members on this machine and a client that asks as little as a client can.
+//! Runs a local etcd cluster of three members, for comparison.
 //!
-//! The members are those of Debian's package `etcd-server`, with its defaults: each write is synced.
-//! The client speaks gRPC over HTTP/2 on a raw socket, one thread a connection, with no more than
-//! `KV.Put` needs, so that etcd is measured and not a client library. Unlike the clients of
-//! ours that share the leader's process, it always stands outside.
+//! The members come from Debian's `etcd-server` package and use its defaults, so every write is
+//! synced. To measure etcd rather than a client library, the client speaks minimal gRPC on a raw
+//! socket, with one thread per connection. Unlike some of our clients, it never runs inside the
+//! leader's process.
 
 mod grpc;
 

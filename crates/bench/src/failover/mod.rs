@@ -1,4 +1,6 @@
-//! `mqraft bench failover` on each kind of broker: a leader is killed, asked to hand over, or stopped by SIGTERM.
+//! Runs `mqraft bench failover` on each kind of broker.
+//!
+//! The leader is killed, asked to hand over, or stopped with SIGTERM.
 
 use serde_json::Value;
 use testkit::{Nats, RabbitMq, nats_or_skip, rabbitmq_or_skip};

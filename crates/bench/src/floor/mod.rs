@@ -1,8 +1,7 @@
-//! The floor below every commit over a broker: what the sockets, the broker and the disks cost
-//! when there is no Raft at all.
+//! Measures the *floor*: what a commit costs in sockets, broker and disks alone, without Raft.
 //!
-//! A leader and two followers exchange hand-encoded MQTT 3.1.1 at QoS 0 over raw TCP. Each has a
-//! preallocated file and puts a record on disk before it speaks of it:
+//! A leader and two followers exchange minimal MQTT 3.1.1 at QoS 0 over raw TCP. Each syncs a
+//! record to a preallocated file before acknowledging it:
 //!
 //! ```text
 //! leader                      broker                    followers 1 and 2
@@ -12,16 +11,15 @@
 //!   ▼ committed: our own sync and one acknowledgement, two of three
 //! ```
 //!
-//! A client at a follower asks the leader and is told when the record is committed:
+//! A client at a follower sends its request to the leader, which answers after the commit:
 //!
 //! ```text
 //! follower 1 ── publish rpc/l/1 ─▶ broker ─▶ leader: as above ── publish rpc/1/l ─▶ broker ─▶ follower 1
 //! ```
 //!
-//! A node that finds several records waiting writes them all and syncs once, as the product does.
-//! There are no terms, no checksums, no sealing, no catch-up: a lost record ends the run. So the
-//! figures are a bound to compare with, never a promise. The sockets are in [`wire`], the files
-//! in [`disk`].
+//! Like the product, a node writes all waiting records and syncs once. There are no terms,
+//! checksums, encryption or catch-up, and a lost record ends the run, so the figures are only a
+//! baseline. The sockets are in [`wire`], and the files in [`disk`].
 
 mod disk;
 pub(crate) mod wire;

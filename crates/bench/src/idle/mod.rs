@@ -1,4 +1,4 @@
-//! The cost of three idle `mqraft node` processes: memory, processor time, writes to disk.
+//! Measures the memory, CPU time and disk writes of three idle `mqraft node` processes.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

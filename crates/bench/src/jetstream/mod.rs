@@ -1,9 +1,10 @@
-//! NATS JetStream beside us: three servers on this machine, and one stream with a copy on each of them that
-//! keeps the newest message of each subject, as NATS's own key-value store does.
+//! Runs a local NATS JetStream cluster of three servers, for comparison.
 //!
-//! The servers are those of Debian's package `nats-server`. With their defaults **a write is not synced**
-//! before it is answered: the files are synced every two minutes. The clients speak NATS's protocol on a
-//! raw socket.
+//! One stream is replicated to all three, and keeps the latest message of each subject, as NATS's
+//! own key-value store does. The clients speak the NATS protocol on a raw socket.
+//!
+//! The servers come from Debian's `nats-server` package. With its defaults, **a write is not
+//! synced** before it is acknowledged. Files are synced every two minutes.
 
 mod connection;
 

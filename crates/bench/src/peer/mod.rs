@@ -1,5 +1,6 @@
-//! Clients of the stores that are measured beside us, on bare sockets: the time of the peer, without
-//! that of a client library.
+//! The shared client code for the etcd and NATS comparisons.
+//!
+//! The clients use raw sockets, so that the results include no overhead of a client library.
 
 use std::io;
 use std::marker::PhantomData;

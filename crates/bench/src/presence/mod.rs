@@ -1,5 +1,7 @@
-//! Ten thousand observers on one Mosquitto: the cost of their arrival and of a quiet minute, how soon a death is
-//! known, and whether a broker restart removes any that lives.
+//! Measures presence with ten thousand observers on one Mosquitto.
+//!
+//! It reports the cost of their arrival and of an idle minute, how quickly a dead observer is
+//! detected, and whether a broker restart removes a live one.
 //!
 //! The observers are the processes of `mqraft bench presence`. That command works on any broker, so it can neither
 //! restart one nor read its counters.

@@ -1,5 +1,7 @@
-//! The product as its users have it: nodes, each with its own thread, session and disk, and clients
-//! inside the leader's process, at a follower, or in processes of their own.
+//! Starts the nodes and clients that the benchmarks measure.
+//!
+//! Each node has its own thread, MQTT session and data directory. Clients run at the leader, at a
+//! follower, or in separate processes.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,4 +1,7 @@
-//! Services: their failovers, steadiness, traffic and files, and the cost of many.
+//! Benchmarks of services: failover time, stability, traffic, file syncing and scaling.
+//!
+//! `site.rs` builds the network of machines, and `work.rs` records where the service ran and when
+//! it was down.
 
 pub(crate) mod everyday;
 pub(crate) mod files;

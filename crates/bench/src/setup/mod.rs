@@ -1,4 +1,4 @@
-//! A broker, three nodes as processes, and clients. The clients run in one background thread of this process.
+//! A fixture with a broker, three node processes, and clients that share one background thread.
 
 use std::ops::Range;
 use std::path::Path;

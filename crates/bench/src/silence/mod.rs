@@ -1,4 +1,4 @@
-//! A leader that vanishes without a word: its network namespace is cut off from the broker.
+//! Measures failover after the leader's network link is cut without closing its connection.
 //!
 //! ```text
 //!   gw-1 in mqrb-1 ──veth──┐
@@ -6,9 +6,9 @@
 //!   gw-3 in mqrb-3 ──veth──┘
 //! ```
 //!
-//! The broker notices nothing until it looks at keepalives, long after: the voters' own election timeout
-//! decides. The figure counts from the last message of the leader that the broker passed on, as the
-//! listener saw it, to the acknowledgement of a write that was begun right after the cut.
+//! The broker notices only much later, when the keep-alive expires, so the voters' election timeout
+//! triggers the failover. The time runs from the leader's last message, as the listener saw it, to
+//! the acknowledgement of a write that was started right after the cut.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

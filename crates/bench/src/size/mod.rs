@@ -1,8 +1,8 @@
-//! Costs at the usual size and at ten times it, so that whatever grows faster than the
-//! work shows: then its ratio is above ten.
+//! Measures costs at a typical size and at ten times that size.
 //!
-//! One cluster for each size, which holds the whole state meanwhile; its figures are taken one after the
-//! other. The sizes take turns for some rounds, and the medians are printed.
+//! A ratio above ten reveals a cost that grows faster than linearly. Each size has its own cluster,
+//! which holds the full state during all measurements. The sizes alternate for several rounds, and
+//! the medians are printed.
 
 mod clients;
 mod locks;

@@ -1,8 +1,8 @@
-//! A cluster under an even load for as long as you like: whether anything grows, comes late or is lost.
+//! Runs a cluster under constant load to find leaks, delays and lost events.
 //!
-//! 1,000 writes a second to 1,000 keys, 100 watches that hear of all of them, 100 short-lived clients a
-//! minute, beside a state of the usual size. Nothing that is kept grows, so neither may memory, files,
-//! descriptors or threads.
+//! The load is 1,000 writes a second to 1,000 keys, 100 watches on all of them, and 100 short-lived
+//! clients a minute, on top of a state of typical size. The stored data does not grow, so memory,
+//! files, descriptors and threads must not grow either. `verdict.rs` has the limits.
 
 mod growth;
 mod load;

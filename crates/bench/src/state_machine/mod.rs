@@ -1,7 +1,7 @@
-//! A replicated state machine beside plain puts, on three nodes in this process.
+//! Compares a replicated state machine with plain puts, on three nodes in this process.
 //!
-//! Both set one of 10,000 keys to a value of 256 bytes, so the machine has a state of 2.6 MB. Every node has a copy of
-//! the machine. Commands and a quarter as many puts take turns, so that both meet the same noise.
+//! Both set one of 10,000 keys to a 256-byte value, so each node's copy of the machine holds 2.6
+//! MB. Commands alternate with a quarter as many puts, so that noise affects both equally.
 
 use std::collections::HashMap;
 use std::path::Path;

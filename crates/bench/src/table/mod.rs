@@ -1,4 +1,4 @@
-//! Figures in aligned columns: a row for each way to do a thing, so that they stand side by side.
+//! Computes percentiles, and prints benchmark results as aligned tables.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The traffic of thirty idle nodes: packets a second of any kind, as the broker counts them.
+//! Measures the MQTT packets per second of thirty idle nodes, using the broker's counters.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,8 +1,7 @@
-//! How many bytes the leader sends for each byte committed: topics, frame headers and MQTT's own
-//! included, TCP's and IP's not.
+//! Measures how many bytes the leader sends per committed byte of keys and values.
 //!
-//! The kernel counts them, on the leader's own socket (`ss`, from iproute2). A committed byte is one of a
-//! key or a value.
+//! The count comes from the kernel's statistics for the leader's socket (`ss`, from iproute2). It
+//! includes topics, frame headers and MQTT headers, but not TCP or IP headers.
 
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,11 +1,11 @@
-//! What the dashboard shows, gathered while it is open, and sent as it changes.
+//! Collects the dashboard's data and streams it to browsers.
 //!
-//! One task gathers for all open pages (`gather.rs`), so that many cost the cluster no more than one.
-//! Each gets everything once and then only what has changed since: with 2,000 nodes that is the
-//! difference between a line and a third of a megabyte.
+//! One task (`gather.rs`) collects the data for all open pages, so more pages put no more load on
+//! the cluster. A page receives the full view once, and then only changes. With 2,000 nodes, that
+//! reduces an update from a third of a megabyte to one line.
 //!
-//! Only the list of services is followed at all times, from the node's own copy, so that they can be named during an
-//! outage.
+//! Data is collected only while a page is open. The exception is the list of services, which is
+//! always read from the node's local state so that the dashboard can name them during an outage.
 
 mod gather;
 mod nodes;

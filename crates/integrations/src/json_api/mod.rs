@@ -1,10 +1,11 @@
-//! The JSON vocabulary of docs/mqtt-api.md, for MQTT and HTTP alike.
+//! Parses, authorizes and answers the JSON requests of docs/mqtt-api.md.
 //!
-//! Any client that the broker lets publish may send anything here, without the cluster key. `request.rs`, `service.rs`
-//! and `access.rs` are the whole of what such a client can do. There is no clock and no state in here; the caller
-//! bounds how often a client may ask.
+//! MQTT and HTTP share this code. Over MQTT, the leader receives and executes a request itself.
+//! Over HTTP, any node can accept a request and forward it to the leader.
 //!
-//! Over MQTT the leader does the work itself. Over HTTP it is asked to, so any node can take the request.
+//! The input is untrusted: any client that may publish on the broker can send it, without the
+//! cluster key. `request.rs`, `service.rs` and `access.rs` define everything that such a client can
+//! do. This module has no clock or state, so rate limiting is up to the caller.
 
 mod access;
 mod answer;

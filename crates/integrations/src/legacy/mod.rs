@@ -1,8 +1,9 @@
-//! A fleet of node-raft-over-mqtt 1.2.1 beside our cluster, kept as followers of our leader.
+//! Makes nodes of node-raft-over-mqtt 1.2.1 follow our leader during a migration.
 //!
-//! Its nodes elect a leader among those that hear each other, so two where a network is cut. They stay
-//! followers as long as they hear a heartbeat of a term that is not behind theirs and of a metric that
-//! is not worse than theirs; so that is what we publish.
+//! These legacy nodes, called the *fleet*, elect a leader among whichever of them can hear each
+//! other, so a partition gives them two leaders. They remain followers as long as they receive
+//! heartbeats whose term and metric are at least as good as their own. This module publishes such
+//! heartbeats.
 //!
 //! ```text
 //! <CN>/raft/presence    node-1                       every 3 s, gone after 9 s
@@ -12,20 +13,20 @@
 //! <CN>/raft/heartbeat   term:leader:-Infinity:<prefix>/<cluster>/<publisher>          ours
 //! ```
 //!
-//! - **When.** While a node of the fleet is heard, and for 9 s after each connect of ours.
-//! - **Which node publishes.** Our leader, every 2 s. Where no heartbeat of ours was heard for 3 to 5 s, the
-//!   first node to notice goes on in the last leader's name, every 2 s, as long as it hears that the last
-//!   heartbeat was its own: one publisher, however many nodes we are.
-//! - **Which term.** The highest heard. A candidate or a leader among them is answered at once with a
-//!   higher one. Terms that no count can have reached are not repeated, which would hand them to the
-//!   rest of the fleet: there our heartbeat has no number for a term, which 1.2.1 never finds behind.
-//! - **Which metric.** `-Infinity`: none is better.
-//! - **What is ours.** The fourth field, which 1.2.1 does not read, tells a heartbeat of ours from the
-//!   fleet's, and whose it is. Nothing here is authentic, and nothing of ours rests on it.
+//! - **When.** Heartbeats are sent while a legacy node is present, and for 9 s after we connect.
+//! - **Publisher.** Our leader publishes every 2 s. If our heartbeats stop for 3 to 5 s, the first
+//!   node to notice continues them in the last leader's name. It stops when the latest heartbeat is
+//!   no longer its own, which leaves one publisher in a cluster of any size.
+//! - **Term.** We use the highest term seen, and answer a legacy candidate or leader at once with a
+//!   higher one. Repeating an implausibly large term would spread it through the fleet, so in that
+//!   case we send a non-numeric term, which 1.2.1 never considers stale.
+//! - **Metric.** We send `-Infinity`, which no node can beat.
+//! - **Origin.** The fourth field, which 1.2.1 ignores, marks a heartbeat as ours and names its
+//!   publisher. None of these messages is authenticated, and our cluster does not rely on them.
 //!
-//! The fleet's nodes are counted and listed, and are nothing else to our cluster: this module knows
-//! nothing of consensus, and consensus nothing of it. Like [`replica::Replica`] it is pure: time is an
-//! argument, and what it wants published comes back.
+//! Legacy nodes are counted and listed, but take no part in consensus. Like [`replica::Replica`],
+//! this module does no I/O: it takes the time as an argument and returns the messages to publish.
+//! `message.rs` parses the legacy messages.
 
 mod message;
 

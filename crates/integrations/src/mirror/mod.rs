@@ -1,15 +1,17 @@
-//! Chosen keys as retained messages, for clients that only subscribe: docs/mqtt-api.md.
+//! Publishes selected keys as retained messages, for clients that only subscribe.
 //!
-//! Two maps are held against each other: what the state holds and what the broker was last heard to
-//! hold. A change is published at once. Whatever else differs, since it was deleted while no leader mirrored,
-//! or another client published there, or a message was lost, is mended a little later. So a new leader
-//! publishes only what has changed, and needs no memory of what the last one did.
+//! The mirror compares two maps: the keys in the replicated state, and the messages last seen on
+//! the broker. It publishes a change of the state at once, and repairs other differences after a
+//! short delay. Those arise when a key is deleted while no leader is mirroring, when another client
+//! overwrites a topic, or when a message is lost. A new leader therefore publishes only what
+//! differs, without knowing what its predecessor did.
 //!
-//! Not every broker brings what it retains to a subscription with a wildcard, and Mosquitto brings no more than
-//! about a thousand messages. So whatever was mirrored under a key that is gone is removed by what this mirror
-//! and the cluster remember ([`Mirror::on_gone`]).
+//! Some brokers send no retained messages to a wildcard subscription, and Mosquitto sends only
+//! about a thousand. To clear the topics of deleted keys anyway, the mirror and the cluster
+//! remember what was mirrored. See [`Mirror::on_gone`] and `record.rs`.
 //!
-//! No node reads the mirror: it is a hint, and as trustworthy as the broker and its ACL.
+//! Nodes never rely on the mirror, which is only as trustworthy as the broker and its ACL.
+//! docs/mqtt-api.md describes the topics.
 
 mod carried;
 mod record;

@@ -1,8 +1,8 @@
-//! `mqraft bench`: what a broker takes, and what a cluster takes on it, measured in one run.
+//! Implements `mqraft bench`, which measures a cluster's performance on a given broker.
 //!
-//! Each measure starts a throw-away cluster of its own (`stage.rs`), prints what the broker and the disk
-//! take without a cluster (`floor.rs`) beside what the cluster takes, and leaves nothing behind. What
-//! the figures mean, and what to compare, is in docs/bench.md.
+//! Each benchmark starts a temporary cluster (`stage.rs`) and removes it afterwards. Its results
+//! are printed next to the *floor*: the cost of the broker and the disk without a cluster
+//! (`floor.rs`). docs/bench.md explains the figures.
 
 mod args;
 mod failover;

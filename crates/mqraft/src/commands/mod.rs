@@ -1,4 +1,8 @@
-//! The commands. Each has a type for its arguments, with its help as doc comments and a method `run`.
+//! The subcommands of `mqraft`.
+//!
+//! Each command has a clap type for its arguments, with a `run` method. The doc comments of that
+//! type are the command's help text. `crate::cli` lists the commands, and `crate::help` adds their
+//! examples.
 
 pub(crate) mod cluster_settings;
 pub(crate) mod config;

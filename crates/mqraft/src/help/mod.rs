@@ -1,6 +1,8 @@
-//! The layout of `--help` and of the pages for `man`: commands in groups, examples first, shared flags last.
+//! Lays out `--help` and the man pages: commands in groups, examples first, shared flags last.
 //!
-//! It is added to the parser only when help is asked for, so no other command line pays for it or depends on it.
+//! The examples come from the text files in this folder, which `entry.rs` parses. The layout is
+//! added to the parser only when help is requested, so it cannot slow down or affect other
+//! commands.
 
 mod entry;
 
@@ -140,7 +142,8 @@ fn with_run_summary(run: Command) -> Command {
 /// The commands for `clap_mangen`, which knows no templates and prints only the text after the flags.
 pub(crate) fn for_man(cli: Command) -> Command {
     describe_subcommands(with_general_flags(cli), "", |command, entry| {
-        let (examples, details) = (entry.examples(), entry.details().replace("\n- ", "\n\n- "));
+        let examples = entry.examples();
+        let details = entry.details_for_man().replace("\n- ", "\n\n- ");
         command.after_long_help(format!("Examples:\n{examples}\n\n{details}"))
     })
 }

@@ -1,8 +1,13 @@
-//! The log on stderr: time, level, the node where one speaks, and what happened; or JSON.
+//! Writes the log to stderr, as text or JSON.
 //!
-//! Lines of the library name all their values in words and carry them as fields as well, for programs that
-//! collect logs. Printed, each value stands there once. The journal knows the time by itself, and is told the
-//! level by a number in front.
+//! A text line has the time, the level, the node's name if there is one, and the message. The
+//! library puts each value both in the message and in a structured field, and the text format
+//! prints it only once. Lines for the systemd journal omit the time and give the level as a numeric
+//! prefix.
+//!
+//! `queue.rs` keeps a blocked stderr from stalling the node. The queue is our own because it must
+//! be bounded in bytes, keep the newest lines, and let the process exit even if the reader hangs.
+//! `program.rs` routes the output of services.
 
 pub(crate) mod buffer;
 pub(crate) mod journal;

@@ -1,15 +1,17 @@
-//! Processes: starting a command, finding all that it has started, and ending them by a deadline.
+//! Starts a command, tracks all of its descendants, and stops them by a deadline.
 //!
-//! Nothing here knows of clusters, claims or health, or decides when a command is to run.
+//! This module knows nothing of clusters, claims or health. `crate::service` tells it when a
+//! command should run.
 //!
-//! - `watchdog`: the process between mqraft and a command, which keeps the deadlines even if mqraft dies;
-//! - `guarded`, `protocol`: mqraft's side of a watchdog, and the records that they exchange;
-//! - `descendants`, `conmon`: finding and killing the processes of a command;
-//! - `signals`, `attachment`, `parent`: this process's signals, terminal and parent;
-//! - `capture`: the pipes for a command's output;
-//! - `program`: whether a command can be started;
-//! - `user`, `surroundings`, `priority`: the user, the directory, the variables and the priority of commands;
-//! - `reexec`: the ways in which mqraft starts itself.
+//! - `watchdog` is a separate process that enforces the deadlines even if mqraft dies. Start there.
+//! - `guarded` is mqraft's handle to a watchdog, and `protocol` defines their messages.
+//! - `descendants` and `conmon` find and kill a command's processes.
+//! - `signals`, `attachment` and `parent` handle this process's signals, terminal and parent.
+//! - `capture` collects a command's output.
+//! - `program` checks whether a command can be started.
+//! - `user`, `surroundings` and `priority` set a command's user, directory, environment and
+//!   priority.
+//! - `reexec` lists the hidden commands with which mqraft starts itself.
 
 pub(crate) mod attachment;
 pub(crate) mod capture;

@@ -1,4 +1,8 @@
-//! A program under a claim: `mqraft run`, `mqraft lock`, and the sections `[service.NAME]` of a node.
+//! Runs a program while this machine holds a *claim*, which is a won election or a lock.
+//!
+//! This module implements `mqraft run`, `mqraft lock` and a node's `[service.NAME]` sections. It
+//! does the I/O, and the `service` crate makes the decisions. Start with `runner`, the event loop
+//! that connects the two.
 //!
 //! ```text
 //!   claim ── Granted, Renewed, Lost ──▶ ┌────────┐ ── Spawn, Stop, Demote ──▶ promotion ──▶ crate::process
@@ -7,15 +11,19 @@
 //!                                  crates/service decides
 //! ```
 //!
-//! - `args`, `config`, `settings`, `parent`, `revision`: a service's definition, from flags or from a section, and its changes;
-//! - `account`, `env_file`, `resolver`: the user, the directory and the variables of a section;
-//! - `ownership`, `secrets`: who can change a file, and what another user must not see;
-//! - `contact`, `claim`, `holder`, `release`: reaching the cluster, and getting and giving up the claim;
-//! - `check`: the probes of the program and of the machine;
-//! - `on_event`, `output`: the command that tells an operator, and what the program writes;
-//! - `readiness`, `comparison`: whether a start would work here, and whether the other machines would start the same;
-//! - `kind`, `steps`: units, containers and `--on-promote`;
-//! - `resources`, `address`: the directory and the addresses that follow the service.
+//! - `args`, `config` and `settings` read a service's definition. `parent` and `revision` receive
+//!   changes to it.
+//! - `account`, `env_file` and `resolver` determine its user, directory and environment.
+//! - `ownership` checks who can modify a file, and `secrets` keeps the node's secrets from other
+//!   users.
+//! - `contact`, `claim`, `holder` and `release` connect to the cluster, and acquire and release the
+//!   claim.
+//! - `check` runs health checks.
+//! - `on_event` runs the notification command, and `output` captures the program's output.
+//! - `readiness` checks that the service could start here, and `comparison` lets machines compare
+//!   their definitions.
+//! - `kind` and `steps` support units, containers and `--on-promote`.
+//! - `resources` and `address` move the directory and the IP addresses with the service.
 
 #[cfg(target_os = "linux")]
 mod account;

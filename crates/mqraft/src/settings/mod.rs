@@ -1,7 +1,12 @@
-//! Settings: flags override `MQRAFT_*`, which overrides the file, which overrides the defaults.
+//! Reads and merges the program's settings.
 //!
-//! The library's table (`raft_over_mqtt::settings_table!`) declares each setting once. Each source is read into a
-//! [`Layer`], and the layers are merged. Client commands without a broker read the file that `mqraft init` wrote.
+//! Flags override `MQRAFT_*` variables, which override the configuration file, which overrides the
+//! defaults. A client command that is given no broker reads the file that `mqraft init` wrote.
+//!
+//! `raft_over_mqtt::settings_table!` declares each setting once. Each source is read into a
+//! [`Layer`], the layers are merged, and `resolved.rs` validates the result. We merge them
+//! ourselves, rather than through clap, so that related settings such as `--insecure` and the key
+//! file always come from the same source.
 
 mod broker;
 mod duration;

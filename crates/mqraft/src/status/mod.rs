@@ -1,4 +1,7 @@
-//! The report of `mqraft status`: the nodes' statuses, the services, and the verdict. `ClusterFacts` does the judging.
+//! Collects and prints the report of `mqraft status`.
+//!
+//! `statuses.rs` queries the nodes, and the other files format the nodes, the services and the
+//! verdict. The verdict itself comes from `ClusterFacts` in the `service` crate.
 
 pub(crate) mod direct;
 pub(crate) mod report;

@@ -1,4 +1,6 @@
-//! The tests that only `.ci/campaign` builds. It runs them one at a time, so they take no `Turn`.
+//! Long tests that only `.ci/campaign` builds.
+//!
+//! It runs them one at a time, so they need no `Turn` to isolate them from other tests' load.
 
 mod dashboard;
 mod flood;

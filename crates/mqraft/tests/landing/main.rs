@@ -1,5 +1,6 @@
-//! The program as its users meet it: the tests that every change has to pass. They are one test program, because each
-//! further one takes as long to link.
+//! The end-to-end tests of `mqraft` that every change must pass.
+//!
+//! They form a single test binary to save link time.
 
 mod brokers;
 mod cluster;

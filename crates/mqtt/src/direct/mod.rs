@@ -1,4 +1,4 @@
-//! MQTT between nodes without a broker in between, and from a client to a node.
+//! Direct MQTT connections between nodes, or from a client to a node, without a broker.
 //!
 //! ```text
 //!   client ── MQTT 3.1.1 ──► hub of a ◄══ one connection ══► hub of b ◄── client
@@ -6,14 +6,16 @@
 //!                            node a                           node b
 //! ```
 //!
-//! Each node has a [`Hub`]. To a client that is a small broker. Two hubs are equals, whichever has connected: each
-//! subscribes at the other to what its node and its clients want, and passes on what these publish. A hub passes nothing
-//! from one hub to another, so no message can circle, and it retains nothing.
+//! Each node runs a [`Hub`], which looks like a small broker to a client. Two connected hubs are
+//! peers, regardless of which one dialled. Each subscribes at the other on behalf of its node and
+//! its clients, and forwards what they publish. A hub never forwards from one hub to another, so
+//! messages cannot loop. It keeps no retained messages.
 //!
-//! Every connection begins with a login in which both ends prove that they hold the cluster key. Like a broker, the path
-//! is trusted with nothing: the messages on it are sealed or signed.
+//! Every connection starts with a login in which both ends prove that they hold the cluster key.
+//! The connection is still trusted no more than a broker: messages on it are encrypted or signed.
 //!
-//! Read on in `login`, then `gate` (what a stranger can cost), `router` (the rules, without I/O) and `hub`.
+//! Start with `login`. Then `gate` limits connections that have not logged in, `router` has the
+//! routing rules, and `hub` does the I/O.
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod checker;

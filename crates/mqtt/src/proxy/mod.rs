@@ -1,5 +1,7 @@
-//! An HTTP proxy on the way to the broker: its address, which one applies (`environment`), and the tunnel through it
-//! (`tunnel`).
+//! Connects to a broker through an HTTP proxy.
+//!
+//! This file defines the proxy setting and parses its URL. `environment` selects a proxy from the
+//! environment variables, and `tunnel` opens the connection with HTTP `CONNECT`.
 
 mod environment;
 mod tunnel;

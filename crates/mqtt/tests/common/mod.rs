@@ -1,4 +1,4 @@
-//! What the integration tests share: a session under test and ways to wait for its events.
+//! Helpers that start an MQTT session and wait for its events.
 #![allow(
     dead_code,
     unreachable_pub,

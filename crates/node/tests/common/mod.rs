@@ -1,4 +1,4 @@
-//! Nodes and clients as most tests need them, and waiting with a deadline.
+//! Helpers that start nodes and clients, and wait for a condition with a deadline.
 
 use std::time::Duration;
 

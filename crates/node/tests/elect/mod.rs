@@ -1,4 +1,4 @@
-//! `RaftNode::elect`, and work that fails, hangs or outlasts an outage.
+//! Tests `RaftNode::elect`, including leader work that fails, hangs or runs through an outage.
 
 mod events;
 

@@ -1,4 +1,4 @@
-//! The module `state_machine` on a real cluster. Its rules are tested alone, beside their code.
+//! Tests the `state_machine` module on a real cluster. Its unit tests are next to its code.
 
 mod faults;
 

@@ -1,18 +1,22 @@
-//! A checksum that is chained through the log, and so tells two histories apart (`spec/Images.tla`).
+//! Detects diverged logs with a checksum that is chained through all entries.
 //!
-//! Raft takes two logs for equal up to an entry with equal index and term. That fails once a disk has been put back
-//! from an old copy, because a term can then have two leaders. So a message with entries also carries the checksum of
-//! its sender's log up to the last of them. The receiver works out the checksum that its own log would have with these
-//! entries, and refuses them if it differs: before it stores, acknowledges or applies anything.
+//! Raft assumes that two logs are identical up to an entry with the same index and term. That no
+//! longer holds once a disk is restored from an old image, because a term can then have two
+//! leaders. A message with entries therefore carries the checksum of the sender's log up to its
+//! last entry. The receiver computes the checksum that its own log would have with those entries.
+//! If the two differ, it rejects the entries before it stores, acknowledges or applies anything.
 //!
 //! ```text
 //! digest(i)   = crc32(digest(i - 1), index, term, command of entry i)
 //! checksum(i) = crc32(digest(i), members and lease in force at i)
 //! ```
 //!
-//! The state machine keeps the same digest in its snapshots, as every release has done. So the chain survives
-//! compaction, and needs no record of its own on disk. The digest leaves configurations out, hence the second line.
-//! Neither hashes an encoding, because an older node drops unknown fields from the entries that it passes on.
+//! Snapshots of every release contain the same digest, so the chain survives compaction and needs
+//! no separate record on disk. The digest omits configurations, which is why the checksum adds
+//! them. Neither hashes an encoded entry, because an older node drops unknown fields from the
+//! entries that it forwards.
+//!
+//! `spec/Images.tla` models this protocol.
 
 use crate::configuration::Configuration;
 use crate::entry::{Entry, Payload};

@@ -1,5 +1,7 @@
-//! The arithmetic behind the protocol: quorums and changes as tables, a leader's counts and a catch-up
-//! stream's window against twins that remember everything and count it all again.
+//! Tests Raft's bookkeeping in isolation.
+//!
+//! Quorums and membership changes are tested with tables. The leader's counters and the catch-up
+//! window are compared with simple models that recompute everything from scratch.
 
 mod change;
 mod leading;

@@ -1,5 +1,6 @@
-//! The core among its peers: golden scripts that tell one story each, and a seeded stress test.
-//! Both run on the same [`world`], which checks what Raft promises after every single step.
+//! Tests a cluster of Raft nodes with golden scripts and a seeded stress test.
+//!
+//! Both run in the same [`world`], which checks Raft's invariants after every step.
 
 #![expect(
     clippy::disallowed_methods,

@@ -1,14 +1,14 @@
-//! Records runs of the core for the TLA+ specification to replay: `spec/check.sh traces`.
+//! Records Raft runs, which `spec/check.sh traces` replays against the TLA+ specification.
 //!
-//! The runs are those of a seeded world whose dice are loaded: messages overtake each other, are
-//! lost and doubled, disks are slow, nodes crash between any two of their writes, wills lie. What is
-//! told of them is [`tape`]'s affair.
+//! The runs are seeded and biased towards faults. Messages are reordered, lost and duplicated,
+//! disks are slow, nodes crash between writes, and Last Wills arrive for live nodes. [`tape`]
+//! defines what is recorded.
 //!
 //! ```text
 //! TRACE_DIR=… TRACES=200 cargo test -p mqraft-raft --test trace     writes seed-0.jsonl and so on
 //! ```
 //!
-//! Without `TRACE_DIR` a few seeds run for nothing but the judge of [`world`].
+//! Without `TRACE_DIR`, a few seeds run only to check the invariants in [`world`].
 
 #![expect(
     clippy::disallowed_methods,

@@ -1,7 +1,11 @@
-//! A process that is no node: it finds the cluster in the lobby, asks the leader, and leaves.
+//! The state machine of a client, which uses a cluster without being one of its nodes.
 //!
-//! A client holds the cluster key like a node does and proves its freshness the same way. It has
-//! no disk, no presence and no vote.
+//! A client discovers the cluster on the lobby topic and sends its requests to the leader. It holds
+//! the cluster key and performs the same anti-replay handshake as a node, but it has no disk or
+//! vote, and is not listed as present.
+//!
+//! `requests.rs` retries requests until their deadline. `watches.rs` and `feed.rs` receive the
+//! changes of watched keys.
 
 mod feed;
 pub(crate) mod requests;

@@ -1,21 +1,23 @@
-//! How a cluster comes to be: the first start, and only it, needs all voters.
+//! Creates a new cluster from nodes with empty disks.
 //!
-//! A node with an empty disk neither votes nor campaigns. It says hello until it has heard every
-//! voter that it was started with, each as empty as itself and each hearing the same keys. Then:
+//! This is the only step that needs all voters online. A node with an empty disk neither votes nor
+//! campaigns. It broadcasts hellos until it has heard from every configured voter, all of them are
+//! empty, and all report the same node keys (the random ids of their data directories). They then
+//! agree on a *record* that lists those keys:
 //!
 //! ```text
 //! Nothing ──all voters hear the same keys──► Accepted(record) ──all voters accepted──► Formed
 //!    └──────────── a formed cluster answers: join it, without a vote ───────────────────►┘
 //! ```
 //!
-//! Acceptance is on disk before it is said, and a node accepts one record in its life. A record
-//! needs the acceptance of every key in it, so of two records that share a key at most one can
-//! ever be formed: no wipe, restart or delay in between makes two clusters of one set of disks.
-//! The price: if a voter loses its disk between its acceptance and the end of the formation, the
-//! others wait for a key that is gone, say so, and have to be wiped too. Nothing was stored yet.
+//! A node persists its acceptance before announcing it, and only ever accepts one record. Every
+//! node in a record must accept it, so of two records that share a node, at most one can form a
+//! cluster, whatever is wiped, restarted or delayed. The drawback is that if a voter loses its disk
+//! after accepting and before the cluster is formed, the others wait for it for ever. They report
+//! this and must be wiped too, which loses no data.
 //!
-//! Without a list (`--expect N`) the nodes choose the voters themselves, `expect.rs`; acceptance
-//! and formation are the same. With `--auto` one node founds alone and the others join it, `auto.rs`.
+//! With `--expect N`, the nodes choose the voters themselves and then follow the same steps
+//! (`expect.rs`). With `--auto`, one node creates the cluster and the others join it (`auto.rs`).
 
 mod auto;
 mod expect;

@@ -1,4 +1,7 @@
-//! Two voters and a tiebreaker, which lets at most one of them go on without the other (`spec/Pair.tla`).
+//! Failover in a cluster of two voters.
+//!
+//! Plain Raft stops when one of two voters fails. Here a *tiebreaker*, such as the broker or a
+//! fence command, allows at most one of them to continue alone. `spec/Pair.tla` models this.
 //!
 //! ```text
 //! both vote ── the peer is missing, and permission is given ──► one votes, the peer is a learner
@@ -6,20 +9,23 @@
 //!     └──────────── the peer is back, up to date, and in a new epoch ─────┘
 //! ```
 //!
-//! Both machines vote, and the tiebreaker allows only one change. So each holds every commit, and the survivor is an
-//! ordinary sole voter. With three voters or more the tiebreaker rests.
+//! Normally both nodes vote, so each has every committed entry. The tiebreaker permits only one
+//! membership change per *epoch*, after which the survivor is an ordinary sole voter. It is not
+//! used with three or more voters.
 //!
-//! - `peer.rs`: which member is the peer;
-//! - `missing.rs`: when the peer counts as missing;
-//! - `tiebreak.rs`, `flag.rs`: agreeing on an epoch, and getting permission in it;
-//! - `standby.rs`: keeping a standby's faults from the active machine;
-//! - `timed.rs`, `silence.rs`: going on after a time of silence, where the tiebreaker cannot decide;
-//! - `meeting_place.rs`, `old_files.rs`: on which broker that silence counts, and which files are old afterwards;
-//! - `lone.rs`, `notes.rs`: working without a broker, and what outlasts a restart;
-//! - `operator.rs`: going on by an operator's order;
-//! - `votes.rs`: giving the peer its vote back.
+//! - `peer.rs` identifies the peer, and `missing.rs` decides when it counts as missing.
+//! - `tiebreak.rs` and `flag.rs` agree on an epoch and obtain the permission.
+//! - `standby.rs` keeps a standby's faults from interrupting the active machine.
+//! - `timed.rs` and `silence.rs` implement `--take-over-after`, for cases that the tiebreaker
+//!   cannot decide. `meeting_place.rs` checks that the silence is measured on the right broker, and
+//!   `old_files.rs` tracks which synced files are stale afterwards.
+//! - `lone.rs` keeps a survivor working without a broker, and `notes.rs` persists what it needs
+//!   after a restart.
+//! - `operator.rs` handles a take-over that an operator orders.
+//! - `votes.rs` restores the vote of a peer that has returned.
 //!
-//! [`Pair`] reads its node through a [`Situation`], and asks for [`Action`]s. `replica/pair.rs` connects the two.
+//! [`Pair`] reads the node's state from a [`Situation`] and returns [`Action`]s, which
+//! `replica/pair.rs` carries out.
 
 pub(crate) mod flag;
 mod lone;

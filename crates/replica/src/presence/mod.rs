@@ -1,22 +1,23 @@
-//! Presence: which nodes are online, from births and wills that are checked before they are believed.
+//! Tracks which nodes are online.
 //!
-//! Each node keeps a retained status on the broker and leaves a will that replaces it. Both are
-//! only hints: a retained birth outlives its node when the broker dies with it, and a will of an
-//! old session can arrive after the birth of a new one. So
+//! Each node publishes a retained "online" status (its *birth*) and registers an MQTT Last Will
+//! that replaces it. Both are only hints. A birth outlives its node if the broker dies at the same
+//! time, and the will of an old session can arrive after the birth of a new one. These rules make
+//! up for that:
 //!
-//! - every status names the process and the session (`incarnation`, `epoch`) it speaks of, and
-//!   carries a tag under the cluster key, of this prefix and cluster; one that does not verify is
-//!   counted, never believed;
-//! - an "offline" ends only the session that it names;
-//! - a tag shows which node signed a status, not when. A node whose birth comes without proof that it lives
-//!   (see `channel/peers.rs`) is asked for it, and so is every node after a reconnect of ours. A node
-//!   that stays silent three times is gone, until it answers a later question. Until then a birth that
-//!   was just published counts, and one that the broker had kept does not;
-//! - a birth of another process takes the place of an online one only once it is proved, or the other
-//!   has ended. If it has stayed unproved for long by then, it was played back, and the node is gone.
+//! - Every status names its process and session (`incarnation`, `epoch`), and is signed with the
+//!   cluster key for this prefix and cluster. A status with a bad signature is counted and ignored.
+//! - An "offline" status ends only the session that it names.
+//! - A signature proves who wrote a status, but not when. We challenge a node that has not proved
+//!   that it is alive (see `channel/peers.rs`), and every node after we reconnect. While we wait, a
+//!   newly published birth counts as online and a retained one does not. After three unanswered
+//!   challenges, the node is offline until it answers a later one.
+//! - The birth of another process replaces an online one only once the new process has proved that
+//!   it is alive, or the old one has ended. If the birth has long been unproved by then, it is
+//!   treated as a replay and the node is offline.
 //!
-//! The leader asks all nodes. Most others ask only those that say that they vote (`replica/members/roll_call.rs`),
-//! and take the rest from what the cluster has agreed (`agreed.rs`).
+//! The leader challenges all nodes (`replica/members/roll_call.rs`). Most other nodes challenge
+//! only those that claim to be voters, and take the rest from the replicated list (`agreed.rs`).
 
 pub(crate) mod agreed;
 mod node;

@@ -1,4 +1,8 @@
-//! One node: what arrives from broker, disk and callers goes in, what is to be done comes out.
+//! The top-level state machine of a node.
+//!
+//! `Replica` routes inputs from the broker, the disk and local callers to its components, and
+//! collects their effects. Start with `inputs.rs` for the routing, and `consensus.rs` for the
+//! connection to Raft.
 //!
 //! ```text
 //! topic, payload ─► endpoint ─► Body ─┬ Consensus ► raft ─┬ Persist ► Effect::Persist
@@ -7,9 +11,10 @@
 //!                  presence ◄ status  └ Reply ► requests ► Effect::Done
 //! ```
 //!
-//! A node passes three phases. It *waits* for a broker, *probes* whether its name is free, and
-//! then *runs*: forms or joins its cluster, and takes part. Nothing of it speaks for the node
-//! before it runs. A member of a pair that finds no broker runs without one, and probes when it has a session.
+//! A node starts in three phases. It *waits* for a broker, *probes* whether its name is free, and
+//! then *runs*, which begins with forming or joining a cluster. It does not act under its name
+//! before it runs. As an exception, a member of a pair that finds no broker runs without one, and
+//! probes once it is connected.
 
 mod consensus;
 mod direct;

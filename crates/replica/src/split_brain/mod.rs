@@ -1,4 +1,9 @@
-//! Split brain: two clusters, or two histories of one cluster, under one name on one broker.
+//! Detects and resolves a split brain.
+//!
+//! A split brain is two clusters, or two diverged histories of one cluster, with the same name on
+//! the same broker. It can arise when nodes create clusters while they cannot hear each other, or
+//! when a disk is restored from an old image. `docs/internals/split-brain.md` explains the design
+//! and its limits.
 //!
 //! ```text
 //! frames, statuses, hellos ─► detect ─┐                     ┌► handshake: only one side holds claims
@@ -6,14 +11,16 @@
 //! appends, snapshots ───────► history ┘  (the table)        └► retire: a side without user keys ends
 //! ```
 //!
-//! `rejoin.rs` ends the side of a pair that has lost to a take-over, and keeps its state for the operator.
-//! `refound.rs` gives up a cluster that has lost its majority, and relies on the rest if that one comes back.
-//! `contact.rs` keeps the leaders of such clusters apart while they cannot hear each other.
-//! `intact.rs` lets the node of a pair go on whose peer is back with a new disk or an old image.
-//! `docs/internals/split-brain.md` has the reasons and the limits.
+//! - `rejoin.rs` makes the losing node of a take-over rejoin its peer, and keeps its old state for
+//!   the operator.
+//! - `refound.rs` replaces a cluster that has no keys and has lost its majority. If the old cluster
+//!   returns, the steps above apply. `contact.rs` keeps the two leaders from acting at the same
+//!   time while they cannot hear each other.
+//! - `intact.rs` lets one node of a pair take over when its peer returns with a new disk or an old
+//!   image.
 //!
-//! [`SplitBrain`] reads its node through a [`Situation`], and asks for [`Action`]s. It sends, stores and applies nothing
-//! itself; `replica/split_brain.rs` connects the two.
+//! [`SplitBrain`] reads the node's state from a [`Situation`] and returns [`Action`]s, which
+//! `replica/split_brain.rs` carries out. It sends, stores and applies nothing itself.
 
 mod contact;
 mod detect;

@@ -1,4 +1,10 @@
-//! What may be asked of the replicated state, and what it answers. CBOR as in `wire`.
+//! The replicated key-value store.
+//!
+//! This file defines transactions, range reads, leases and their results. They are encoded as CBOR,
+//! under the same compatibility rules as the types in `wire`.
+//!
+//! `store/` applies committed entries. `history.rs` keeps recent changes for watches, `sessions.rs`
+//! deduplicates retried writes, and `reserved.rs` lists the keys that the cluster uses itself.
 
 pub(crate) mod bounds;
 pub(crate) mod history;

@@ -1,5 +1,7 @@
-//! Tests of the whole node and of what it writes: against pinned bytes, against a broker that
-//! forges, replays and redirects, and against members that lie.
+//! Tests of whole nodes on a simulated broker (`world.rs`).
+//!
+//! Besides ordinary scenarios, they cover the exact bytes of each format, a broker that forges,
+//! replays and redirects messages, and members that send false information.
 
 mod auto;
 mod clients;

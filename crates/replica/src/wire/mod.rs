@@ -1,6 +1,11 @@
-//! What stands inside a frame: CBOR, every field and variant numbered, only ever added to.
+//! The messages that nodes and clients exchange.
 //!
-//! [`Body`] lists what a frame may hold. The types of its variants stand by subject in the files beside this one.
+//! [`Body`] lists everything that a frame can carry, and the submodules define the payloads by
+//! subject. `docs/internals/wire.md` describes the protocol.
+//!
+//! Messages are encoded as CBOR with numbered fields and variants. To stay compatible with released
+//! nodes, only ever add fields and variants. `version.rs` gives the oldest frame version that
+//! supports each message.
 
 mod cbor;
 pub(crate) mod command;

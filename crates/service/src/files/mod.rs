@@ -1,20 +1,22 @@
-//! The formats and rules of a directory that follows its service from machine to machine.
+//! The formats and rules of `--sync-dir`, which replicates a service's directory.
+//!
+//! The active machine stores a *copy* of the directory as keys in the replicated state, for the
+//! next machine to restore. The file I/O is in `crates/node/src/service/files`.
 //!
 //! ```text
 //!  _/files/NAME/head ──▶ chunks of the manifest ──▶ chunks of each file      all chunks: _/files/NAME/c/ID
 //! ```
 //!
-//! Chunks are named by their content and stored first. One write of the head then makes the new copy the current one.
+//! Chunks are content-addressed and stored first. A single write of the head then makes the new
+//! copy current.
 //!
-//! - `manifest`: the list of a directory's entries;
-//! - `head`: the record of the current copy, and the keys;
-//! - `custody`: the rule, and the record of who has the newest files;
-//! - `takeover`: whether a machine that gets the service keeps its files, takes the copy or waits;
-//! - `placement`, `status`: the same record in placement, and as operators see it;
-//! - `missed`: that record after a take-over by time;
-//! - `excludes`, `patterns`: the service's patterns;
-//! - `pace`: when copies are taken;
-//! - `window`: how much may be sent at once without delaying the claim's renewals.
+//! - `manifest` lists a directory's entries, and `head` points to the current copy.
+//! - `custody` records which machine has the newest files. `placement` and `status` read that
+//!   record, and `missed` updates it after a timed take-over.
+//! - `takeover` decides whether a newly active machine keeps its files, restores the copy or waits.
+//! - `excludes` and `patterns` define which files are left out.
+//! - `pace` schedules copies.
+//! - `window` limits the bytes in flight, so that a copy does not delay the claim's renewals.
 
 mod custody;
 mod excludes;

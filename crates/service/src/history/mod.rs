@@ -1,13 +1,16 @@
-//! The history of a service: its last hundred events, as keys.
+//! Stores the last hundred events of a service, for `mqraft service history`.
 //!
 //! ```text
 //!   holder ── Note ──▶ HistoryHead::append ──▶ _/history/NAME/NUMBER     one key for each event
 //!                                          └─▶ _/service/NAME/history    the next number, and each machine's progress
 //! ```
 //!
-//! A holder notes what happens under its claim (`placement/chronicle.rs`), and stores the notes when it reaches the cluster,
-//! which may be after another machine has taken over. So events are ordered by fencing token, and not by number or clock.
-//! The events lie outside the service's prefix, which every candidate and every status reads whole.
+//! The machine that holds the claim notes events as they happen (`placement/chronicle.rs`), and
+//! stores them when it can reach the cluster. Another machine may be active by then, so events are
+//! ordered by fencing token rather than by number or time.
+//!
+//! Events are stored outside the service's key prefix, because every candidate and every status
+//! request reads that prefix in full.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! An operator's orders, and whether the candidates have carried one out.
+//! Defines an operator's orders for a service, and tracks whether they were carried out.
+//!
+//! Orders are stored as keys, so they survive restarts and the leader needs no knowledge of
+//! services. Candidates watch those keys and act on them in `placement`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

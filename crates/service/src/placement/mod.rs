@@ -1,8 +1,15 @@
-//! One candidate's decisions: whether to stand in the queue, to let another one pass, to start, and to give way.
+//! Chooses the machine on which a service runs.
 //!
-//! Standbys keep the queue sorted: one that sees a better one behind it goes to the back. All rank by the same
-//! published records, so they agree on the order, and the best one is first when the holder goes. A takeover then needs
-//! no further write.
+//! There is no central scheduler. Each candidate decides for itself whether to join the election
+//! queue, let another candidate pass, start the program, or give up the claim.
+//!
+//! The standbys keep the queue sorted: one that sees a better candidate behind it moves to the
+//! back. All of them rank by the same published records, so they agree on the order. The best
+//! standby is therefore already next in line when the holder fails, and a failover needs no further
+//! write.
+//!
+//! `conditions.rs` lists what counts against a machine, and `waits.rs` lists what can delay a
+//! start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

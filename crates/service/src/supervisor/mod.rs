@@ -1,18 +1,19 @@
-//! When a program that only one machine may run is started, stopped and given up.
+//! Decides when to start and stop a service's program, and when to release its claim.
 //!
-//! The claim comes and goes, the program starts and ends, signals arrive and time passes; out come
-//! the orders. Nothing here waits or acts, so that every interleaving can be tested. What it promises:
+//! The supervisor takes changes of the claim, process events, signals and the time as inputs, and
+//! returns actions for its caller to carry out. It never blocks or does I/O, so tests can try every
+//! interleaving. It guarantees the following:
 //!
-//! - nothing is started but under a claim that is live and long enough to stop it in time;
-//! - what runs is told to end and killed before the claim ends, as [`Limits`] say, and killed at once
-//!   when the claim is known to be lost;
-//! - the demotion begins as soon as nothing of the program is left and the claim is ending, lost or to be
-//!   given up;
-//! - the claim is given up only when nothing of the program is left and the command for the demotion
-//!   is through: the next holder may start the moment after.
+//! - The program starts only under a valid claim that leaves enough time to stop it.
+//! - The program is asked to stop, and then killed, before the claim expires (see [`Limits`]). It
+//!   is killed at once if the claim is known to be lost.
+//! - Demotion (`--on-demote`) begins as soon as all of the program's processes have exited and the
+//!   claim is expiring, lost or about to be released.
+//! - The claim is released only after those processes have exited and demotion has finished,
+//!   because the next holder may start immediately.
 //!
-//! The watchdog carries out the same limits by its own clock, so what this file decides late is done
-//! in time all the same.
+//! The watchdog process enforces the same deadlines independently, so they are met even if the
+//! supervisor runs late.
 
 use std::time::Duration;
 

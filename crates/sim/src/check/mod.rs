@@ -1,19 +1,19 @@
-//! The judge: sees every node's state and every disk, which no node does, and stops the run at
-//! the first broken promise.
+//! Checks Raft's safety invariants during a simulation, and stops at the first violation.
 //!
-//! What it is told is a list of facts, each about one node at one time ([`Fact`]); what it makes of
-//! them depends on nothing else. So a test can take the facts of a real run, alter one of them, and
-//! see which checker notices (`check/tests.rs`).
+//! The checker, called the *judge*, sees every node and every disk. Its only input is a sequence of
+//! [`Fact`]s, each about one node at one time. A test can therefore alter one fact of a real run
+//! and verify that the right check fails (`check/tests.rs`).
 //!
-//! - `observe.rs`: how the facts are read off nodes and disks;
-//! - `log.rs`: one leader per term, log matching, leader completeness, state machine safety;
-//! - `claims.rs`: exclusive leadership and fencing tokens;
-//! - `members.rs`: how members change, and what a quorum is;
-//! - `votes.rs`: one vote per voter and term;
-//! - `promise.rs`: persist before promise;
-//! - `conduct.rs`: when a node may campaign, go on leading, and call itself the only leader.
+//! `observe.rs` collects the facts. The other files each check a group of invariants:
 //!
-//! Linearizability is judged by `history/` and `linearizability/`, at the end.
+//! - `log.rs`: one leader per term, log matching, leader completeness and state machine safety.
+//! - `claims.rs`: exclusive leadership and fencing tokens.
+//! - `members.rs`: membership changes and quorums.
+//! - `votes.rs`: one vote per voter and term.
+//! - `promise.rs`: data is on disk before a message acknowledges it.
+//! - `conduct.rs`: when a node may campaign, keep leading, and claim to be the only leader.
+//!
+//! `history/` and `linearizability/` check linearizability at the end of the run.
 
 mod claims;
 mod conduct;

@@ -1,19 +1,18 @@
-//! What callers asked and were told, and whether one order of events explains it all.
+//! Records clients' requests and answers, and uses revisions to check that they are linearizable.
 //!
-//! Every answer carries the revision at which it was given, which is a claim to a place in one
-//! order. So no search is needed: the claims are checked from the outside, in linear time, on
-//! every seed.
+//! Every answer carries a revision, which gives its position in a total order. Verifying that order
+//! needs no search and takes linear time, so it is done for every seed:
 //!
-//! - a request that began after another had ended has no smaller revision, and a write a greater
-//!   one; two writes never share a revision;
-//! - replayed in that order, every read, failed compare-and-swap and failed delete is right;
-//! - once all has healed, what was acknowledged is in the state of every node.
+//! - A request that starts after another has finished has at least the same revision, and a greater
+//!   one if it is a write. No two writes share a revision.
+//! - Replaying the requests in that order reproduces every read, failed compare-and-swap and failed
+//!   delete.
+//! - After all faults have healed, every node's state reflects every acknowledged write.
 //!
-//! A write whose outcome is unknown may have taken any place after its call, or none: it explains
-//! what nothing else explains, once.
+//! A write with an unknown outcome may have taken effect at any time after its call, or never. The
+//! check may use it once, to account for a result that nothing else explains.
 //!
-//! That the answers are right even to a caller that does not look at revisions is judged apart, in
-//! `linearizability/`.
+//! `linearizability/` checks the same history without trusting the revisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,21 +1,20 @@
-//! Linearizability of what callers were told, by search: porcupine-rs, key by key.
+//! Checks linearizability by searching each key's history with porcupine-rs.
 //!
-//! Nothing is believed here but values and real time; revisions, which `history/` goes by, only
-//! decide which order is tried first. A put, get, delete or compare-and-swap takes effect at one
-//! moment between call and answer. A write whose outcome is unknown takes effect at one moment
-//! after its call, with whatever result, or never.
+//! Unlike `history/`, this check trusts only values and real time. Revisions merely choose which
+//! order is tried first. A put, get, delete or compare-and-swap must take effect at one instant
+//! between its call and its answer. A write with an unknown outcome may take effect at any instant
+//! after its call, with any result, or never.
 //!
-//! Given to the search as operations without an end, such writes would make it exponential: each
-//! may come anywhere among all that follow. So they stand in the state instead. A call without an
-//! outcome is an operation without duration, which *arms* the write; an armed write fires just
-//! before an operation whose answer needs it. Nothing is lost by that: a write that fires where the
-//! next answer does not need it can as well fire later, or never, with the same answers. Where
-//! several writes could explain an answer, the state is the set of all cases. That this is the same
-//! as the plain definition is tested against a twin that tries every order.
+//! Modelling such writes as operations that never end would make the search exponential, so they
+//! are part of the model's state instead. The call is an instantaneous operation that *arms* the
+//! write, and an armed write fires just before an operation whose answer requires it. This excludes
+//! no valid history, because a write that the next answer does not require could equally fire later
+//! or never. If several writes could explain an answer, the state holds all possibilities. A test
+//! compares this with a reference that tries every order.
 //!
-//! The search is bounded by steps, not by time, so that a seed replays. Of a history that takes more
-//! the first half is judged, or the half of that, and so on: whatever a history begins with has to
-//! be linearizable too. What was judged in part, or not at all, is counted and reported.
+//! The search is limited by steps rather than time, so that a seed is reproducible. A history that
+//! exceeds the limit is halved until it fits, since each of its prefixes must be linearizable too.
+//! Histories that were checked only in part, or not at all, are counted and reported.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,12 @@
-//! One service on a few machines: the rules of [`service::Machine`] under faults, orders and late news.
+//! Tests [`service::Machine`] on a few machines, under faults, operator's orders and delays.
 //!
-//! Consensus is the other worlds' subject. Here the agreed keys are a model (`cluster.rs`), which each machine
-//! (`machine.rs`) writes and watches with delays. `judge.rs` says what must hold once the faults have ended. Each
-//! seed lives a second time with a directory (`files`), a third to test the verdict (`promise.rs`), a fourth
-//! with the orders of `maintenance.rs`, and twice more with the stalls, obstacles and lost copies of `conditions.rs`.
+//! This simulation does not run Raft. `cluster.rs` models the replicated keys, which each machine
+//! (`machine.rs`) writes and watches with delays. `judge.rs` checks the result once the faults have
+//! ended.
+//!
+//! Each seed also runs with a synced directory (`files`), as a test of the verdict (`promise.rs`),
+//! with maintenance orders (`maintenance.rs`), and twice with stalls, obstacles and lost copies
+//! (`conditions.rs`).
 
 mod cluster;
 mod conditions;

@@ -1,15 +1,17 @@
-//! A world of sites: nodes without a list of voters, each at one broker, and a bridge that comes up late.
+//! Simulates clusters that are created separately and meet later.
 //!
-//! Faults strike from the first moment and any disk may be lost, so any number of clusters is founded. Each has a
-//! judge of its own, which holds it to all that a single cluster promises. Cluster 0 stands for none.
+//! The nodes have no list of voters. Each connects to the broker of its *site*, and a bridge joins
+//! the brokers later. Faults start at once and any disk may be lost, so any number of clusters can
+//! form. Each has its own checker for the invariants of a single cluster. Cluster 0 means "no
+//! cluster".
 //!
-//! - `bridge.rs`: what passes between the brokers;
-//! - `users.rs`: keys and leases, which no retirement may lose;
-//! - `programs.rs`: one program under a claim, whatever the cluster;
-//! - `plant.rs`: one site, with power cuts, new disks and old images;
-//! - `take_over.rs`: a plant of two machines that take over by time; `lone.rs`: the last of the two;
-//! - `elect.rs`: a plant of nodes that only want a leader;
-//! - `outcome.rs`: what is due once all has healed.
+//! - `bridge.rs` forwards messages between the brokers.
+//! - `users.rs` checks that no keys or leases are lost when a cluster retires.
+//! - `programs.rs` checks a program's claims across all clusters.
+//! - `plant.rs` simulates a single site with power cuts, new disks and old images. `take_over.rs`
+//!   and `lone.rs` do so for a pair with `--take-over-after`, and `elect.rs` for nodes that only
+//!   elect a leader.
+//! - `outcome.rs` checks the result after all faults have healed.
 
 mod bridge;
 mod elect;

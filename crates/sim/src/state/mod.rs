@@ -1,23 +1,23 @@
-//! The state, used by many callers at once: transactions, ranges, counters, leases, locks
-//! and watches, on nodes and in clients, while all else goes wrong; and the judge of it.
+//! Tests the key-value store with many concurrent callers, under faults.
 //!
-//! The judge has the committed log, as `check/` establishes it, and a model of the state that shares
-//! no code with the nodes (`state/model.rs`). Every answer names a place in that log, by its revision
-//! or by what was asked, and has to be what the model says of that place:
+//! Callers on nodes and in clients use transactions, ranges, counters, leases, locks and watches.
+//! The checker replays the committed log from `check/` on a model that shares no code with the
+//! nodes (`state/model.rs`). It locates each answer in that log, by its revision or its request,
+//! and compares it with the model. The checks are:
 //!
-//! - `state-model`: answers to transactions, reads and requests for leases, revisions of nodes, and at
-//!   the end their whole state with the changes that they keep;
-//! - `state-order`: an answer is of a time between question and answer, as revisions tell it;
-//! - `exactly-once`: what was asked for is done at most once, what was answered as done once, and what
-//!   was answered as not done never;
-//! - `watch-completeness`: a watch tells the changes of its range from where it began, each once and
-//!   in order, and says `Compacted` only of what is;
-//! - `lease-expiry`: no lease ends while its holder may count on it, in true time;
-//! - `lock-exclusion`, `lock-tokens`: never more holders than places, each by its own clock; tokens
-//!   grow from holder to holder.
+//! - `state-model`: answers and node revisions match the model, and so do each node's final state
+//!   and history.
+//! - `state-order`: an answer's revision was current at some time during the request.
+//! - `exactly-once`: a request takes effect at most once. It does so exactly once if it was
+//!   reported as done, and never if it was reported as not done.
+//! - `watch-completeness`: a watch delivers every change in its range once and in order, and
+//!   reports `Compacted` only for changes that were compacted.
+//! - `lease-expiry`: in true time, no lease ends while its holder may still rely on it.
+//! - `lock-exclusion`, `lock-tokens`: a lock never has more holders than it allows, each going by
+//!   its own clock, and tokens increase from holder to holder.
 //!
-//! In the quiet phase locks are passed on, watches tell all there is, and leases that are not kept
-//! alive end, each within its bound.
+//! Once the faults end, locks must be passed on, watches must catch up, and abandoned leases must
+//! expire, each within a deadline.
 
 mod locker;
 mod model;

@@ -1,11 +1,13 @@
-//! The line `survives` as a promise, on sites that vary: two or three nodes, each recommended setting present or missing,
-//! the broker on any machine, firewalls, and access lists.
+//! Tests that a cluster really survives the failures that its `survives` line lists.
 //!
-//! Real nodes form a cluster and run one service. Then the site is spoiled, and every node gives its verdict. For each
-//! promised loss the seed is lived again, that machine is removed with all that it hosts, and the service has to work.
+//! Sites vary in their size (two or three nodes), their recommended settings, the broker's
+//! location, firewalls and access lists. Real nodes form a cluster and run one service. The site is
+//! then degraded, and every node gives its verdict. For each machine whose loss is reported as
+//! survivable, the seed is replayed and that machine is removed with all that it hosts. The service
+//! must then work.
 //!
-//! - `network.rs`: the nodes, the broker and the direct paths;
-//! - `program.rs`: a candidate of the service.
+//! `network.rs` simulates the nodes, the broker and the direct paths. `program.rs` simulates a
+//! candidate of the service.
 
 mod network;
 mod program;

@@ -1,4 +1,4 @@
-//! What the store recovers after restarts, power cuts and damage.
+//! Tests the store's recovery after restarts, power cuts and corruption.
 
 mod common;
 mod crashes;

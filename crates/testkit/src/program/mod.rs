@@ -1,4 +1,4 @@
-//! Processes of the `mqraft` program, for its tests and benchmarks.
+//! Runs the `mqraft` program in tests and benchmarks.
 //!
 //! [`Bench`] runs command lines as a user types them. [`Nodes`] is a whole cluster whose nodes are killed and started
 //! again. Both start a [`Process`].

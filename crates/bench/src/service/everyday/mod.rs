@@ -1,8 +1,9 @@
-//! The tutorial's pair beside keepalived with its defaults, through the events of a year at a small site.
+//! Compares the tutorial's pair with a default keepalived during everyday events at a small site.
 //!
-//! Each run has a site of its own. It is watched from the event until all that failed is back and the pair is whole, so
-//! what a machine's return costs is counted too. A pair needs an operator if its service does not work again while a
-//! part stays away, or if it does not become whole afterwards. In every second round the standby leads the cluster.
+//! Each run gets a new site. It lasts from the event until everything has recovered, so it includes
+//! any downtime that a returning machine causes. A pair counts as needing an operator if the
+//! service stays down while a component is missing, or if the pair does not fully recover
+//! afterwards. In every second round, the standby leads the cluster. `event.rs` lists the events.
 
 mod event;
 mod pair;

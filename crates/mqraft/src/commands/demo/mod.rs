@@ -1,7 +1,8 @@
-//! `mqraft demo`: a cluster on this machine, from nothing. First its leader dies, then the machine of its service,
-//! and then the next machine is cut off.
+//! Implements `mqraft demo`, which starts a local cluster and shows it surviving failures.
 //!
-//! This file has the order of events, `stage` the processes and their reports, and `view` the output.
+//! The demo kills the leader, then kills the machine that runs the service, and then disconnects
+//! the next one. This file has that script. `stage` manages the processes, and `view` prints the
+//! output.
 
 mod args;
 mod cable;

@@ -1,8 +1,8 @@
-//! `mqraft doctor`: is this broker fit for a node, and what has to change?
+//! Implements `mqraft doctor`, which checks whether a broker is suitable for a cluster.
 //!
-//! The library examines ([`raft_over_mqtt::doctor`]); `words.rs` says what was found, and
-//! `mosquitto.rs` writes a configuration with which there is nothing to find. `service/` compares the
-//! settings with what MQTT services publish of their limits.
+//! The checks themselves are in [`raft_over_mqtt::doctor`]. `words.rs` turns each finding into a
+//! message and a remedy, and `mosquitto.rs` generates a Mosquitto configuration that passes them.
+//! `service/` compares the settings with the limits of hosted brokers.
 
 mod args;
 mod mosquitto;

@@ -1,7 +1,7 @@
-//! `mqraft init`: a node's configuration with comments, and the cluster key beside it.
+//! Implements `mqraft init`, which writes a commented configuration file and the cluster key.
 //!
-//! The file has the settings that flags gave; only the broker, a service and the settings of a pair are asked for, and
-//! only at a terminal.
+//! The settings come from flags. On a terminal, the command also prompts for the broker, a service
+//! and the settings of a pair. `config_file.rs` renders the text, and `files.rs` writes the files.
 
 mod cluster_key;
 mod config_file;

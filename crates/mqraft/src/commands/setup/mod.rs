@@ -1,7 +1,11 @@
-//! `mqraft setup`, `invite` and `join`: one command for each machine of a cluster.
+//! Implements `mqraft setup`, `invite` and `join`, which set up each machine with one command.
 //!
-//! The commands reuse the checks of `mqraft doctor`, the files of `mqraft init` and the verdict of `mqraft status`.
-//! This file implements `setup`. Whatever can be checked is checked before a file is written, so a refused command changes nothing.
+//! `setup`, in this file, configures the first machine. `invite` prints what another machine needs
+//! (see `invitation.rs`), and `join` configures that machine from it.
+//!
+//! The commands reuse the checks of `mqraft doctor`, the files of `mqraft init` and the verdict of
+//! `mqraft status`. They check all that they can before writing a file, so a refused command
+//! changes nothing.
 
 mod broker;
 pub(crate) mod invitation;

@@ -1,12 +1,13 @@
-//! The process between mqraft and the program: it ends the program and runs `--on-demote` in time,
-//! whatever becomes of mqraft.
+//! The watchdog process, which stops the program and runs `--on-demote` even if mqraft fails.
 //!
-//! The watchdog is the program's parent, holds the end of the claim on the clock that goes on while the
-//! machine sleeps, and needs no other process. Where mqraft does not renew, because it is stopped, swapped
-//! out or cut off, the program gets SIGTERM and, its grace later, SIGKILL; where mqraft has died, SIGKILL
-//! at once. The demotion follows as soon as no process of the program is left. A watchdog that owes a
-//! demotion stays between two runs of the program. Until its work is done it waits for nothing but its
-//! file descriptors: no lock, no log, no network.
+//! The watchdog is the program's parent, and depends on no other process. It tracks the claim's
+//! deadline on a clock that keeps running during suspend. If mqraft stops extending the deadline,
+//! because it is paused, swapped out or disconnected, the program gets SIGTERM, and SIGKILL after
+//! its grace period. If mqraft dies, the program gets SIGKILL at once.
+//!
+//! `--on-demote` runs as soon as all of the program's processes have exited. A watchdog that still
+//! has to run it stays alive across restarts of the program. Until its work is done, the watchdog
+//! waits only on its file descriptors, and never on a lock, a log or the network.
 //!
 //! ```text
 //!  mqraft ──▶ watchdog ──▶ exec stage = program ──▶ whatever the program starts
@@ -16,12 +17,12 @@
 //!    └ adopts what is left if the watchdog dies, and kills it
 //! ```
 //!
-//! If mqraft and the watchdog die at the same moment, only the program dies with them: processes that it
-//! started go on. A service manager that kills the whole control group covers that.
+//! If mqraft and the watchdog die at the same moment, the program dies too, but its children keep
+//! running. A service manager that kills the whole control group covers that case.
 //!
-//! This file decides. `job.rs` has the processes of one command, `control.rs` the socket to mqraft,
-//! `daemon.rs` the rule for programs that fork, `alarm.rs` the waiting, `exec.rs` the exec stage, `releaser.rs` the
-//! release of a claim whose mqraft was killed.
+//! This file makes the decisions. `job.rs` tracks a command's processes, `control.rs` talks to
+//! mqraft, and `alarm.rs` waits for the next event. `exec.rs` is the exec stage, `daemon.rs`
+//! handles programs that fork, and `releaser.rs` releases the claim after mqraft was killed.
 
 mod alarm;
 mod args;

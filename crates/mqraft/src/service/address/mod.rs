@@ -1,14 +1,17 @@
-//! `--address`: an IP address that only the holder of the claim has.
+//! Implements `--address`, a floating IP address that only the active machine has.
 //!
-//! The address is added with a short lifetime and refreshed while the claim is renewed, so the kernel removes it even if
-//! every process of ours is dead. Under a short claim that can take longer than the claim lasts. The holder then leaves a
-//! key that says by how much, and deletes it when it has removed the address itself. A successor that finds the key waits.
+//! The address is added with a short lifetime and refreshed while the claim is renewed, so the
+//! kernel removes it even if all our processes die. With a short claim, the address could outlive
+//! the claim. The active machine then stores the difference in a key, which it deletes once it has
+//! removed the address itself. A successor that finds the key waits that long.
 //!
-//! - `spec`, `lifetime`, `schedule`, `frames`: the flag, the times, when to announce and probe, and with which bytes; pure;
-//! - `netlink` and `route`, `changes`, `neighbours`: requests to the kernel, its notifications, and the sockets on the link;
-//! - `interface`: where an address belongs, and whether it can be used there;
-//! - `held`, `floating`: one refresh, and all of them during a claim;
-//! - `source`: keeping sessions with a broker off these addresses.
+//! - `floating` manages the addresses during a claim, and `held` performs one refresh. Start there.
+//! - `spec` parses the flag, `lifetime` and `schedule` compute the timing, and `frames` encodes ARP
+//!   and neighbour discovery. These do no I/O.
+//! - `netlink` and `route` send requests to the kernel, and `changes` receives its notifications.
+//! - `neighbours` announces addresses and listens for conflicts.
+//! - `interface` finds the interface for an address and checks that it is usable.
+//! - `source` keeps broker connections from using a floating address as their source.
 
 mod changes;
 mod floating;

@@ -1,4 +1,7 @@
-//! The flags of a service, which are also the keys of its section in a node's configuration.
+//! The flags of `mqraft run`, which are also the keys of a `[service.NAME]` section.
+//!
+//! Start with `run.rs`, which turns the flags into settings. A new flag also needs a row in
+//! `keys.rs` before a section can use it.
 
 pub(crate) mod account;
 pub(crate) mod keys;

@@ -1,4 +1,4 @@
-//! The health of the program (`--check`, `sd_notify`) and the fitness of the machine (`--requires`).
+//! Runs health checks on the program (`--check`, `sd_notify`) and on the machine (`--requires`).
 //!
 //! ```text
 //!  shell.rs ─ helper.rs ─ sh ─┐
@@ -7,8 +7,9 @@
 //!  notify.rs ───────────────────▶ Pulse ────────────────────┘
 //! ```
 //!
-//! The rules, `Tally` and `Pulse`, are in `crates/service`. `args.rs` has the flags, `spec.rs` the kinds of check, and
-//! `leftovers.rs` the processes that a command leaves behind.
+//! This module performs the probes. `Tally` and `Pulse`, in `crates/service`, decide when their
+//! results amount to a failure. `args.rs` defines the flags, `spec.rs` parses the kinds of check,
+//! and `leftovers.rs` tracks the processes that a shell check leaves behind.
 
 mod args;
 mod helper;

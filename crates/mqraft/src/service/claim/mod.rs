@@ -1,10 +1,12 @@
-//! The claim under which the program runs: a named election, or a place in a lock.
+//! Acquires and holds the *claim*: the election or lock that allows the program to run.
 //!
-//! The library's [`Contender`] queues and requeues, each time under a new session. This file reports to the supervisor
-//! and to the log. A machine that vanishes leaves the queue when its session expires; one that gives up leaves at once.
-//! A claim lasts as long as its session is certain to: counted from when the last confirmed keep-alive was *sent*, less
-//! the drift of clocks. The fencing token is the revision at which the machine joined the queue, so a later holder has
-//! a higher token.
+//! The library's [`Contender`] joins the queue, with a new session each time. This module reports
+//! its progress to the supervisor and the log. A machine that gives up leaves the queue at once,
+//! and one that crashes leaves when its session expires.
+//!
+//! A claim is valid only while its session is certain to be alive. That time is counted from when
+//! the last confirmed keep-alive was *sent*, minus a margin for clock drift. The fencing token is
+//! the revision at which the machine joined the queue, so a later holder has a higher token.
 
 mod holding;
 mod ttl_warning;

@@ -1,11 +1,13 @@
-//! The services of a node's configuration file, `[service.NAME]`.
+//! Runs the services in a node's configuration file, one for each `[service.NAME]` section.
 //!
-//! A supervisor adopts and kills all processes below it, so each service needs a process of its own: the node starts
-//! one `mqraft run` for each section, as a client that goes through the node (`crate::node_socket`).
-//! `reading.rs` checks the file, `definition.rs` makes a section's arguments, `child.rs` keeps its process running and
-//! sends it the changes of `notice.rs`, and `reload.rs` and `query.rs` answer callers on the sockets of `control.rs`.
-//! `launcher.rs` has root start a
-//! service that needs more rights. This file keeps the children in step with the file.
+//! A supervisor adopts and kills every process below it, so each service needs its own process. The
+//! node starts one `mqraft run` per section, which reaches the cluster through the node
+//! (`crate::node_socket`). This file keeps those children in step with the configuration.
+//!
+//! - `reading.rs` validates the file, and `definition.rs` turns a section into arguments.
+//! - `child.rs` keeps one child running, and sends it changes through `notice.rs`.
+//! - `reload.rs` and `query.rs` answer local commands on the sockets of `control.rs`.
+//! - `launcher.rs` asks root to start a service that needs more privileges than the node has.
 
 mod child;
 mod control;

@@ -1,6 +1,7 @@
-//! Programs that are more than a command: `--on-promote`, `--unit` and `--container`.
+//! Supports services that use `--unit`, `--container` or `--on-promote`.
 //!
-//! To the supervisor and the watchdog each is an ordinary command with a demotion that follows every run:
+//! Each is wrapped in two hidden commands. The supervisor and the watchdog then see an ordinary
+//! program, with a demotion command that follows every run:
 //!
 //! ```text
 //!  the command    mqraft __start   runs --on-promote; then becomes the program, or starts the unit or container and
@@ -8,8 +9,9 @@
 //!  the demotion   mqraft __stop    kills the unit or container if it is still there; then runs --on-demote
 //! ```
 //!
-//! `stages.rs` has these two commands. `unit` and `container.rs` speak to systemd and the engine, through `tool.rs`.
-//! `selector.rs` and `cgroup.rs` find the containers and processes of a run, and `record.rs` keeps them for its end.
+//! `stages.rs` implements both commands. `unit` and `container.rs` call systemd and the container
+//! engine through `tool.rs`. `selector.rs` and `cgroup.rs` find the containers and processes of a
+//! run, and `record.rs` saves them so that they can be stopped later.
 
 mod cgroup;
 mod container;

@@ -1,10 +1,12 @@
-//! Whether this machine could start the service, as far as that shows without starting it.
+//! Checks whether this machine could start a service, without starting it.
 //!
-//! - this file examines the program, unit or container, the hooks and the checks again and again;
-//! - `needs`: the files that a command or a shell line needs;
-//! - `examination`, `sync_dir`: the same once, before a section is accepted;
-//! - `hazards`, `invocations`: what is wrong with a service although it would start;
-//! - `waiting`: a section that cannot even be set up is listed with its reason until it can.
+//! This reveals a broken standby before a failover needs it. The code in this file periodically
+//! examines the program, unit or container, the hooks and the health checks.
+//!
+//! - `needs` finds the files that a command or shell line requires.
+//! - `examination` and `sync_dir` run the checks once, before a section is accepted.
+//! - `hazards` and `invocations` find mistakes that would not prevent a start.
+//! - `waiting` lists a section that cannot be set up as an unfit candidate, with the reason.
 
 mod examination;
 mod hazards;

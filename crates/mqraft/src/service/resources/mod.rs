@@ -1,12 +1,13 @@
-//! The resources that follow a service: its directory and its addresses.
+//! Attaches a service's directory and IP addresses before it starts, and detaches them afterwards.
 //!
 //! ```text
 //!  claim won ─▶ restore the files ─▶ add the addresses ─▶ program, demotion ─▶ remove them, store the files ─▶ release
 //!               └──────────── attach ─────────────────┘                        └────────── detach ────────┘
 //! ```
 //!
-//! The supervisor hears of a claim only when they are attached, so it need not know of them. A task of its own keeps them
-//! meanwhile. If the claim is lost that task is dropped, which removes the addresses and stores nothing.
+//! The supervisor learns of a claim only once the resources are attached, so it needs no knowledge
+//! of them. A separate task maintains them while the claim is held. If the claim is lost, that task
+//! is dropped, which removes the addresses and stores no files.
 
 mod pause;
 

@@ -1,4 +1,4 @@
-//! The dashboard in a real browser, of a real cluster.
+//! Tests the dashboard of a running cluster in a real browser.
 
 #![cfg(feature = "http")]
 

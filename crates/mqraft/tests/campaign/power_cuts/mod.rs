@@ -1,11 +1,11 @@
-//! Power cuts under `--sync-dir`, among reboots, drains and outages of the broker.
+//! Tests `--sync-dir` under power cuts, mixed with reboots, drains and broker outages.
 //!
-//! Each machine is a network namespace with an ext4 image, which holds its node's data and the program's files. The
-//! test fetches the copy before each event. Every later start of the program, and every later copy, must have all of
-//! its records.
+//! Each machine is a network namespace with an ext4 image for its node's data and the program's
+//! files. Before each event, the test fetches the cluster's copy of the files. Every later start of
+//! the program, and every later copy, must have all the records in it.
 //!
-//! `MQRAFT_POWER_CUTS` says how many cuts, `MQRAFT_POWER_LANES` among how many sites they are shared, and
-//! `MQRAFT_POWER_SEED` is the seed of the first.
+//! `MQRAFT_POWER_CUTS` sets the number of cuts, `MQRAFT_POWER_LANES` the number of sites that share
+//! them, and `MQRAFT_POWER_SEED` the first seed.
 
 #![cfg(target_os = "linux")]
 

@@ -1,5 +1,4 @@
-//! Nodes of the released program are replaced by today's, one by one and under load, then by released ones
-//! again, and by today's again.
+//! Tests a rolling upgrade from a released version, a downgrade and a second upgrade, under load.
 //!
 //! ```text
 //!  writer (library) ───────┐            ┌── gw-1   released ─▶ today's ─▶ released ─▶ today's

@@ -1,4 +1,4 @@
-//! Kinds of brokers, their restrictions, and the links to them.
+//! Tests with different brokers, broker restrictions, proxies and poor network links.
 
 mod every_broker;
 mod mobile_links;

@@ -1,4 +1,4 @@
-//! How a cluster is founded, changed and recovered.
+//! Tests of creating a cluster, changing its members, and recovering it after failures.
 
 mod auto;
 mod boot;

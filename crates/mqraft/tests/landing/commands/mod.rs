@@ -1,4 +1,4 @@
-//! The command line: its commands, their input and output, and their errors.
+//! Tests of the commands' arguments, input, output and errors.
 
 mod bench;
 mod causes;

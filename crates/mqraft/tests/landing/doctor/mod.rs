@@ -1,4 +1,4 @@
-//! `mqraft doctor` against real brokers: each fault that was planted is found, and nothing else.
+//! Tests that `mqraft doctor` reports each deliberate fault of a real broker, and nothing else.
 
 mod configuration;
 mod connection;

@@ -1,5 +1,6 @@
-//! Real processes under load and random faults. The runs are short here: `.ci/campaign` lengthens them
-//! through the variables that each module names.
+//! Tests real processes under load and random faults.
+//!
+//! The runs are short by default. `.ci/campaign` lengthens them through environment variables.
 
 mod chaos;
 mod founding;

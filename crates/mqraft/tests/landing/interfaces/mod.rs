@@ -1,4 +1,4 @@
-//! The ways to a cluster other than the command line.
+//! Tests of the HTTP and MQTT APIs, the dashboard and the integrations.
 
 mod dashboard;
 mod faces;

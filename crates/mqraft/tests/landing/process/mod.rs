@@ -1,4 +1,4 @@
-//! The processes that `mqraft run` starts, guards and stops.
+//! Tests of how `mqraft run` starts, supervises and stops processes.
 
 mod demotion;
 mod descendants;

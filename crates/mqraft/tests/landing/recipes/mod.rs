@@ -1,4 +1,6 @@
-//! The files of `contrib/recipes`, unchanged, with the real programs in network namespaces at `--failover 2s`.
+//! Tests the unmodified files of `contrib/recipes` with the real programs.
+//!
+//! The machines are network namespaces, and use `--failover 2s`.
 //!
 //! ```text
 //!  gw-1 ──┐

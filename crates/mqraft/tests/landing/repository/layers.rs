@@ -1,4 +1,5 @@
-//! A crate earns its keep by forbidding an import: what ARCHITECTURE.md promises, checked.
+//! Checks the layers in ARCHITECTURE.md: what each crate may import, and that pure crates do no
+//! I/O.
 
 use std::collections::BTreeMap;
 use std::fs;

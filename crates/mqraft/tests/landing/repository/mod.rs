@@ -1,4 +1,4 @@
-//! The documentation and the architecture say what is so.
+//! Checks the documentation's links, the tutorial's commands and the dependencies between crates.
 
 mod docs;
 mod layers;

@@ -1,4 +1,4 @@
-//! Services: where they run, their checks and resources, and what an operator sees of them.
+//! Tests of services: placement, health checks, resources, operator's commands and status.
 
 mod address;
 mod address_watch;

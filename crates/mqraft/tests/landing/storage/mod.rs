@@ -1,4 +1,4 @@
-//! The replicated state, and the disks and the memory that hold it.
+//! Tests of the replicated state, its memory use, and full or slow disks.
 
 mod full_disk;
 mod full_state;

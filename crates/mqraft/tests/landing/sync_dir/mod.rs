@@ -1,4 +1,4 @@
-//! `--sync-dir` with real processes, a real Mosquitto and a real SQLite.
+//! Tests `--sync-dir` with real processes, Mosquitto and SQLite.
 
 #![cfg(target_os = "linux")]
 

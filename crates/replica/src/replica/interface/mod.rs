@@ -1,4 +1,7 @@
-//! The vocabulary of a node: what it is started with, what goes in, what comes out.
+//! The types through which a runtime drives a node.
+//!
+//! This file defines the inputs that a node accepts and the effects that it asks the runtime to
+//! carry out. `config.rs` has the node's settings, and `event.rs` the events that it reports.
 
 pub(super) mod config;
 pub(super) mod event;

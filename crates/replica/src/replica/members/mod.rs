@@ -1,5 +1,11 @@
-//! Changes of members and settings, as operators ask for them: names become keys here, and the answers of
-//! consensus become words.
+//! Manages the cluster's membership and replicated settings.
+//!
+//! This file handles an operator's requests. It resolves node names to ids, proposes the change to
+//! Raft, and turns the result into an answer.
+//!
+//! The leader also makes changes by itself. `growth.rs` assigns votes under `--auto`,
+//! `autopilot.rs` replaces silent voters, and `roll_call.rs` maintains the list of online nodes.
+//! `versions.rs` holds back operations that an older member would not understand.
 
 pub(super) mod autopilot;
 pub(super) mod growth;

@@ -1,4 +1,8 @@
-//! Requests: those that a leader answers, and those of this node's own callers to the leader.
+//! Answers requests on the leader, and sends those of local callers to the leader.
+//!
+//! A write is checked against the state's size limit (`room.rs`), appended to the log, and answered
+//! once it is applied. A read waits until a quorum has confirmed the leader
+//! (`unconfirmed_reads.rs`). `lease_clock.rs` expires leases, and `watches/` delivers changes.
 
 pub(super) mod asked;
 mod confirmed_reads;

@@ -1,4 +1,8 @@
-//! A node's status: for its operator at any time, and retained on the broker for all MQTT clients.
+//! Reports a node's status to operators and to other MQTT clients.
+//!
+//! This file assembles the status that a node returns on request, and `troubles.rs` lists its
+//! current problems. `board.rs` and `hint.rs` maintain the retained status and `leader` messages on
+//! the broker. `poll.rs` collects the statuses of the other nodes.
 
 pub(super) mod board;
 pub(super) mod hint;

@@ -1,13 +1,12 @@
-//! The replicated state: an ordered map with revisions, the changes of late, leases, and the
-//! sessions that make retries harmless.
+//! Applies committed log entries to the key-value state.
 //!
-//! Everything here is a function of the applied entries alone: two nodes that have applied up to
-//! the same index hold the same bytes. `digest` is a running checksum over what was applied, in
-//! order, so that any two nodes can be compared.
+//! The state consists of an ordered map, its recent changes, the leases, and the client sessions
+//! that deduplicate retries. It depends only on the applied entries, so two nodes at the same index
+//! hold identical bytes. `digest`, a running checksum of those entries, lets them be compared.
 //!
-//! A revision counts changes: what one entry changes, however much, has one revision, and an entry
-//! that changes nothing has none. A write is checked as a whole first (`draft.rs`), so that it is
-//! done entirely or not at all.
+//! An entry that changes any number of keys gets one new revision, and an entry that changes
+//! nothing gets none. Writes are atomic: `draft.rs` validates a whole write before any of it is
+//! applied. `encoding.rs` serializes the state for snapshots.
 
 pub(crate) mod claims;
 pub(crate) mod draft;

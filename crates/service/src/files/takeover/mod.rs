@@ -1,11 +1,16 @@
-//! Whether a machine that gets the service keeps its files, takes the copy, or has to wait; and what becomes of files
-//! that differ.
+//! Chooses the files with which a service starts on a newly active machine.
 //!
-//! While the copy is current, a directory counts only if it proves that it has all that the copy has: a doubt costs at most
-//! the allowed age. While the copy is behind, the directory that [`Custody`] names counts, and a doubt is the operator's.
+//! The machine keeps its local directory, restores the cluster's copy, or waits. This module also
+//! decides what happens to local files that differ from the copy.
 //!
-//! Only times of one machine's clock are compared. After another boot or mount they can speak against a directory, but not
-//! for it: ext4 can keep a file's new time and lose its data.
+//! If the copy is current, the local directory is kept only if it provably has everything in the
+//! copy. When in doubt the copy wins, which loses no more changes than the copy's allowed age. If
+//! the copy is behind, the directory that [`Custody`] names wins, and an operator decides doubtful
+//! cases.
+//!
+//! Timestamps are compared only if they come from the same machine. After a reboot or remount they
+//! can show that a directory is stale, but not that it is current, because ext4 can keep a file's
+//! new timestamp and lose its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

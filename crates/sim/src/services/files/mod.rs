@@ -1,8 +1,9 @@
-//! A directory that follows the service: the rules of [`service::files`] on disks that fail.
+//! Tests the rules of [`service::files`] on simulated disks that fail.
 //!
-//! The directory has one file, which gets a new version whenever the program is seen to run. `disk.rs` loses and restores
-//! versions, and `history.rs` judges each start by what really happened. This file calls the rules in the order in which
-//! the library does. A copy is stored in one step: chunks are not modelled.
+//! The directory holds one file, which gets a new version whenever the program is seen running.
+//! `disk.rs` loses and restores versions, and `history.rs` checks each start against the versions
+//! that were really written. This file calls the rules in the same order as the library. Chunks are
+//! not modelled, so a copy is stored in one step.
 
 mod disk;
 mod history;

@@ -1,5 +1,7 @@
-//! Earlier releases: their programs, and the files that they stored. Each directory below `crates/mqraft/tests/released`
-//! is named after the commit of a release, and was recorded by `record.sh` there.
+//! Provides the programs and stored data of earlier releases, for compatibility tests.
+//!
+//! Each directory in `crates/mqraft/tests/released` is named after the commit of a release, and was
+//! recorded by the `record.sh` there.
 
 mod describe;
 mod pair;

@@ -1,5 +1,8 @@
-//! `mqraft doctor --service NAME`: a cluster's settings against what an MQTT service publishes of its
-//! limits. No connection is made.
+//! Implements `mqraft doctor --service NAME`, which checks settings against a hosted broker's
+//! limits.
+//!
+//! It makes no connection. `needs.rs` derives the cluster's requirements from its settings,
+//! `limits.rs` lists the limits that providers publish, and `check.rs` compares the two.
 
 mod check;
 mod limits;

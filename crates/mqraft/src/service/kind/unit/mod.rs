@@ -1,9 +1,10 @@
-//! A service of systemd with all that it stands for: its parts, and the containers that they start.
+//! Runs a systemd unit as a service, including its parts and the containers that they start.
 //!
-//! - `binding`: the guard and the drop-ins, by which the unit runs only while a process of ours lives;
-//! - `readiness`, `run`, `stop`: before, during and after a run;
-//! - `sequence`: several units as one service;
-//! - `properties`, `containers`: what systemd and the engines say.
+//! - `binding` installs a guard and drop-ins, so that the unit runs only while our process is
+//!   alive.
+//! - `readiness` checks a unit, `run` starts and monitors it, and `stop` stops it.
+//! - `sequence` starts several units in order, and stops them in reverse.
+//! - `properties` and `containers` query systemd and the container engines.
 
 mod binding;
 mod containers;

@@ -1,10 +1,11 @@
-//! Real processes, a real broker, real kills: every acknowledged write is there at the end, on every
-//! node, and no term had two leaders.
+//! Kills and pauses real nodes and their broker while clients write.
 //!
-//! Each round breaks one thing at random (kill -9 or SIGSTOP of a node, kill or SIGSTOP of the
-//! broker) while clients write, and ends when a write has been acknowledged again. CI runs a few
-//! rounds of each story; `.ci/campaign chaos` runs 200 in all: `MQRAFT_CHAOS_ROUNDS` is the number for
-//! each of the four stories, `MQRAFT_CHAOS_SEED` repeats a run's choices.
+//! At the end, every node must have every acknowledged write, and no term may have had two leaders.
+//! Each round kills or pauses a random node or the broker, and ends when a write succeeds again.
+//!
+//! CI runs a few rounds of each of the four scenarios, and `.ci/campaign chaos` runs 200 in all.
+//! `MQRAFT_CHAOS_ROUNDS` sets the rounds per scenario, and `MQRAFT_CHAOS_SEED` repeats a run's
+//! choices.
 
 mod cluster;
 mod wipe;

@@ -1,4 +1,6 @@
-//! Two machines with a tiebreaker and one service at `--failover 2s`, in network namespaces, under random faults.
+//! Tests a pair with a tiebreaker and one service under random faults.
+//!
+//! The machines are network namespaces, and use `--failover 2s`.
 //!
 //! ```text
 //!  gw-1 ──┐                                         gw-1 + broker ──┐
@@ -7,12 +9,13 @@
 //!       --tiebreaker broker                                      --fence
 //! ```
 //!
-//! The service never runs twice, its tokens grow, and no acknowledged write is lost. After a single fault the service
-//! works again by itself.
+//! The service must never run twice, its fencing tokens must increase, and no acknowledged write
+//! may be lost. After a single fault, the service must recover by itself.
 //!
-//! With `--direct` and `--take-over-after` both kinds have one broker, beside the writer. Then the broker also dies, the
-//! site loses power and one machine returns, and paths fail one by one and in one direction. A write may be missing after
-//! a take-over, if it is kept for the operator.
+//! With `--direct` and `--take-over-after`, both layouts have one broker, on the writer's machine.
+//! The faults then include a dead broker, a power cut after which only one machine returns, and
+//! paths that fail singly or in one direction. A write may be missing after a take-over only if it
+//! was kept for the operator.
 
 #![cfg(target_os = "linux")]
 

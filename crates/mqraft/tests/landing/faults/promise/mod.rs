@@ -1,4 +1,7 @@
-//! The verdict as a promise. Each round spoils something on one machine, and then takes `mqraft status` at its word.
+//! Tests that the verdict of `mqraft status` can be relied on.
+//!
+//! Each round breaks something on one machine, and then checks that the cluster behaves as
+//! reported.
 
 #![cfg(target_os = "linux")]
 

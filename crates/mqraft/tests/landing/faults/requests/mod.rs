@@ -1,4 +1,4 @@
-//! Ten MQTT clients ask a cluster in JSON, while its leader is paused and cut off again and again.
+//! Tests JSON requests from ten MQTT clients while the leader is repeatedly paused or disconnected.
 //!
 //! ```text
 //!  c0 … c9 ──▶ broker ──┬── path ── gw-1
@@ -6,8 +6,8 @@
 //!                       └── path ── gw-3
 //! ```
 //!
-//! Each write has a value of its own, some are sent twice, and every change is watched from the first on.
-//! So the order in which everything was done is known, and has to explain what each client was told.
+//! Each write has a unique value, and some are sent twice. A watch records the order of all
+//! changes, and every answer must be consistent with that order.
 
 #![cfg(target_os = "linux")]
 

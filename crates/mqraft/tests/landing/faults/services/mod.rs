@@ -1,4 +1,4 @@
-//! Three services on three machines at `--failover 2s`, under random faults and operator's commands that overlap.
+//! Tests three services on three machines under overlapping random faults and operator's commands.
 //!
 //! ```text
 //!  gw-1: run collector, run bridge, run flows (with the voter) ── cable ──┐
@@ -6,8 +6,9 @@
 //!  gw-3: the same ─────────────────────────────────────────────── cable ──┘
 //! ```
 //!
-//! No service ever runs twice. Whenever a majority and a fit machine exist, each service works again on such a machine.
-//! The seed decides the faults; which machine they hit also depends on where the services run.
+//! The machines use `--failover 2s`. No service may run twice, and each must recover whenever there
+//! is a majority and a fit machine. The seed chooses the faults, but which machine they hit also
+//! depends on where the services run.
 
 #![cfg(target_os = "linux")]
 

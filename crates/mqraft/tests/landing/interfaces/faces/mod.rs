@@ -1,7 +1,7 @@
-//! One table of requests, answers and errors, for the command line, MQTT, HTTP, Node.js and Python.
+//! Runs one table of requests against the command line, MQTT, HTTP, Node.js and Python.
 //!
-//! Each pass gives each row to another face, on one cluster. So every face answers every row, on a state that the others
-//! have made.
+//! These interfaces, called *faces*, share one cluster. Each pass gives each row to a different
+//! one, so every interface answers every request, on a state that the others have written.
 
 mod command_line;
 mod openapi;

@@ -1,14 +1,16 @@
-//! Watches for changes of the state: those of our own callers, and those of clients over the broker.
+//! Delivers changes of the state to local and remote watchers.
 //!
-//! A caller of our own asks for the next changes each time. A client asks once for each range and is sent
-//! piece after piece, as far ahead of its receipts as it has room; a piece that is not confirmed is sent
-//! again. Both keep their place themselves, so nothing is missed or told twice whatever is lost, and a
-//! client may go on at another node. What a slow one has not taken stands in the history and nowhere else.
+//! A local caller asks for each batch of changes. A remote client subscribes once per key range and
+//! receives a stream of batches, called *pieces*. The node sends as many unacknowledged pieces as
+//! the client has room for, and resends those that are not acknowledged.
 //!
-//! `changes.rs` notes which keys were changed, and `interest.rs` finds the watches that this concerns; `stream.rs`
-//! knows what is on its way to a client.
-//! A change that thousands watch goes out in portions: consensus needs the node's time, and room in the queue to
-//! the broker.
+//! Every watcher keeps its own position. Lost messages therefore cause neither gaps nor duplicates,
+//! and a client can resume at another node. Nothing is buffered for a slow watcher, which catches
+//! up from the state's history. A change with thousands of watchers is sent out in portions, to
+//! leave time and queue space for consensus.
+//!
+//! `changes.rs` records the changed keys, `interest.rs` finds their watchers, and `stream.rs`
+//! tracks the pieces in flight.
 
 mod changes;
 mod interest;
