@@ -5,9 +5,9 @@ use std::fmt;
 /// Characters kept of a broker's own words: they end in logs and on terminals.
 const MAX_WORDS: usize = 300;
 
-/// A broker's reason for a refusal, as it stands in CONNACK, SUBACK, PUBACK or DISCONNECT.
+/// The reason that a broker gave for a refusal in CONNACK, SUBACK, PUBACK or DISCONNECT.
 ///
-/// `Display` is for people: `not authorized (0x87): quota for tenant exceeded`.
+/// It displays as, for example, `not authorized (0x87): quota for tenant exceeded`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     code: u8,
@@ -74,17 +74,18 @@ impl Answer {
         matches!(self.code, 0x80 | 0x83) && !self.has_words()
     }
 
-    /// Whether this client lacks the right.
+    /// Returns whether the broker denied this client permission.
     pub fn is_forbidden(&self) -> bool {
         self.code == 0x87
     }
 
-    /// Whether the broker is busy, or a quota or a rate is exceeded: the same may be taken later.
+    /// Returns whether the broker is busy, or a quota or rate limit was exceeded. A retry may
+    /// succeed.
     pub fn is_throttled(&self) -> bool {
         matches!(self.code, 0x88 | 0x89 | 0x91 | 0x93 | 0x96 | 0x97 | 0x9F)
     }
 
-    /// Whether the packet is larger than the broker takes.
+    /// Returns whether the packet exceeds the broker's size limit.
     pub fn is_too_large(&self) -> bool {
         self.code == 0x95
     }
@@ -97,7 +98,7 @@ impl Answer {
         )
     }
 
-    /// What an operator can do about the refusal of a message or a subscription.
+    /// Returns advice for an operator on fixing a refused publish or subscription.
     pub fn remedy(&self) -> &'static str {
         match self.code {
             0x87 => "allow it in the broker's ACL",
@@ -117,12 +118,12 @@ impl Answer {
         self.added.is_some()
     }
 
-    /// What the broker added in its own words (MQTT 5 only).
+    /// Returns the broker's reason string (MQTT 5 only).
     pub fn reason_string(&self) -> Option<&str> {
         self.added.as_ref()?.reason_string.as_deref()
     }
 
-    /// The server that the broker wants to be used in its place (MQTT 5 only).
+    /// Returns the server to which the broker redirects the client (MQTT 5 only).
     pub fn server_reference(&self) -> Option<&str> {
         self.added.as_ref()?.server_reference.as_deref()
     }

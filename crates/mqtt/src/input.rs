@@ -38,15 +38,16 @@ pub enum InputError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A key or certificate stands where the path of its file is expected.
+    /// The contents of a key or certificate were given instead of a path.
     #[error(
         "the content of a file was given in place of its path: save it in a file, and name that"
     )]
     Content,
-    /// The file of a password or token does not exist, and its name may be the secret itself.
+    /// A password or token file does not exist. Its path is withheld, because the secret itself may
+    /// have been given by mistake.
     #[error(
         "there is no such file in the working directory; check the path (it is not shown, since it may be the secret itself, which belongs in the file)"
     )]
@@ -57,7 +58,7 @@ pub enum InputError {
         /// The file.
         path: PathBuf,
     },
-    /// PEM was asked for, and this is what PEM encloses.
+    /// The file is in DER format, but PEM is required.
     #[error(
         "{} is not PEM but binary; for a certificate in DER: openssl x509 -inform der -in OLD -out NEW, \
          for a .p12 or .pfx file: openssl pkcs12 -in OLD -nodes -out NEW",
@@ -72,7 +73,7 @@ pub enum InputError {
     NotText {
         /// The file.
         path: PathBuf,
-        /// What is wrong with them.
+        /// The decoding error.
         source: TextError,
     },
 }

@@ -33,7 +33,7 @@ const NODE_BACKOFF: Duration = Duration::from_secs(1);
 /// The MQTT protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {
-    /// MQTT 5; 3.1.1 if the broker refuses 5, hangs up on it or does not answer.
+    /// Tries MQTT 5, and falls back to 3.1.1 if the broker refuses, disconnects or does not answer.
     #[default]
     Auto,
     /// MQTT 5 only.
@@ -182,25 +182,25 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OptionsError {
-    /// The broker's URL.
+    /// The broker's URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
-    /// The proxy's URL.
+    /// The proxy's URL is invalid.
     #[error(transparent)]
     Proxy(#[from] ProxyError),
-    /// One of the TLS files.
+    /// A TLS file cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The password file.
+    /// The password file cannot be read.
     #[error("the password file: {0}")]
     PasswordFile(InputError),
-    /// TLS files with a URL that does not use TLS.
+    /// TLS files were given, but the URL does not use TLS.
     #[error("certificate files were given but {broker} does not use TLS; write mqtts:// or wss://")]
     TlsFilesWithoutTls {
         /// The broker's URL.
         broker: BrokerUrl,
     },
-    /// A `direct://` URL where only a broker will do.
+    /// A `direct://` URL was given where a broker is required.
     #[error(
         "{node} is a node, which carries only the cluster's own messages: this needs an MQTT broker"
     )]
@@ -208,7 +208,7 @@ pub enum OptionsError {
         /// The node's URL.
         node: String,
     },
-    /// A value outside its range.
+    /// An option is out of range.
     #[error("{option} must be {range}")]
     OutOfRange {
         /// The option's name.

@@ -12,7 +12,7 @@ use crate::url::BrokerUrl;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DisconnectReason {
-    /// No TCP connection.
+    /// The TCP connection could not be established.
     #[error(
         "cannot reach the broker at {address}: {source}; {}",
         match source.kind() {
@@ -23,13 +23,13 @@ pub enum DisconnectReason {
     Unreachable {
         /// Host and port.
         address: String,
-        /// What the system said.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
     /// The connection broke.
     #[error("the connection to the broker broke: {source}")]
     Broken {
-        /// What the system said.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
     /// The broker does not authorise this client.
@@ -40,7 +40,7 @@ pub enum DisconnectReason {
     /// The user or the password is wrong.
     #[error("the broker refused the connection: bad user name or password; check both")]
     BadCredentials,
-    /// The broker does not take this client id.
+    /// The broker rejected the client id.
     #[error(
         "the broker refused the client id {client_id:?}; check the broker's rules for client ids"
     )]
@@ -56,22 +56,22 @@ pub enum DisconnectReason {
         /// "5" or "3.1.1".
         version: &'static str,
     },
-    /// The broker refuses service for now.
+    /// The broker is temporarily unavailable.
     #[error("the broker refused the connection for now: {detail}")]
     Unavailable {
-        /// What it said.
+        /// The reason that the broker gave.
         detail: String,
     },
-    /// The broker will not take this CONNECT, whoever sends it, or has moved for good.
+    /// The broker rejected the CONNECT packet regardless of the login, or has moved permanently.
     #[error(
         "the broker refused the connection: {answer}; {}",
         connect_remedy(answer)
     )]
     Refused {
-        /// What it said.
+        /// The reason that the broker gave.
         answer: Answer,
     },
-    /// No tunnel through the HTTP proxy.
+    /// The tunnel through the HTTP proxy could not be opened.
     #[error("cannot reach the broker at {broker} through the proxy {proxy}: {detail}")]
     Proxy {
         /// The proxy's URL, without user and password.
@@ -80,21 +80,21 @@ pub enum DisconnectReason {
         broker: String,
         /// What went wrong, and what to check.
         detail: String,
-        /// The proxy will not do it until it is configured otherwise.
+        /// Whether the proxy will keep refusing until its configuration changes.
         is_refusal: bool,
     },
-    /// No connection with a node on a direct path.
+    /// A direct connection to a node failed.
     #[error("{detail}")]
     Direct {
         /// What went wrong, and what to check.
         detail: String,
-        /// The node is of another cluster, or has another key.
+        /// Whether the node belongs to another cluster or has a different key.
         is_refusal: bool,
     },
     /// TLS failed.
     #[error("{0}")]
     Tls(TlsFault),
-    /// The broker did not take the WebSocket handshake.
+    /// The WebSocket handshake failed.
     #[error("the broker refused the websocket: {detail}; check the URL's port and path")]
     WebSocket {
         /// The HTTP status or what else went wrong.
@@ -105,7 +105,7 @@ pub enum DisconnectReason {
         "the other side does not speak MQTT as it should: {detail}; check that the port is an MQTT port"
     )]
     Protocol {
-        /// What it did.
+        /// A description of the violation.
         detail: String,
     },
     /// The broker refused one of the subscriptions, so the session is useless.
@@ -114,16 +114,15 @@ pub enum DisconnectReason {
         /// The topic filter.
         filter: String,
     },
-    /// One of the refusals above, for which the broker gave another reason than the usual, or words of
-    /// its own.
+    /// Wraps another refusal for which the broker sent an unusual reason code or a reason string.
     #[error("{}", explained(refusal, answer))]
     Explained {
         /// The refusal: see [`DisconnectReason::kind`].
         refusal: Box<DisconnectReason>,
-        /// What the broker said.
+        /// The reason that the broker gave.
         answer: Answer,
     },
-    /// The session's setup holds something MQTT cannot carry.
+    /// The session's setup contains a value that is not valid in MQTT.
     #[error("cannot connect with this setup: {detail}")]
     InvalidSetup {
         /// What is wrong.
@@ -132,7 +131,7 @@ pub enum DisconnectReason {
     /// The broker did not answer a ping.
     #[error("the broker has not answered for {silent_for:.1?}")]
     Stalled {
-        /// Since its last byte.
+        /// The time since the last byte from the broker.
         silent_for: Duration,
     },
     /// Connecting took longer than the connect timeout.
@@ -146,7 +145,7 @@ pub enum DisconnectReason {
     /// The broker closed the connection.
     #[error("the broker closed the connection{}", detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default())]
     ClosedByBroker {
-        /// What it said in the DISCONNECT of MQTT 5, or what to check.
+        /// The reason in the MQTT 5 DISCONNECT packet, or advice on what to check.
         detail: Option<String>,
     },
     /// Another client connected with our client id.
@@ -164,12 +163,12 @@ pub enum DisconnectReason {
         "the broker hangs up again and again soon after it has accepted the connection, as some do when their access list forbids a message: `mqraft doctor` finds out which; or the broker takes the user's name for the client id, and another client connects as this user: give each process a user of its own"
     )]
     HangsUp,
-    /// The broker announced that it takes only packets that are too small to work with.
+    /// The broker's maximum packet size is too small.
     #[error(
         "the broker takes packets of {max} bytes and no more, and at least {needed} are needed: raise its limit on packets (Mosquitto: max_packet_size)"
     )]
     PacketLimit {
-        /// What it announced.
+        /// The broker's maximum packet size, in bytes.
         max: usize,
         /// The smallest packet limit that works.
         needed: usize,
@@ -177,7 +176,7 @@ pub enum DisconnectReason {
     /// A packet exceeds what we or the broker accept.
     #[error("{}", too_large(*size, *max))]
     PacketTooLarge {
-        /// The packet's size; 0 if the broker did not tell.
+        /// The packet's size, or 0 if the broker did not report it.
         size: usize,
         /// The limit.
         max: usize,
@@ -266,7 +265,8 @@ impl DisconnectReason {
         }
     }
 
-    /// The broker's answer, if it ended the session for a message or a subscription that it forbids or cannot take.
+    /// Returns the broker's reason if it disconnected because it rejected a publish or
+    /// subscription.
     pub fn objection(&self) -> Option<&Answer> {
         match self {
             Self::Explained { refusal, answer } => {

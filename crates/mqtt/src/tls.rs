@@ -38,7 +38,7 @@ impl fmt::Debug for TlsFiles {
     }
 }
 
-/// What is wrong with a TLS file. Each message names the file and what to do.
+/// An error in loading a TLS file. Its message names the file and suggests a fix.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -51,7 +51,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
     },
-    /// The file holds a section that is cut off or not in PEM.
+    /// The file contains a truncated or malformed PEM section.
     #[error(
         "{} holds a damaged PEM section: {detail}; copy the file again, with its `BEGIN` and `END` lines",
         path.display()
@@ -62,7 +62,7 @@ pub enum TlsError {
         /// What is wrong with it.
         detail: &'static str,
     },
-    /// The file holds a certificate with OpenSSL's own trust settings, which nothing else reads.
+    /// The certificate is in OpenSSL's own format with trust settings, which is not supported.
     #[error(
         "{} holds a `BEGIN TRUSTED CERTIFICATE` section, which only OpenSSL reads; \
          write it anew: openssl x509 -in OLD -out NEW",
@@ -93,18 +93,18 @@ pub enum TlsError {
         /// The key's file.
         key: PathBuf,
     },
-    /// A certificate without its key or a key without its certificate.
+    /// A certificate was given without its key, or a key without its certificate.
     #[error("a client certificate needs both files: the certificate and its key")]
     Incomplete,
-    /// No CA file was given and the system trusts none.
+    /// No CA file was given, and the system has no trusted certificate authorities.
     #[error("this system has no trusted certificate authorities; name the broker's CA file")]
     NoAuthorities,
-    /// The cryptographic library refuses the material.
+    /// The TLS library rejected the certificate or key.
     #[error("cannot use {}: {source}", path.display())]
     Unusable {
         /// The file at fault, as far as can be told.
         path: PathBuf,
-        /// What the library said.
+        /// The error from the TLS library.
         source: rustls::Error,
     },
 }
@@ -122,7 +122,7 @@ pub enum TlsFault {
         /// The name we connected to.
         host: String,
     },
-    /// The broker's certificate names no host as today's certificates do.
+    /// The broker's certificate has no subject alternative name.
     #[error(
         "the broker's certificate has no subjectAltName; give the authority that signed it (--ca, or the option `ca`), or issue it \
          anew: openssl x509 -req -in server.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 \
@@ -132,7 +132,7 @@ pub enum TlsFault {
         /// The name we connected to.
         host: String,
     },
-    /// The broker shows an authority's certificate, or one that signed itself.
+    /// The broker presented a CA certificate or a self-signed one.
     #[error(
         "the broker's certificate is one that signed itself; give that very certificate as the authority (--ca, or the option `ca`)"
     )]
@@ -148,7 +148,7 @@ pub enum TlsFault {
         "the broker's certificate is expired by this machine's clock; renew it or set the clock"
     )]
     Expired,
-    /// The broker's certificate is not yet valid, as long as the clock is behind.
+    /// The broker's certificate is not valid yet. This machine's clock may be behind.
     #[error(
         "the broker's certificate is not yet valid by this machine's clock; set the clock if it does not \
          become right by itself"
@@ -157,10 +157,10 @@ pub enum TlsFault {
     /// The broker's certificate is refused for another reason.
     #[error("the broker's certificate was refused: {detail}")]
     BadCertificate {
-        /// What the library said.
+        /// The error from the TLS library.
         detail: String,
     },
-    /// The broker refused our certificate or wants one.
+    /// The broker rejected the client certificate, or requires one and got none.
     #[error(
         "the broker refused our client certificate ({alert}); \
          give a certificate and key signed by the authority that the broker trusts"
@@ -169,10 +169,10 @@ pub enum TlsFault {
         /// The TLS alert.
         alert: String,
     },
-    /// The other side does not speak TLS, or no version of it that we do.
+    /// The server does not use TLS, or supports no TLS version that this client does.
     #[error("the TLS handshake failed: {detail}; check that the port is the broker's TLS port")]
     Handshake {
-        /// What the library said.
+        /// The error from the TLS library.
         detail: String,
     },
 }

@@ -122,7 +122,7 @@ pub struct BrokerUrl {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UrlError {
-    /// No `scheme://` in front.
+    /// The URL does not begin with `scheme://`.
     #[error("the broker's address has no scheme: write mqtt:// before it, or mqtts:// for TLS")]
     NoScheme,
     /// The scheme is not supported.
@@ -138,13 +138,13 @@ pub enum UrlError {
         /// The scheme to use instead.
         ours: &'static str,
     },
-    /// The host is missing or holds characters that no host has.
+    /// The host is missing or contains invalid characters.
     #[error("the broker URL has no valid host, as in mqtt://broker.example:1883")]
     Host,
     /// The port is not a number from 1 to 65535.
     #[error("the broker URL's port must be a number from 1 to 65535")]
     Port,
-    /// A path, query or fragment where there can be none.
+    /// The URL has a path, query or fragment where none is allowed.
     #[error(
         "only ws:// and wss:// URLs have a path or a query, and these hold no space and no `#`"
     )]

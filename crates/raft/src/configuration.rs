@@ -140,8 +140,10 @@ impl Settings {
         Duration::from_millis(u64::from(self.lease_ms))
     }
 
-    /// How long a new leader waits before it is exclusive: L·(1+ρ)/(1−ρ) on its own clock, by
-    /// which time every older lease has ended on the slowest clock that the drift bound allows.
+    /// Returns how long a new leader waits before it becomes exclusive.
+    ///
+    /// For a lease L and a drift bound ρ, this is L·(1+ρ)/(1−ρ) on the leader's own clock. By then
+    /// every earlier lease has expired, even on the slowest allowed clock.
     pub fn lease_wait(self) -> Duration {
         let lease_us = u64::from(self.lease_ms) * 1_000;
         let drift = u64::from(self.drift_ppm.min(99_999));

@@ -26,7 +26,7 @@ const FAILOVER_REMAINDER_MS: u32 = 37;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
 #[non_exhaustive]
 pub enum LeaseSource {
-    /// It is the default, or a leader has fitted it to a slow link.
+    /// The lease is the default, or a leader has extended it for a slow link.
     #[n(0)]
     Automatic,
     /// A leader has derived it from the voters' failover times.
@@ -67,7 +67,8 @@ impl LeaseSource {
 pub struct AgreedSettings {
     /// The settings.
     pub settings: Settings,
-    /// The source as the log has it: `None` in the first entry, and in one that an older node has written or passed on.
+    /// The source that the log records. It is `None` in the first entry, and in an entry that an
+    /// older node wrote or forwarded.
     pub recorded_source: Option<LeaseSource>,
 }
 
@@ -86,7 +87,8 @@ impl AgreedSettings {
         self.recorded_source.unwrap_or(inferred)
     }
 
-    /// The round trip between voters that the lease was fitted to; zero for any other lease.
+    /// Returns the round-trip time between voters for which the lease was extended, or zero if it
+    /// was not extended for a slow link.
     pub fn round_trip(self) -> Duration {
         let lease = self.settings.lease();
         match self.lease_source() {

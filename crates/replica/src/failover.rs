@@ -58,10 +58,11 @@ pub enum FailoverError {
 }
 
 impl Failover {
-    /// The share of the time in which a leader that has vanished is replaced, in percent.
+    /// The percentage of the failover time that is allowed for replacing a lost leader.
     pub const ELECTION_PERCENT: u32 = 30;
 
-    /// The share of the time that a service's claim lasts, in percent. A new leader counts it anew after its election.
+    /// The TTL of a service's claim, as a percentage of the failover time. A new leader restarts
+    /// the TTL after its election.
     pub const CLAIM_PERCENT: u32 = 65;
 
     /// Creates a failover time.
@@ -90,12 +91,12 @@ impl Failover {
         self.0
     }
 
-    /// Whether the time is below 1 s, which only nodes with a direct path can keep.
+    /// Returns whether the failover time is below 1 s, which requires a direct path between nodes.
     pub fn needs_direct_path(self) -> bool {
         self.0 < LEAST_OVER_A_BROKER
     }
 
-    /// The election timeout with which a new leader works within three tenths of the time.
+    /// Returns an election timeout that replaces a lost leader within 30% of the failover time.
     pub fn election_timeout(self) -> Duration {
         self.longest_silence().min(self.lease())
     }
@@ -115,7 +116,8 @@ impl Failover {
         self.0 * percent / 100
     }
 
-    /// The time to live with which a claim passes on within the time, also from a machine that led the cluster.
+    /// Returns a TTL that moves a claim within the failover time, even if the failed machine was
+    /// also the leader.
     pub fn claim_ttl(self) -> Duration {
         self.share(Self::CLAIM_PERCENT)
     }
@@ -128,7 +130,7 @@ impl Failover {
             .unwrap_or(MOST_RENEWALS)
     }
 
-    /// The leader's lease. A successor that has waited for it is exclusive within the time.
+    /// Returns a leader's lease that lets a successor become exclusive within the failover time.
     pub fn lease(self) -> Duration {
         let silence = self.longest_silence();
         let rare = (self.0 * 9 / 40).min(silence.saturating_sub(REPEAT));
@@ -140,7 +142,8 @@ impl Failover {
         Options::heartbeat_interval(self.lease())
     }
 
-    /// The MQTT keep-alive. A client pings after half of it in silence, so heartbeats make pings unnecessary.
+    /// Returns the MQTT keep-alive interval. A client pings only after being idle for half of it,
+    /// so heartbeats make pings unnecessary.
     pub fn keep_alive(self) -> Duration {
         Duration::from_secs(self.0.as_secs() / 2).max(LEAST_KEEP_ALIVE)
     }

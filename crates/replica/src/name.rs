@@ -100,7 +100,7 @@ pub struct Metric(f64);
 pub struct MetricError(f64);
 
 impl Metric {
-    /// Published by a node that has stepped down. It is worse than any other metric, and than none.
+    /// The metric of a node that has stepped down. It ranks behind ordinary and unset metrics.
     pub const STEPPED_DOWN: Metric = Metric(1e307);
 
     /// Published by a node whose work has failed. It is worse than [`Metric::STEPPED_DOWN`].

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
 
-/// The priority of a candidate that names none.
+/// The default priority of a candidate.
 pub const DEFAULT_PRIORITY: u32 = 100;
 
 /// The longest explanation in a record, in characters.
@@ -151,7 +151,7 @@ pub enum MoveReason {
 }
 
 impl MoveReason {
-    /// The reason as a clause. `machine` is the one that the service left.
+    /// Describes the reason, given the `machine` that the service left.
     pub fn in_words(self, machine: &str) -> String {
         match self {
             MoveReason::Failed => format!("it kept failing on {machine}"),

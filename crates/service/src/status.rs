@@ -21,7 +21,8 @@ pub struct ServiceStatus {
     pub state: ServiceState,
     /// Descriptions of its problems, most serious first. Each is a clause that follows the service's name.
     pub problems: Vec<String>,
-    /// How many of its machines may fail, the holder included, as far as can be known without trying.
+    /// How many machines, including the active one, can fail without stopping the service. This is
+    /// judged from their reports, without trying a failover.
     pub survives: usize,
     /// Whether the program counts as a recurring job, because it has no check and keeps exiting with code 0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -31,18 +32,18 @@ pub struct ServiceStatus {
     pub is_paused: bool,
     /// The cause of [`ServiceState::Failing`] or [`ServiceState::Blocked`].
     pub why: Option<String>,
-    /// The machine that holds the claim.
+    /// The active machine, which holds the service's claim.
     pub machine: Option<String>,
-    /// The holder's fencing token.
+    /// The active machine's fencing token.
     pub token: Option<u64>,
-    /// When the holder last started the program, in milliseconds since 1970 by its clock. Until it has, and with an
-    /// older version, this is when it got the service.
+    /// When the active machine last started the program, in milliseconds since 1970 by its clock.
+    /// Before the first start, and for older versions, this is when the machine became active.
     pub since_ms: Option<u64>,
     /// The other machines, the next in line first.
     pub standbys: Vec<Standby>,
     /// The machine to which an operator has moved the service.
     pub target: Option<String>,
-    /// The latest change of holder.
+    /// The latest change of the active machine.
     pub last_move: Option<Move>,
     /// The drill that is under way, or the last one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,7 +60,7 @@ pub struct ServiceStatus {
     /// Warnings about its directory that are not faults yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files_warnings: Vec<String>,
-    /// The directories that its machines have set aside, as far as these are online.
+    /// The directories that have been set aside on machines that are online.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files_set_aside: Vec<FilesSetAside>,
 }
@@ -76,11 +77,11 @@ pub enum ServiceState {
     Starting,
     /// The program crashes or fails its check.
     Failing,
-    /// The holder is ending the program.
+    /// The active machine is stopping the program.
     Stopping,
     /// An operator has stopped it.
     Stopped,
-    /// A demotion has failed, and it waits for an operator.
+    /// A demotion command failed, and the service is waiting for an operator.
     Blocked,
     /// It runs nowhere, although it should.
     Down,
@@ -126,7 +127,7 @@ pub struct Standby {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StandbyState {
-    /// It can.
+    /// It can take over.
     Ready,
     /// The program kept failing there, and has not worked there since.
     Failed,
@@ -144,19 +145,20 @@ impl fmt::Display for StandbyState {
     }
 }
 
-/// A change of a service's holder. The two machines are the same if it came back.
+/// A change of a service's active machine. `from` and `to` are equal if the same machine became
+/// active again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Move {
-    /// The previous holder.
+    /// The previously active machine.
     pub from: String,
-    /// The new holder.
+    /// The newly active machine.
     pub to: String,
     /// When, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The reason, or `None` if the new holder was not online to see it.
+    /// The reason, or `None` if the newly active machine was not online to see it.
     pub reason: Option<MoveReason>,
-    /// The reason and its cause, as a clause for people.
+    /// A human-readable description of the reason and its cause.
     pub text: String,
 }
 

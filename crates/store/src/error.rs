@@ -2,8 +2,8 @@
 
 use std::io;
 
-/// Why a directory could not be opened. Nothing in it was changed, unless an error of the disk says
-/// that a change failed.
+/// An error in opening a data directory. The directory is unchanged, unless the error reports a
+/// failed attempt to modify it.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process is using the directory.
@@ -22,9 +22,9 @@ pub enum OpenError {
     Unreadable {
         /// The file or directory.
         file: String,
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the disk said.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The disk is full.
@@ -52,7 +52,7 @@ pub enum OpenError {
         file: String,
         /// Its format.
         found: u32,
-        /// The newest that we can read.
+        /// The newest format that this version can read.
         supported: u32,
     },
     /// The directory belongs to a node of another name or cluster.
@@ -76,7 +76,7 @@ pub enum OpenError {
     Rot {
         /// The damaged file.
         file: String,
-        /// Where, in bytes from its start.
+        /// The byte offset in the file.
         offset: u64,
         /// What is wrong there.
         what: String,
@@ -95,9 +95,9 @@ pub enum OpenError {
     Undecodable {
         /// The file.
         file: String,
-        /// Where, in bytes from its start.
+        /// The byte offset in the file.
         offset: u64,
-        /// What the decoder said.
+        /// The decoding error.
         what: String,
     },
 }
@@ -123,15 +123,15 @@ pub enum WriteError {
     Failed {
         /// The file or directory.
         file: String,
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the disk said.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// An earlier write failed, so this one was not tried.
     #[error("the store is closed since an earlier write failed: {first}")]
     Closed {
-        /// What that write said.
+        /// The error of the earlier write.
         first: String,
     },
     /// The batch is larger than a log file may be.

@@ -59,11 +59,11 @@ impl EmbeddedBroker {
         Self::start_on(0).await
     }
 
-    /// Starts a broker on this port, for instance the one of a broker before it.
+    /// Starts a broker on the given port, for example to replace one that was shut down.
     ///
     /// # Errors
     ///
-    /// If the port cannot be bound.
+    /// Fails if the port cannot be bound.
     pub async fn start_on(port: u16) -> Result<Self, BrokerError> {
         let failed = |source| BrokerError { source };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))

@@ -41,12 +41,12 @@ pub struct ProxyUrl(BrokerUrl);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProxyError {
-    /// SOCKS, or TLS to the proxy itself.
+    /// The scheme is not supported. SOCKS and TLS connections to the proxy are not available.
     #[error(
         "only an HTTP proxy can be used: write http://HOST:PORT, also for a broker with TLS, which goes through it unread"
     )]
     Scheme,
-    /// Host or port are wrong, or something follows them.
+    /// The host or port is invalid, or is followed by other text.
     #[error("write the proxy as http://HOST:PORT, or `none`")]
     Address,
     /// The part before `@` is not `user` or `user:password`.

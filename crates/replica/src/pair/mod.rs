@@ -306,7 +306,7 @@ pub struct PairStatus {
     /// The tiebreaker that the node was started with.
     #[n(0)]
     pub tiebreaker: Tiebreaker,
-    /// The other node of the pair; `None` while the cluster is no pair.
+    /// The other node of the pair, or `None` if the cluster is not currently a pair.
     #[n(1)]
     pub peer: Option<String>,
     /// Whether both nodes vote, and this one would continue if the other failed now.
@@ -321,7 +321,8 @@ pub struct PairStatus {
     /// The latest file in which this node saved its state after the other one took over.
     #[n(5)]
     pub set_aside: Option<String>,
-    /// Whether the node works on an operator's word that its peer is off. This outlasts restarts and needs no broker.
+    /// Whether the node runs alone because an operator confirmed that its peer is off. The
+    /// confirmation survives restarts and needs no broker.
     #[cbor(n(6), with = "raft::codec::unless_default", has_nil)]
     pub is_vouched: bool,
 }

@@ -63,7 +63,7 @@ impl KeyRange {
     /// Checks the length of the keys that bound the range.
     ///
     /// # Errors
-    /// The limit that one of them has passed.
+    /// Returns the limit that a key exceeds.
     pub fn check_size(&self) -> Result<(), Excess> {
         if let KeyRange::Interval { to: Some(to), .. } = self {
             key_fits(&to.0)?;
@@ -73,10 +73,10 @@ impl KeyRange {
 }
 
 impl Transaction {
-    /// Checks the transaction's parts and the whole against their limits, without a cluster.
+    /// Checks the size of the transaction and its parts, without contacting the cluster.
     ///
     /// # Errors
-    /// The first limit that it passes.
+    /// Returns the first limit that is exceeded.
     pub fn check_size(&self) -> Result<(), Excess> {
         self.check_size_within(MAX_ACTIONS)
     }
@@ -116,10 +116,10 @@ impl Transaction {
 }
 
 impl Write {
-    /// Checks keys, values and steps against their limits, without a cluster.
+    /// Checks the size of the write, without contacting the cluster.
     ///
     /// # Errors
-    /// The first limit that it passes.
+    /// Returns the first limit that is exceeded.
     pub fn check_size(&self) -> Result<(), Excess> {
         match self {
             Write::Put { key, value, .. } => key_fits(key).and(value_fits(value)),

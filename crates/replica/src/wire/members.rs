@@ -39,7 +39,7 @@ pub enum LeaseChoice {
     /// The lease of the new settings holds until an operator changes it.
     #[n(1)]
     Fixed,
-    /// Leaders choose the lease, by the link and the voters' failover times.
+    /// The leader derives the lease from the network's latency and the voters' failover times.
     #[n(2)]
     Automatic,
 }

@@ -7,13 +7,14 @@ use crate::files::FilesBehind;
 use crate::status::{ServiceState, ServiceStatus, StandbyState};
 
 impl ServiceStatus {
-    /// Its problems with their remedies. `now_ms` is the time since 1970.
+    /// Returns the service's problems with their remedies. `now_ms` is the Unix time in
+    /// milliseconds.
     pub fn explained_problems(&self, now_ms: u64) -> Vec<Problem> {
         let findings = self.findings(&ClusterFacts::default(), now_ms).into_iter();
         findings.map(|finding| finding.problem).collect()
     }
 
-    /// What an operator can do about its state.
+    /// Returns advice for an operator on the service's current state.
     pub fn remedy(&self, now_ms: u64) -> String {
         state_remedy(self, now_ms)
     }
@@ -61,7 +62,8 @@ impl ServiceStatus {
 }
 
 impl FilesBehind {
-    /// The files with which another machine would start, as a phrase. `now_ms` is the time since 1970.
+    /// Describes the files with which another machine would start. `now_ms` is the Unix time in
+    /// milliseconds.
     pub fn copy_in_words(&self, now_ms: u64) -> String {
         match self.copied_ms {
             Some(copied_ms) => format!("on the copy from {}", ago(copied_ms, now_ms)),

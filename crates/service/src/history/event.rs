@@ -14,9 +14,9 @@ use crate::record::MoveReason;
 pub struct ServiceEvent {
     /// The kind of event.
     pub kind: EventKind,
-    /// The holder; for an event of a standby, the standby.
+    /// The active machine, or the standby if the event concerns one.
     pub machine: String,
-    /// The previous holder, for a start or a move.
+    /// The previously active machine, for a start or a move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     /// The reason why the claim ended, if known, for a start, a move or a stop.
@@ -28,7 +28,7 @@ pub struct ServiceEvent {
     /// For a failure, the last lines of the program's stderr, as plain text. They are those of the latest repetition.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub output: Vec<String>,
-    /// When, in milliseconds since 1970 by the holder's clock.
+    /// The time of the event by the active machine's clock, in milliseconds since 1970.
     pub at_ms: u64,
     /// How often the event has repeated. Only failures and changes of a standby are counted.
     pub count: u32,
@@ -52,7 +52,7 @@ pub struct ServiceEvent {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum EventKind {
-    /// The service started, with no previous holder.
+    /// The service started, and no machine was active before.
     Started,
     /// The service moved to another machine.
     Moved,
@@ -64,9 +64,9 @@ pub enum EventKind {
     Recovered,
     /// The program has ended, and no successor was known.
     Stopped,
-    /// The holder has begun a pause.
+    /// The service was paused.
     Paused,
-    /// The holder has ended a pause.
+    /// The service was resumed.
     Resumed,
     /// A standby is no longer ready.
     StandbyLost,

@@ -28,7 +28,7 @@ pub enum Order {
     Move {
         /// The service.
         service: String,
-        /// The machine; `None`: the next standby.
+        /// The destination, or `None` for the next standby.
         to: Option<String>,
     },
     /// Forgets the last move of this service.

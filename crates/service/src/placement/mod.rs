@@ -73,8 +73,8 @@ pub struct Candidacy {
     pub keeps_running: bool,
     /// Whether the service stays listed, as down, after its last candidate has gone.
     pub is_permanent: bool,
-    /// Whether the holder has to prepare, for example by fetching files. It counts as starting until it reports that it
-    /// is done.
+    /// Whether the machine must prepare before it runs the service, for example by fetching files.
+    /// The service counts as starting until the machine reports that it is done.
     pub prepares: bool,
     /// A start has steps, such as a promotion, and the program counts as starting until they have succeeded.
     #[doc(hidden)]
