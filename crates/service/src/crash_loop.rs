@@ -5,6 +5,11 @@
 //! that finds its own machine in a crash loop lets the others come first for a while, and so takes nothing back.
 //!
 //! To the others, a holder that was cut off looks like one that crashed. It corrects their count when it is back.
+//!
+//! It counts as a crash if the holder is killed, loses power, or exits while its program has failed. A clean exit counts
+//! only within 5 s of the start, or without a broker through which to announce it. A handover never counts. The pause
+//! lasts a minute after the second crash and doubles with each further one, and the failback time begins after it. The
+//! machine still takes a service that no other can run.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -2,6 +2,9 @@
 //!
 //! A job ends with 0 and is repeated. A pipeline whose first part has died ends with 0 too. Only their past tells them
 //! apart: the job has always ended, and the pipeline used to keep running.
+//!
+//! A program that has never run for ten minutes is also taken for a job, once its quick exits have counted as failures a
+//! few times. With a check, none of this applies: the check continues between the runs and decides.
 
 use std::time::Duration;
 

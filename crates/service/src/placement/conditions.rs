@@ -20,6 +20,7 @@ pub const DEMOTION: &str = "demotion";
 const OWN_CHANGES: Duration = Duration::from_secs(3);
 
 /// How long a program that works stays on a machine where it could not start again. A file may just be being replaced.
+/// The time doubles with each such move, until the program has had a stable run on this machine.
 const PATIENCE: Duration = Duration::from_secs(5);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(24 * 3600);
 

@@ -1,4 +1,8 @@
 //! The health of the holder's program: what counts as evidence that it works, and what as a failure.
+//!
+//! A failback or a drill interrupts a program that works, so the new start is *on trial*: it must get ready within a
+//! multiple of the time that it took before, or the service returns. On a machine where the program has never been
+//! ready, that limit doubles with each trial that ran out. An explicit `check-start` or `promote-timeout` replaces it.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! The two are counted apart. In a pair, a stalling standby delays the holder's renewals too, so only a machine's own
 //! late timers show which one is at fault.
+//!
+//! A stall lasts a third of the claim's time to live, and at least 0.5 s. Repeated stalls only rank a machine behind the
+//! other standbys. Repeated interruptions also move the service to a standby with no known fault. Without one, the
+//! service stays, and is not ok until its program has run for a minute.
 
 use std::time::Duration;
 
