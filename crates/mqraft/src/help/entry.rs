@@ -5,6 +5,12 @@
 //! $ mqraft lease grant 30s                    examples, up to the first empty line
 //!
 //! Details for the end of `--help`.
+//!
+//! A paragraph that refers to the man page, which leaves it out.
+//!
+//! [man]
+//!
+//! Further details, for the man page only.
 //! ```
 
 /// The heading and the file of each group, in the order of `mqraft --help`.
@@ -17,6 +23,9 @@ pub(super) const GROUPS: [(&str, &str); 7] = [
     ("Coordination", include_str!("coordination.txt")),
     ("Tools", include_str!("tools.txt")),
 ];
+
+/// Starts the optional part of an entry that only the man page shows.
+const MAN_ONLY: &str = "\n\n[man]\n\n";
 
 /// The help of one command, beyond the doc comments of its arguments.
 pub(super) struct Entry {
@@ -53,16 +62,30 @@ impl Entry {
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    /// The details with one line for each paragraph or item, so that clap can wrap them for the terminal.
+    /// The details for `--help`.
     pub(super) fn details(&self) -> String {
-        let unwrapped = |paragraph: &str| match paragraph.starts_with(' ') {
-            true => paragraph.to_owned(),
-            false => {
-                let items = paragraph.split("\n- ").map(|item| item.replace('\n', " "));
-                items.collect::<Vec<_>>().join("\n- ")
-            }
-        };
-        let paragraphs = self.details.trim_end().split("\n\n").map(unwrapped);
-        paragraphs.collect::<Vec<_>>().join("\n\n")
+        unwrap_lines(self.details.split(MAN_ONLY).next().unwrap_or_default())
     }
+
+    /// The details for the man page, where its own part replaces the paragraph that refers to it.
+    pub(super) fn details_for_man(&self) -> String {
+        let Some((help, rest)) = self.details.split_once(MAN_ONLY) else {
+            return self.details();
+        };
+        let (shared, _reference) = help.rsplit_once("\n\n").unwrap_or_default();
+        unwrap_lines(&format!("{shared}\n\n{rest}"))
+    }
+}
+
+/// Puts each paragraph or item on one line, so that it can be wrapped for the terminal.
+fn unwrap_lines(text: &str) -> String {
+    let unwrapped = |paragraph: &str| match paragraph.starts_with(' ') {
+        true => paragraph.to_owned(),
+        false => {
+            let items = paragraph.split("\n- ").map(|item| item.replace('\n', " "));
+            items.collect::<Vec<_>>().join("\n- ")
+        }
+    };
+    let paragraphs = text.trim_end().split("\n\n").map(unwrapped);
+    paragraphs.collect::<Vec<_>>().join("\n\n")
 }

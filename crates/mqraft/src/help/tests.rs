@@ -146,6 +146,21 @@ fn each_command_line_in_the_documentation_is_valid() {
 }
 
 #[test]
+fn the_rare_details_of_run_are_only_in_its_man_page() {
+    let run = Entry::all().find(|entry| entry.path == "run").expect("run");
+    let (help, man) = (run.details(), run.details_for_man());
+    for (words, expected) in [
+        ("Restarts:", (true, true)),
+        ("man mqraft-run", (true, false)),
+        ("Daemons:", (false, true)),
+        ("[man]", (false, false)),
+    ] {
+        let found = (help.contains(words), man.contains(words));
+        assert_eq!(found, expected, "{words}");
+    }
+}
+
+#[test]
 fn the_manual_names_each_command() {
     let page = std::fs::read_to_string(page::root().join("docs/cli.md")).expect("the page");
     for name in paths(&Cli::command())

@@ -3,7 +3,7 @@
 #![cfg(feature = "demo")]
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use raft_over_mqtt::{Mqtt, Probe};
@@ -13,7 +13,7 @@ use testkit::{
     Answer, Bench, Broker, Certificates, PATIENCE, Process, Text, eventually, require_mosquitto,
 };
 
-/// Each measure short, with the rows of its floor and its own: those are in docs/bench.md.
+/// Each measure short, with the rows of its floor and its own: its help explains those.
 const MEASURES: [(&str, &[&str], &[&str]); 5] = [
     (
         "latency --puts 40",
@@ -204,27 +204,21 @@ fn a_bench_that_cannot_work_says_why() {
     }
 }
 
-/// docs/bench.md says of each measure which rows it has.
+/// The help of each measurement explains exactly the rows that it has.
 #[test]
 fn the_documented_rows_are_the_programs() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/bench.md");
-    let docs = fs::read_to_string(docs).unwrap();
+    let bench = Bench::without_broker();
     for (measure, floor, ours) in MEASURES {
         let name = measure.split(' ').next().unwrap();
-        let section = docs.split_once(&format!("### `{name}`")).expect(name).1;
-        let section = section.split("\n##").next().unwrap();
-        let row = |line: &str| line.starts_with("| floor `") || line.starts_with("| `");
-        let rows: Vec<&str> = section.lines().filter(|line| row(line)).collect();
-        let documented = |key: &str, is_floor: bool| {
-            let named = |row: &&&str| row.starts_with("| floor") == is_floor;
-            let mut rows = rows.iter().filter(named);
-            rows.any(|row| row.contains(&format!("`{key}`")))
-        };
-        assert!(floor.iter().all(|key| documented(key, true)), "{name}");
-        assert!(ours.iter().all(|key| documented(key, false)), "{name}");
-        let numbers = ours.iter().filter(|key| key.ends_with("per_put")).count();
-        // Two numbers share a row.
-        assert_eq!(rows.len(), floor.len() + ours.len() - numbers / 2, "{name}");
+        let help = bench.run_ok(&format!("bench {name} --help"));
+        let details = help.stdout.split_once("Details:").expect(name).1;
+        let documented: Vec<&str> = details
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix("- ")?.split_once(':')?.0))
+            .collect();
+        let floor = floor.iter().map(|key| format!("floor {key}"));
+        let ours = ours.iter().map(|key| (*key).to_owned());
+        assert_eq!(documented, floor.chain(ours).collect::<Vec<_>>(), "{name}");
     }
 }
 
