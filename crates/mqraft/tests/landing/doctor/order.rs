@@ -68,8 +68,16 @@ fn a_broker_that_delivers_out_of_order_is_no_tiebreaker() {
 fn emqx_is_recognised_although_its_list_of_nodes_arrives_late() {
     require_mosquitto!();
     let _turn = testkit::Turn::timed();
-    // Below a mount point, Mosquitto hides its own `$SYS` and lets a client write one.
-    let broker = Broker::builder().line("mount_point emqx/").start();
+    // Mosquitto lets no client write to `$SYS`, but a bridge can bring a message there.
+    let source = Broker::start();
+    let broker = Broker::builder()
+        .line("sys_interval 0")
+        .line("connection emqx")
+        .line(&format!("address 127.0.0.1:{}", source.port()))
+        .line("notifications false")
+        .line("topic brokers in 1 $SYS/ emqx/")
+        .start();
+    let listed = || PlainClient::connect(&broker.url()).retained_payload("$SYS/brokers");
     let path = SlowPath::holding_back(broker.port(), |packet| is_on(packet, "$SYS/brokers"));
     // Under Kubernetes, one name can be longer than the part of the list that the report shows.
     let node = format!("emqx@{}.svc.cluster.local", "a".repeat(63));
@@ -78,7 +86,8 @@ fn emqx_is_recognised_although_its_list_of_nodes_arrives_late() {
         (node, 0, "EMQX has one running node"),
     ];
     for (nodes, code, words) in cases {
-        PlainClient::connect(&broker.url()).retain("$SYS/brokers", nodes);
+        PlainClient::connect(&source.url()).retain("emqx/brokers", &nodes);
+        eventually!(|| listed() == nodes);
         let report = examine_tiebreaker(&path).expect_exit(code);
         report.assert_stdout_has(words);
     }
