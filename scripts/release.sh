@@ -3,7 +3,7 @@
 #
 # Builds the release folder, target/release-folder: for each target the program, a wheel and (with glibc) a Debian package;
 # the npm package with the libraries of all targets; the nodes for Node-RED; and SHA256SUMS. The default targets are
-# x86-64, aarch64 and ARMv7 (armhf) Linux; packages/release/common.sh lists the others.
+# x86-64, aarch64 and ARMv7 (armhf) Linux with glibc, and x86-64 with musl; packages/release/common.sh lists the others.
 #
 # Runs on Linux. Needs Rust, Python with venv, Node.js with npm, and for each target `rustup target add` or micromamba.
 # With --no-build, packages/release/compile.sh has run for each target, here or on another machine.
@@ -22,7 +22,8 @@ if [ "${1:-}" = --no-build ]; then
   build=false
   shift
 fi
-[ $# -gt 0 ] || set -- x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
+[ $# -gt 0 ] || set -- x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf \
+  x86_64-unknown-linux-musl
 for program in cargo python3 node npm; do
   command -v "$program" >/dev/null || fail "$program is missing. Install it, or add it to PATH."
 done
@@ -41,11 +42,16 @@ staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
 folder=$staging/release-folder
 mkdir "$folder"
+# The scripts for the Debian and npm packages also run notices.py.
+export MQRAFT_TARGETS=$*
+notices=$staging/notices
+packages/release/notices.py "$notices"
+[ -f "$notices/LICENSE-RUST.html" ] || fail "a release needs the licence notices of Rust's standard library."
 
 pack_program() {
   local name=mqraft-$version-$target
   mkdir "$staging/$name"
-  cp "$compiled/mqraft" "$staging/$name"
+  cp "$compiled/mqraft" "$notices"/* "$staging/$name"
   cp -r --parents ./*.md LICENSE-* docs contrib examples crates/http/openapi.json packages/*/README.md "$staging/$name"
   tar --create --gzip --owner=0 --group=0 --file "$folder/$name.tar.gz" --directory "$staging" "$name"
 }
@@ -64,10 +70,11 @@ pack_wheel() {
   cp "$compiled/libraft_over_mqtt_python.$extension" "$wheel/raft_over_mqtt/_native.abi3.so"
   maturin pep517 write-dist-info --manifest-path packages/python/Cargo.toml --metadata-directory "$wheel"
   metadata=$(echo "$wheel"/*.dist-info)
-  install -D --mode=644 --target-directory "$metadata/licenses" LICENSE-*
+  install -D --mode=644 --target-directory "$metadata/licenses" LICENSE-* "$notices"/*
   # The README follows the first empty line.
   sed -i '/^$/Q' "$metadata/METADATA"
   {
+    (cd "$notices" && printf 'License-File: %s\n' *)
     [ -z "${MQRAFT_REPOSITORY:-}" ] || echo "Project-URL: Repository, $MQRAFT_REPOSITORY"
     echo
     node packages/release/readme.js packages/python/README.md

@@ -3,6 +3,7 @@
 // Packs the npm package into FOLDER and prints the file's name. It holds the libraries given, such as
 // linux-arm64=libraft_over_mqtt_node.so, or else one that is built for this system. Unlike `npm pack` at the
 // repository's root, this gives the package its own README, and no script that npm would have to run.
+// Needs Rust and Python, which collect the licence notices.
 // @ts-check
 
 const fs = require('node:fs');
@@ -45,4 +46,4 @@ function files(libraries) {
 const [folder, ...given] = process.argv.slice(2);
 if (!folder || folder.startsWith('-')) fail('usage: node packages/node/pack.js FOLDER [PLATFORM=LIBRARY…]');
 const libraries = given.length > 0 ? given.map(parseLibrary) : [{ platform: thisPlatform(), file: builtLibrary() }];
-pack(folder, { source: __dirname, manifest: manifest(libraries), files: files(libraries) });
+pack(folder, { source: __dirname, manifest: manifest(libraries), files: files(libraries), isNative: true });

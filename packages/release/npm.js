@@ -14,13 +14,15 @@ const { readme, repository, root } = require('./readme.js');
  * @param {string} contents.source the folder of its README
  * @param {object} contents.manifest
  * @param {[string, string][]} contents.files each file or folder, and its name in the package
+ * @param {boolean} [contents.isNative] whether it holds compiled code, and so needs the dependencies' licence notices
  */
-function pack(folder, { source, manifest, files }) {
+function pack(folder, { source, manifest, files, isNative }) {
   fs.mkdirSync(folder, { recursive: true });
   const staging = fs.mkdtempSync(path.join(os.tmpdir(), 'raft-over-mqtt-'));
   try {
     for (const [file, name] of files) fs.cpSync(file, path.join(staging, name), { recursive: true });
     for (const name of ['LICENSE-APACHE', 'LICENSE-MIT']) fs.cpSync(path.join(root, name), path.join(staging, name));
+    if (isNative) execFileSync('python3', [path.join(__dirname, 'notices.py'), staging], { stdio: 'inherit' });
     fs.writeFileSync(path.join(staging, 'README.md'), readme(path.join(source, 'README.md')));
     const origin = repository && { type: 'git', url: `git+${repository}.git` };
     const packed = { ...manifest, repository: origin, scripts: undefined, files: undefined };

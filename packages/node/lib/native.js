@@ -66,8 +66,8 @@ function load() {
     const system = `${process.platform} on ${process.arch}${thisPlatform().endsWith('-musl') ? ' with musl' : ''}`;
     const why =
       cause.code === 'MODULE_NOT_FOUND'
-        ? `${PACKAGE} has no prebuilt program for ${system}. To build it, install Rust (https://rustup.rs) ` +
-          'and a C compiler, and install what `node packages/node/pack.js .` makes in its git repository.'
+        ? `${PACKAGE} has no prebuilt program for ${system}. To build it, install Rust (https://rustup.rs), ` +
+          'Python and a C compiler, and install what `node packages/node/pack.js .` makes in its git repository.'
         : `the native part of ${PACKAGE} for ${system} cannot be loaded: ${cause.message}`;
     throw nativeError(why, cause);
   }
