@@ -28,7 +28,7 @@ const TRAILING_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// How long a voter that has heard its leader refuses to vote, and the base of the time
-    /// after which it campaigns. Source: Raft §5.2, §9.3; docs/timing.md.
+    /// after which it campaigns. Source: Raft §5.2, §9.3; docs/internals/timing.md.
     pub election_timeout: Duration,
     /// Whether `election_timeout` is only the least: time limits then grow with the measured round trip and sync
     /// time. Off by default; on for a node whose user has set no election timeout.

@@ -1,4 +1,4 @@
-//! The failover time F, and the timing of a node that follows from it: docs/timing.md.
+//! The failover time F, and the timing of a node that follows from it: docs/cli.md.
 //!
 //! ```text
 //!   the leader vanishes      a successor works                           F

@@ -89,7 +89,7 @@ pub(crate) enum BenchCommand {
     },
     /// Measures the time until the cluster agrees that observers are online, and that one is gone.
     Presence {
-        /// Number of observers without state, all in one process.
+        /// Number of observers without state. Up to 500 share a process.
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = count(10_000))]
         observers: u32,
         /// How often a further observer is started and killed.

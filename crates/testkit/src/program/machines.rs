@@ -14,7 +14,7 @@ done"#;
 /// A program that has written no line for so long has ended.
 const SILENT: Duration = Duration::from_secs(2);
 
-/// A voter that stops within this time after another has gone keeps its vote (docs/operations.md).
+/// A voter that stops within this time after another has gone keeps its vote (docs/internals/clusters.md).
 const TOGETHER: Duration = Duration::from_secs(10);
 
 /// One start of the program: from its first line to its last, since the Unix epoch.

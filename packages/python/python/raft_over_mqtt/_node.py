@@ -242,7 +242,7 @@ class RaftNode(State):
         the other machine off. Where neither can decide, `take_over_after` lets it go on after so many seconds without a
         sign of its peer. docs/pair.md says what each trusts.
 
-        With `direct="0.0.0.0:7374"` nodes that reach each other go on while the broker is away: docs/direct.md.
+        With `direct="0.0.0.0:7374"` nodes that reach each other go on while the broker is away: docs/choosing.md.
 
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, and `on_error` when it has stopped by itself. Without `on_error` the event loop's exception handler
