@@ -1,4 +1,4 @@
-//! The format tables of docs/internals/wire.md, written from the types that are encoded.
+//! The format tables of testdata/README.md, written from the types that are encoded.
 //!
 //! `UPDATE_GOLDENFILES=1 cargo test -p mqraft-replica --test formats` writes them anew.
 
@@ -21,8 +21,8 @@ const SOURCES: [(&str, &str); 5] = [
 #[test]
 fn the_documented_formats_are_those_of_the_code() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page: PathBuf = crates.join("../docs/internals/wire.md");
-    let text = std::fs::read_to_string(&page).expect("docs/internals/wire.md");
+    let page: PathBuf = crates.join("replica/testdata/README.md");
+    let text = std::fs::read_to_string(&page).expect("testdata/README.md");
     let (before, rest) = text.split_once(BEGIN).expect("where the formats begin");
     let (documented, after) = rest.split_once(END).expect("where the formats end");
     let tables: String = SOURCES
@@ -31,12 +31,12 @@ fn the_documented_formats_are_those_of_the_code() {
         .collect();
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         let text = format!("{before}{BEGIN}{tables}\n{END}{after}");
-        std::fs::write(&page, text).expect("docs/internals/wire.md is written");
+        std::fs::write(&page, text).expect("testdata/README.md is written");
     } else {
         assert_eq!(
             documented.trim_end(),
             tables.trim_end(),
-            "docs/internals/wire.md is out of date: see the head of this test"
+            "testdata/README.md is out of date: see the head of this test"
         );
     }
 }

@@ -1410,11 +1410,11 @@ fn unknown_variants_are_refused_and_counted() {
     world.assert_alive("b");
 }
 
-/// The figures in docs/internals/wire.md are those of the pinned frames.
+/// The figures in testdata/README.md are those of the pinned frames.
 #[test]
 fn the_documented_overhead_is_the_pinned_one() {
-    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/wire.md");
-    let docs = std::fs::read_to_string(docs).expect("docs/internals/wire.md");
+    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/README.md");
+    let docs = std::fs::read_to_string(docs).expect("testdata/README.md");
     for (label, body) in bodies() {
         let sizes = rings().map(|(_, ring)| seal(&ring, USUAL, &body).len());
         let row = format!(
@@ -1423,10 +1423,7 @@ fn the_documented_overhead_is_the_pinned_one() {
             sizes[1],
             sizes[0]
         );
-        assert!(
-            docs.contains(&row),
-            "docs/internals/wire.md is to say: {row}"
-        );
+        assert!(docs.contains(&row), "testdata/README.md is to say: {row}");
         assert_eq!(sizes[0], HEADER + to_vec(&body).len() + 16);
     }
     let size = |count: usize| to_vec(&append(vec![command(put(256)); count])).len();
@@ -1434,6 +1431,6 @@ fn the_documented_overhead_is_the_pinned_one() {
     let stated = format!("{per_entry} bytes an entry");
     assert!(
         docs.contains(&stated),
-        "docs/internals/wire.md is to say: {stated}"
+        "testdata/README.md is to say: {stated}"
     );
 }
