@@ -7,10 +7,7 @@ use std::process::Command;
 
 use testkit::page::{code_lines, comparable, prompted, root};
 use testkit::terminal::command_in_terminal;
-use testkit::{
-    Answer, Bench, Lan, Process, eventually, mosquitto_clients_or_skip, require, require_mosquitto,
-    skip, todays_program,
-};
+use testkit::{Answer, Bench, Lan, Process, eventually, require_mosquitto, skip, todays_program};
 
 /// By their numbers in the [`Lan`].
 const MACHINES: [&str; 3] = ["broker.example", "gw-1", "gw-2"];
@@ -123,7 +120,7 @@ impl Site {
 
     /// A command that only looks is repeated until it agrees with the page.
     fn follow_on(&self, host: &str, Step { command, shown, .. }: &Step) {
-        let only_looks = ["mqraft status", "journalctl", "mosquitto_sub"]
+        let only_looks = ["mqraft status", "journalctl"]
             .iter()
             .any(|start| command.starts_with(start));
         let shown = comparable(&shown.join("\n"), false);
@@ -206,7 +203,6 @@ fn ten_commands_lead_from_the_package_to_a_failover() {
 #[test]
 fn the_service_of_the_readme_fails_over() {
     require_mosquitto!();
-    require!(mosquitto_clients_or_skip());
     let Some(site) = Site::start_or_skip() else {
         return;
     };
