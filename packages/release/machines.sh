@@ -2,28 +2,32 @@
 # usage: packages/release/machines.sh ROOT RELEASE SCRATCH
 #
 # The part of test.sh that has mounts and a network of its own: boots a broker and two gateways from ROOT, types the
-# commands of the tutorial, and runs examples.sh.
+# commands of the tutorial, and runs examples.sh. arm/failover.sh sources this file for its functions.
 set -euo pipefail
 root=$1 release=$2 scratch=$3
 declare -A container init
 cgroups=()
+await_seconds=90 poll_seconds=0.5
 
 # Waits until a command succeeds.
 await() {
-  local end=$((SECONDS + 90))
+  local end=$((SECONDS + await_seconds))
   until "$@" >/dev/null 2>&1; do
     if [ $SECONDS -ge $end ]; then
       echo "waited in vain for: $*"
       "$@"
       return 1
     fi
-    sleep 0.5
+    sleep "$poll_seconds"
   done
 }
 
 # on MACHINE COMMAND: as root, in the folder that has the release's files.
-on() {
-  nsenter --all --target "${init[$1]}" env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin bash -c "cd && $2" </dev/null
+on() { on_container "$@"; }
+
+on_container() {
+  nsenter --all --target "${init[$1]}" env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+    bash -c "cd && $2" </dev/null
 }
 
 # The cgroups of this process in the hierarchies that systemd manages.
@@ -42,15 +46,22 @@ connect() {
   ip -n "$1" link set lo up
 }
 
-boot() {
-  local disk=$scratch/$1 cgroup own=()
+# make_disk MACHINE ROOT: mounts a writable copy of ROOT, with the machine's name and the release's files.
+make_disk() {
+  local disk=$scratch/$1
   mkdir -p "$disk"/{upper,work,root}
-  mount -t overlay overlay -o "lowerdir=$root,upperdir=$disk/upper,workdir=$disk/work" "$disk/root"
+  mount -t overlay overlay -o "lowerdir=$2,upperdir=$disk/upper,workdir=$disk/work" "$disk/root"
   echo "$1" >"$disk/root/etc/hostname"
   systemd-id128 new >"$disk/root/etc/machine-id"
   printf '127.0.0.1 localhost\n192.0.2.1 gw-1\n192.0.2.2 gw-2\n192.0.2.3 broker broker.example\n' >"$disk/root/etc/hosts"
   : >"$disk/root/etc/resolv.conf"
   cp "$release"/* "$disk/root/root"
+}
+
+boot() {
+  local disk=$scratch/$1 cgroup own=()
+  [ -d "$disk" ] || make_disk "$1" "$root"
+  ip link set "$1" up
   # In one cgroup, each systemd would take the services of the others for its own.
   for cgroup in $(own_cgroups); do own+=("$(mktemp -d "$cgroup/mqraft-XXXXXX")"); done
   chmod 755 "${own[@]}"
@@ -58,7 +69,7 @@ boot() {
   (
     for cgroup in "${own[@]}"; do echo "$BASHPID" >"$cgroup/cgroup.procs"; done
     exec systemd-nspawn --quiet --boot --directory="$disk/root" --machine="$1" --network-namespace-path="/run/netns/$1" \
-      --resolv-conf=off --link-journal=no --register=no --keep-unit --console=pipe
+      --resolv-conf=off --link-journal=no --register=no --keep-unit --console=pipe --capability=CAP_NET_ADMIN
   ) </dev/null &
   container[$1]=$!
   await pgrep --parent "$!" --exact systemd
@@ -70,14 +81,14 @@ boot() {
 pull_plug() {
   ip link set "$1" down
   kill -KILL "${init[$1]:-${container[$1]}}" || true
-  wait "${container[$1]}" || true
-  unset "container[$1]"
+  wait "${container[$1]}" 2>/dev/null || true
+  unset "container[$1]" "init[$1]"
 }
 
 clean_up() {
   local result=$? machine
   for machine in "${!container[@]}"; do
-    [ "$result" = 0 ] || (on "$machine" 'journalctl --no-pager -n 40 -u mqraft -u mosquitto') || true
+    [ "$result" = 0 ] || (on "$machine" 'journalctl --no-pager -n 80 -u "mqraft*" -u mosquitto') || true
     pull_plug "$machine"
   done
   [ ${#cgroups[@]} = 0 ] || find "${cgroups[@]}" -depth -type d -delete
@@ -126,17 +137,24 @@ follow_tutorial() {
   echo "ok: two gateways fail over within ten commands and ten minutes"
 }
 
+# Creates the bridge, and boots the broker on it.
+start_site() {
+  mount -t tmpfs tmpfs /run
+  ip link add switch up type bridge
+  connect broker 192.0.2.3
+  boot broker
+  on broker 'printf "listener 1883\nallow_anonymous true\n" >/etc/mosquitto/conf.d/open.conf && systemctl restart mosquitto'
+}
+
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0
+
 mount -t tmpfs tmpfs "$scratch"
-mount -t tmpfs tmpfs /run
-ip link add switch up type bridge
+start_site
 connect gw-1 192.0.2.1
 connect gw-2 192.0.2.2
-connect broker 192.0.2.3
-for machine in broker gw-1 gw-2; do
-  boot "$machine"
-  on "$machine" '! command -v cargo rustc cc'
-done
-on broker 'printf "listener 1883\nallow_anonymous true\n" >/etc/mosquitto/conf.d/open.conf && systemctl restart mosquitto'
+boot gw-1
+boot gw-2
+for machine in broker gw-1 gw-2; do on "$machine" '! command -v cargo rustc cc'; done
 follow_tutorial
 
 cp packages/release/examples.sh packages/python/examples/automation.py "$scratch/broker/root/root"
