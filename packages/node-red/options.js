@@ -43,9 +43,12 @@ function failover(config) {
   return milliseconds(config, 'failover');
 }
 
+/** Stands for a certificate in a PFX file, which the library cannot read. Another setting may still override it. */
+const PFX = Symbol('PFX');
+
 /** @type {(options: Record<string, any>) => Options} Of what Node-RED gives to `tls.connect`. */
-function ofTls({ ca, cert, key, passphrase, ALPNProtocols }) {
-  return filled({ ca, certificate: cert, key, passphrase: key && passphrase, alpn: ALPNProtocols?.[0] });
+function ofTls({ ca, cert, key, pfx, passphrase, ALPNProtocols }) {
+  return filled({ ca, certificate: pfx ? PFX : cert, key, passphrase: key && passphrase, alpn: ALPNProtocols?.[0] });
 }
 
 /** @type {(RED: any, config: Record<string, any>) => Options} Of the `mqtt-broker` and `tls-config` that it names. */
@@ -103,6 +106,12 @@ function optionsOf(RED, node, config) {
     ...(clusterKey ? { clusterKey } : { insecure: true }),
   };
   if (!options.broker) throw wrong('no broker: choose the MQTT settings of the flow, or give a URL');
+  if (options.certificate === PFX) {
+    throw wrong(
+      'the TLS settings use a PFX (PKCS #12) file, which is not supported: convert it with `openssl pkcs12`, and ' +
+        'give this cluster the authority, the certificate and the key as PEM files',
+    );
+  }
   return options;
 }
 
