@@ -157,8 +157,11 @@ def test_a_program_ends_that_stops_its_node_late(broker, tmp_path, when):
 
 
 FORK = """
-import os, signal, sys
+import os, signal, sys, warnings
 from raft_over_mqtt import sync
+
+# Since 3.12, Python warns against a fork with threads, which is the subject of this test.
+warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
 
 with sync.RaftNode(sys.argv[1], "x", voters=["x"], data_dir=sys.argv[2], insecure=True) as node:
     sync._lock.acquire()  # As another thread can have it.
