@@ -11,7 +11,11 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
     Answer, Bench, Broker, Certificates, PATIENCE, Process, Text, eventually, require_mosquitto,
+    wait_for,
 };
+
+/// A benchmark does a fixed amount of work, so unlike other commands it takes longer on a slower machine.
+const BENCHMARK_DEADLINE: Duration = Duration::from_secs(300);
 
 /// Each measure short, with the rows of its floor and its own: its help explains those.
 const MEASURES: [(&str, &[&str], &[&str]); 5] = [
@@ -227,7 +231,10 @@ fn run(bench: &Bench, words: &str) -> Answer {
     let temp = temp(bench);
     let mut command = bench.command(words);
     command.env("TMPDIR", &temp);
-    let answer = Answer::of(command, bench);
+    let mut process = Process::start(command, bench);
+    let ended = wait_for(BENCHMARK_DEADLINE, || process.has_ended());
+    assert!(ended, "{words} does not end: {}", process.log());
+    let answer = Answer::of_process(process);
     assert_eq!(fs::read_dir(&temp).unwrap().count(), 0, "{words}");
     answer
 }
