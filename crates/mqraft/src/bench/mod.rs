@@ -2,7 +2,7 @@
 //!
 //! Each benchmark starts a temporary cluster (`stage.rs`) and removes it afterwards. Its results
 //! are printed next to the *floor*: the cost of the broker and the disk without a cluster
-//! (`floor.rs`). docs/bench.md explains the figures.
+//! (`floor.rs`). The help of each subcommand explains its rows.
 
 mod args;
 mod failover;

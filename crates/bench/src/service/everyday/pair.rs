@@ -149,7 +149,7 @@ impl Pair {
             "join"
         };
         let tiebreaker = match self.supervisor {
-            // Five times the command's time, as docs/pair.md asks.
+            // Five times as long as the fence command takes.
             Supervisor::MqraftWithFence => format!(
                 "failover = '15s'\nfence = 'sh {SHELLY} {}:800{}'",
                 Lan::address(0),

@@ -174,7 +174,7 @@ fn one_returns_and_takes_over() {
     }
 }
 
-/// The advice of CHANGELOG.md, "Upgrade", for keeping the way back open.
+/// The advice of CHANGELOG.md, "Before you upgrade", for keeping the way back open.
 #[test]
 fn the_directories_of_releases_take_frame_version_2_and_refuse_1() {
     for recorded in RELEASES.map(recording) {
