@@ -1,4 +1,4 @@
-//! The time without work after each fault, with `mqraft run` and a check, and with keepalived.
+//! The downtime after each fault, with `mqraft` and a check, and with keepalived.
 //!
 //! Each round has a site of its own. With `mqraft` the machine that fails also leads the cluster, which is the worst case.
 
@@ -71,6 +71,8 @@ pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>, speed: Speed) -
         *share = share.filter(|_| speed == Speed::TwoSeconds);
     }
     faults.retain(|(_, name, _)| only.is_none_or(|word| name.contains(word)));
+    // A pair from `mqraft setup` has no witness in any round.
+    faults.retain(|(fault, ..)| (*fault, speed) != (Fault::PowerWithoutWitness, Speed::Setup));
     let mut plan = Vec::new();
     for number in 0..rounds {
         for (fault, ..) in &faults {
@@ -94,7 +96,7 @@ pub(crate) fn run(dir: &Path, rounds: usize, only: Option<&str>, speed: Speed) -
         }
     });
     println!(
-        "Seconds without work, {rounds} rounds each; load {} at the end",
+        "Seconds of downtime, {rounds} rounds each; load {} at the end",
         load()
     );
     verdict(&print(&faults, &done.into_inner().expect("not poisoned")))
@@ -115,7 +117,7 @@ fn measure(
                 site.start_run(machine, &format!("--voters gw-1,gw-2 {}", speed.flags()));
             }
         }
-        (Supervisor::Mqraft, _) => site.start_pair(speed.flags()),
+        (Supervisor::Mqraft, _) => site.start_mqraft(speed),
         (Supervisor::Keepalived, _) => {
             site.start_broker();
             site.start_keepalived(1, speed);
@@ -126,6 +128,9 @@ fn measure(
     }
     if supervisor == Supervisor::Mqraft {
         site.lead_at(site.active_for(Duration::from_secs(1)).machine);
+    }
+    if (supervisor, speed) == (Supervisor::Mqraft, Speed::Setup) {
+        site.await_redundancy();
     }
     std::thread::sleep(BEFORE + phase);
     let active = site.active_for(Duration::ZERO);

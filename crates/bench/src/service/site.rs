@@ -1,4 +1,4 @@
-//! Machines on a switch, a broker on machine 0, and the service under `mqraft run` or keepalived on the others.
+//! Machines on a switch, a broker on machine 0, and the service under `mqraft` or keepalived on the others.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -108,6 +108,54 @@ impl Site {
         self.start_witness(0, &flags);
         self.start_run(1, &flags);
         self.start_run(2, &flags);
+    }
+
+    /// Starts the broker, and the service under `mqraft` on two machines.
+    pub(super) fn start_mqraft(&mut self, speed: Speed) {
+        if speed != Speed::Setup {
+            return self.start_pair(speed.flags());
+        }
+        self.start_broker();
+        let invitation = self.set_up(1, &format!("setup mqtt://{} --yes", Lan::address(0)), "");
+        fs::copy(self.path("gw-1/cluster.key"), self.path("key")).expect("setup wrote a key");
+        self.active_for(Duration::ZERO);
+        self.set_up(2, "join", &invitation);
+        self.await_redundancy();
+    }
+
+    /// Runs `mqraft setup` or `mqraft join`, adds the service and starts the node. Returns the command's output.
+    fn set_up(&mut self, machine: usize, words: &str, input: &str) -> String {
+        let id = node(machine);
+        let words = format!("{words} --id {id} --dir {id} --data-dir {id}/data");
+        self.write("input", input);
+        let mut command = self.lan.command(machine, program());
+        command.args(words.split_whitespace());
+        command.stdin(fs::File::open(self.path("input")).expect("a file of ours"));
+        let done = command
+            .current_dir(&self.dir)
+            .output()
+            .expect("mqraft runs");
+        assert!(done.status.success(), "{done:?}");
+
+        let file = format!("{id}/mqraft.toml");
+        let settings = fs::read_to_string(self.path(&file)).expect("a configuration");
+        let script = self.path("service.sh");
+        let [work, check] = ["work", "check"]
+            .map(|mode| format!("exec {} {mode} ${{MQRAFT_NODE#gw-}}", script.display()));
+        let service = format!("[service.hello]\ncommand = '{work}'\ncheck = '{check}'\n");
+        self.write(&file, &format!("{settings}\n{service}"));
+
+        let mut command = self.lan.command(machine, program());
+        command.args(["node", "--config", &file]);
+        self.supervise(machine, command);
+        String::from_utf8_lossy(&done.stdout).into_owned()
+    }
+
+    /// Waits until the status promises that the pair survives the loss of either machine.
+    pub(super) fn await_redundancy(&self) {
+        self.ask("status --check", |status| {
+            status.contains("the loss of gw-1 or gw-2")
+        });
     }
 
     /// By default it checks and advertises once a second.

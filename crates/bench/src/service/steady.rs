@@ -12,7 +12,7 @@ use super::{load, verdict};
 
 pub(crate) fn run(dir: &Path, minutes: usize, speed: Speed) -> ExitCode {
     let mut site = Site::new(dir, 2);
-    site.start_pair(speed.flags());
+    site.start_mqraft(speed);
     let first = site.active_for(Duration::from_secs(1));
     let mut broken = Vec::new();
     for minute in 1..=minutes {
@@ -21,7 +21,7 @@ pub(crate) fn run(dir: &Path, minutes: usize, speed: Speed) -> ExitCode {
         let (starts, moves) = (work.lives.len() - 1, work.moves());
         let (restarts, missed) = (starts - moves, work.missed(first.from, until));
         println!(
-            "minute {minute}: {restarts} restarts, {moves} moves, without work {missed:.2?}, load {}",
+            "minute {minute}: {restarts} restarts, {moves} moves, downtime {missed:.2?}, load {}",
             load()
         );
         broken = Vec::from_iter(
