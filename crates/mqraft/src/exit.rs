@@ -14,7 +14,7 @@ Exit codes:
   3  the broker cannot be reached or refused the connection
   4  no answer in time; nothing was changed
   5  outcome unknown: the change may have been made or may yet be
-  6  the data directory, a snapshot or their disk failed, or stdout did not take the answer
+  6  a file, the data directory, their disk or stdout failed, or an existing file is in the way
   7  the node had to stop, for instance because its name is taken";
 
 /// Why a command did not succeed, by what a script can do about it.

@@ -15,7 +15,7 @@ pub(crate) const INVITATION: &str = "`mqraft join` takes the invitation at its p
     `mqraft join < FILE`, because other users can see arguments";
 
 /// Commands and flags of other programs, and what they are here.
-const OTHERS: [(&[&str], &str); 20] = [
+const OTHERS: [(&[&str], &str); 22] = [
     (
         &["del", "rm"],
         "write `mqraft delete KEY`, or `mqraft delete PREFIX --all`",
@@ -46,6 +46,8 @@ const OTHERS: [(&[&str], &str); 20] = [
         &["elect"],
         "`mqraft run --name NAME -- CMD` takes part in an election, and `mqraft election NAME` shows its winner",
     ),
+    (&["logs"], "write `mqraft service logs NAME`"),
+    (&["history"], "write `mqraft service history NAME`"),
     (&["move-leader"], "write `mqraft transfer NODE`"),
     (&["timetolive"], "write `mqraft lease show LEASE`"),
     (

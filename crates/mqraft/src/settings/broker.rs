@@ -12,9 +12,12 @@ use super::places;
 use crate::exit::{self, Failure};
 
 pub(super) fn no_broker(layer: &Layer) -> Failure {
+    let hint = match layer.no_broker.as_str() {
+        "" => ". To set this machine up, run `mqraft setup` or `mqraft join`",
+        hint => hint,
+    };
     Failure::usage(format!(
-        "a broker is required: --broker URL, as in --broker mqtt://127.0.0.1:1883, or a file that names it: --config FILE{}",
-        layer.no_broker
+        "a broker is required: --broker URL, as in --broker mqtt://127.0.0.1:1883, or a file that names it: --config FILE{hint}"
     ))
 }
 
@@ -163,4 +166,17 @@ pub(crate) fn read_key_file(path: &Path) -> Result<KeyFile, Failure> {
         }
         failure
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_machine_without_a_configuration_is_sent_to_setup() {
+        let mut layer = Layer::default();
+        assert!(no_broker(&layer).message.contains("`mqraft setup`"));
+        layer.no_broker = "; mqraft.toml names no broker".to_owned();
+        assert!(no_broker(&layer).message.ends_with(&layer.no_broker));
+    }
 }

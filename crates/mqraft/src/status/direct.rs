@@ -39,5 +39,5 @@ fn remedy(statuses: &[NodeStatus], without_setting: &[&str]) -> String {
         [] => "allow the port of --direct between the machines".to_owned(),
         names => format!("give {} the setting --direct too", names.join(" and ")),
     };
-    format!(", so services stop while the broker is away: {remedy}")
+    format!(", so services may stop while the broker is away: {remedy}")
 }

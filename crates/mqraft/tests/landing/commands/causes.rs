@@ -84,6 +84,8 @@ fn habits_of_other_programs_and_pasted_text_get_a_tip() {
         ("get a -w json", "-o json"),
         ("--endpoints=gw-1:2379 get a", "--broker mqtt://"),
         ("endpoint health", "mqraft status"),
+        ("logs meter", "mqraft service logs NAME"),
+        ("history meter", "mqraft service history NAME"),
         ("put a", "--file -"),
         ("lock a rm file", "write -- before"),
         ("run mosquitto", "`mqraft run -- CMD`"),
