@@ -125,7 +125,7 @@ follow_tutorial() {
       'meter '*running*) await prints "$machine" "$command" "$(grep -o '^meter *running *gw-.' <<<"$line")" ;;
       survives:* | 'hello from '*) await prints "$machine" "$command" "$line" ;;
       '## Pull the plug')
-        on gw-1 'journalctl -u mqraft | grep -q "hello from gw-1"'
+        await on gw-1 'journalctl -u mqraft | grep -q "hello from gw-1"'
         on gw-2 '! journalctl -u mqraft | grep "hello from gw-2"'
         pull_plug gw-1
         ;;
@@ -158,4 +158,4 @@ for machine in broker gw-1 gw-2; do on "$machine" '! command -v cargo rustc cc';
 follow_tutorial
 
 cp packages/release/examples.sh packages/python/examples/automation.py "$scratch/broker/root/root"
-on broker "$(declare -f await); source ./examples.sh"
+on broker "$(declare -p await_seconds poll_seconds; declare -f await); source ./examples.sh"
