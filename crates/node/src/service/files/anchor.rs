@@ -7,15 +7,14 @@ use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
 
 use cap_std::fs::OpenOptions;
 use service::files::{MAX_SYNCED_ENTRIES, OWN_FOLDER, Proof, latest_change};
 
 use super::exclude::ExcludePattern;
 use super::listing::{
-    KEEP, Listing, MARKER, OUTDATED, PROOF, Root, STORED, UNSAVED, as_path, open, unless_gone,
-    wall_ns,
+    KEEP, Listing, MARKER, OUTDATED, PROOF, Root, STORED, UNSAVED, as_path, open, set_modified,
+    unless_gone, wall_ns,
 };
 use super::restore::{give_to, make_own_folder};
 use crate::error::{Error, Result};
@@ -178,7 +177,7 @@ impl Anchor {
                 Some(file) => file,
                 None => dir.create(path)?.into_std(),
             };
-            file.set_modified(UNIX_EPOCH + Duration::from_nanos(taken_ns))?;
+            set_modified(&file, taken_ns)?;
             owner.into_iter().for_each(|owner| give_to(&file, owner));
             Ok(())
         })

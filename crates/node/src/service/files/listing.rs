@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use cap_std::fs::{Dir, FileType, Metadata, MetadataExt, OpenOptions, OpenOptionsExt};
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, Timespec, Timestamps, UTIME_OMIT, futimens};
 use service::files::OWN_FOLDER;
 
 use super::exclude::{ExcludePattern, is_excluded};
@@ -225,6 +225,23 @@ fn children(dir: &Dir, folder: &[u8], skip: &Listing) -> io::Result<Vec<(Vec<u8>
         }
     }
     Ok(children)
+}
+
+/// Sets a file's modification time, in nanoseconds since 1970.
+///
+/// On 32-bit machines with a glibc before 2.34, `File::set_modified` refuses times after January 2038.
+pub(super) fn set_modified(file: &std::fs::File, ns: u64) -> io::Result<()> {
+    let times = Timestamps {
+        last_access: Timespec {
+            tv_sec: 0,
+            tv_nsec: UTIME_OMIT,
+        },
+        last_modification: Timespec {
+            tv_sec: (ns / 1_000_000_000) as _,
+            tv_nsec: (ns % 1_000_000_000) as _,
+        },
+    };
+    Ok(futimens(file, &times)?)
 }
 
 /// `None` for an entry that was removed, replaced or cut short meanwhile.

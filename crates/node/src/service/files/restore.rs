@@ -17,7 +17,7 @@ use service::files::{ChunkId, Content, Entry, Manifest, OWN_FOLDER, Takeover, pa
 
 use super::listing::{
     KEEP, MARKER, PROOF, REPLACED, Root, SET_ASIDE, STAGED, UNSAVED, as_path, join, open,
-    unless_gone,
+    set_modified, unless_gone,
 };
 use super::owners::Owners;
 use super::plan::{Plan, Rewrite};
@@ -380,7 +380,7 @@ fn set_metadata(file: &File, entry: &Entry, owner: (u32, u32)) -> io::Result<()>
     }
     let modified = UNIX_EPOCH + Duration::from_nanos(entry.modified_ns);
     if now.is_file() && now.modified()? != modified {
-        where_allowed(file.set_modified(modified))?;
+        where_allowed(set_modified(file, entry.modified_ns))?;
     }
     Ok(())
 }
