@@ -20,6 +20,15 @@ def soon(doing):
     return asyncio.wait_for(awaited(), 5)
 
 
+async def first_answer(client):
+    """Waits until the cluster answers. Connecting can take longer than a short `request_timeout`."""
+    deadline = time.monotonic() + 30
+    while time.monotonic() < deadline:
+        with contextlib.suppress(TimedOut):
+            return await client.get("door")
+    raise AssertionError("the cluster does not answer")
+
+
 def hang(seconds=0.5):
     """Lets something happen that the event loop does not see."""
     time.sleep(seconds)
@@ -148,6 +157,7 @@ def test_work_of_the_elected_survives_an_outage(own_broker, tmp_path):
             RaftClient(**cluster, request_timeout=0.5) as other,
         ):
             await node.wait_for_leader()
+            await asyncio.gather(first_answer(one), first_answer(other))
             working = [asyncio.create_task(client.while_elected("press", "x", work, ttl=1)) for client in (one, other)]
             token = await soon(begun.get())
             own_broker.stop()
@@ -169,6 +179,7 @@ def test_who_waits_for_a_lock_waits_through_an_outage(own_broker, tmp_path):
     async def main():
         async with alone(cluster, tmp_path) as node, RaftClient(**cluster, request_timeout=0.5) as client:
             await node.wait_for_leader()
+            await first_answer(client)
 
             async def wait():
                 async with client.lock("press", ttl=1):
@@ -193,12 +204,11 @@ def test_without_a_broker_a_block_fails_with_what_happened_in_it(own_broker, tmp
     async def main():
         async with alone(cluster, tmp_path) as node, RaftClient(**cluster, request_timeout=0.5) as client:
             await node.wait_for_leader()
+            await first_answer(client)
 
             async def broker_is_back():
                 own_broker.start()
-                while True:
-                    with contextlib.suppress(TimedOut):
-                        return await client.get("door")
+                await first_answer(client)
 
             with pytest.raises(ZeroDivisionError):
                 async with client.lock("of-an-error", ttl=60):
@@ -254,6 +264,7 @@ def test_blocks_that_are_lost_together_both_end(own_broker, tmp_path):
     async def main():
         async with alone(cluster, tmp_path) as node, RaftClient(**cluster, request_timeout=0.5) as client:
             await node.wait_for_leader()
+            await first_answer(client)
 
             async def work():
                 async with client.lock("line", ttl=1):
