@@ -193,3 +193,23 @@ async fn each_pair_of_nodes_shares_one_broker() {
         assert!(there.await, "{:?}", node.presence_manager().active_nodes());
     }
 }
+
+/// A client asks as soon as its first session is up. Its session with a local node can be late in the same way.
+#[tokio::test]
+async fn a_node_that_only_a_late_session_reaches_reports_its_status() {
+    let (both, dir) = ([Broker::start(), Broker::start()], testkit::temp_dir());
+    let nodes = start_all(NAMES, |name| {
+        let reached = if name == NAMES[2] { &both[1..] } else { &both };
+        voter(brokers(reached, 0).keep_alive(SOON), name, &dir)
+    });
+    let nodes = nodes.await;
+    for node in &nodes {
+        until_status(SOON, node, |status| status.leader.is_some()).await;
+    }
+    let slow = testkit::SlowPath::to(both[1].port(), Duration::from_millis(400));
+    let sessions = mqtt(&both[0].url()).and(mqtt(&slow.url()));
+    let client = Client::connect(sessions, "raft", "default", KeyRing::insecure(), SOON);
+    let statuses = client.await.unwrap().statuses(SOON).await.unwrap();
+    let names: Vec<_> = statuses.into_iter().map(|status| status.node).collect();
+    assert_eq!(names, NAMES);
+}

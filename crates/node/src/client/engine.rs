@@ -311,7 +311,8 @@ impl Engine {
                 self.contact.send_modify(|contact| contact.connected = true);
                 match self.reached.connected(link) {
                     true => ClientInput::Connected,
-                    false => ClientInput::Tick,
+                    // Nodes that only this session reaches have missed any status request so far.
+                    false => ClientInput::AskStatus,
                 }
             }
             mqtt::Event::Message(message) if own_node::broker_wait(&message).is_some() => {
