@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, ClusterFacts, Kv, NodeStatus, Timeout, Voters};
+use raft_over_mqtt::{Client, ClusterFacts, DisconnectReason, Kv, NodeStatus, Timeout, Voters};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Format;
@@ -84,6 +84,8 @@ impl Context {
             return done;
         };
         let (not_formed, disconnect) = (client.not_formed(), client.last_disconnect());
+        let is_unreachable = !client.is_connected()
+            && matches!(disconnect, Some(DisconnectReason::Unreachable { .. }));
         client.clone().close().await;
         let Err(mut failure) = done else { return done };
         let is_unanswered = failure.exit == Exit::NoAnswer;
@@ -96,6 +98,8 @@ impl Context {
         if is_unanswered {
             match too_short(connection.timeout, commit_time) {
                 Some(advice) => failure.message += &advice,
+                // The message already names the cause, and a new client would only wait for the broker again.
+                None if is_unreachable => {}
                 None => find_cause(&mut failure, &client, &connection).await,
             }
         }
