@@ -94,15 +94,16 @@ function installed(dir = temporary()) {
 }
 
 /** An authority, a certificate of a broker on this machine, and one for clients of this common name. */
-function certificates(commonName) {
+function certificates(commonName, algorithm = ['ec', '-pkeyopt', 'ec_paramgen_curve:P-256']) {
   const dir = temporary();
   const openssl = (...args) => execFileSync('openssl', args, { cwd: dir, stdio: 'pipe' });
-  const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-days', '2'];
-  openssl('req', '-x509', ...key, '-subj', '/CN=test authority', '-keyout', 'ca.key', '-out', 'authority.pem');
+  const key = ['-newkey', ...algorithm, '-nodes'];
+  const files = ['-keyout', 'ca.key', '-out', 'authority.pem'];
+  openssl('req', '-x509', ...key, '-days', '2', '-subj', '/CN=test authority', ...files);
   const sign = (name, subject, extension) => {
     fs.writeFileSync(path.join(dir, `${name}.ext`), extension);
     const request = ['-subj', `/CN=${subject}`, '-keyout', `${name}.key`, '-out', `${name}.csr`];
-    openssl('req', '-new', ...key.slice(0, 5), ...request);
+    openssl('req', '-new', ...key, ...request);
     const authority = ['-CA', 'authority.pem', '-CAkey', 'ca.key', '-CAcreateserial', '-days', '2'];
     openssl('x509', '-req', '-in', `${name}.csr`, ...authority, '-extfile', `${name}.ext`, '-out', `${name}.pem`);
   };
