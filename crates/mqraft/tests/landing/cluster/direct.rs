@@ -159,8 +159,15 @@ fn status_tells_a_node_without_its_broker_from_a_cluster_that_is_down() {
     b.kill();
     let other_broker = Bench::start();
     let mut b = start(&bench, "b", &through(&other_broker.url()));
-    let degraded = ["degraded: ", "no answer from b", "2 of 2 voters online"];
-    await_page(&bench, &connection, &degraded);
+    // With another name for the broker, the command finds no local node, as on a third machine.
+    let from_afar = connection.replace("127.0.0.1", "localhost");
+    for (connection, problem) in [
+        (&connection, "from b do not reach a through the broker"),
+        (&from_afar, "no answer from b"),
+    ] {
+        let degraded = ["degraded: ", problem, "2 of 2 voters online"];
+        await_page(&bench, connection, &degraded);
+    }
 
     b.kill();
     a.kill();
