@@ -468,7 +468,15 @@ async fn a_websocket_url_on_a_plain_port_is_an_error_and_no_hang() {
 async fn a_round_trip_through_a_nagling_broker_takes_no_40_ms() {
     require_mosquitto!();
     let _turn = testkit::Turn::timed();
-    let broker = Broker::builder().nodelay(false).start();
+    // Side by side, so that a busy machine delays both alike.
+    let [nagling, prompt] = [false, true].map(|on| Broker::builder().nodelay(on).start());
+    let (nagling, prompt) = tokio::join!(median_round_trip(&nagling), median_round_trip(&prompt));
+    println!("median of the round trips: {nagling:?} with Nagle's algorithm, {prompt:?} without");
+    #[cfg(target_os = "linux")]
+    assert!(nagling < prompt + Duration::from_millis(10));
+}
+
+async fn median_round_trip(broker: &Broker) -> Duration {
     let mut asker = start(options(&broker.url()), "asker", &["answers"]);
     let mut answerer = start(options(&broker.url()), "answerer", &["questions"]);
     asker.connected().await;
@@ -493,8 +501,5 @@ async fn a_round_trip_through_a_nagling_broker_takes_no_40_ms() {
     }
     answering.abort();
     times.sort();
-    let median = times[times.len() / 2];
-    println!("median of {} round trips: {median:?}", times.len());
-    #[cfg(target_os = "linux")]
-    assert!(median < Duration::from_millis(10), "{median:?}");
+    times[times.len() / 2]
 }
