@@ -18,6 +18,10 @@ import sys
 import textwrap
 from collections import defaultdict
 from pathlib import Path
+from typing import Any
+
+# A package as `cargo metadata` describes it.
+Crate = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parents[2]
 TEXTS = ROOT / "packages/release/licenses"
@@ -44,14 +48,14 @@ of Rust's standard library are in LICENSE-RUST.html.
 """
 
 
-def run(*command):
+def run(*command: str) -> str:
     done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, encoding="utf-8", check=False)
     if done.returncode != 0:
         sys.exit(f"error: {' '.join(command)} failed")
     return done.stdout.strip()
 
 
-def linked_crates(targets):
+def linked_crates(targets: list[str]) -> list[Crate]:
     """Returns the metadata of the dependencies, without those that only tests, build scripts and macros use."""
     selection = [f"--package={name}" for name in SHIPPED] + [f"--target={target}" for target in targets]
     tree = run("cargo", "tree", "--quiet", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", *selection)
@@ -62,7 +66,7 @@ def linked_crates(targets):
     return [crates[key] for key in sorted(linked) if crates[key]["source"]]
 
 
-def notice_files(crate):
+def notice_files(crate: Crate) -> list[Path]:
     """Returns a crate's licence files, including those of the code that it bundles in subfolders."""
     folder = Path(crate["manifest_path"]).parent
     files = sorted(path for path in folder.rglob("*") if NOTICE_NAME.match(path.name) and path.is_file())
@@ -73,10 +77,10 @@ def notice_files(crate):
     sys.exit(f"error: the crate {crate['name']} has no licence file. Add its text to MISSING_TEXTS in {__file__}.")
 
 
-def render(crates):
+def render(crates: list[Crate]) -> str:
     """Lists the crates, and then each distinct text once, below the names of those that use it."""
     lines = [INTRODUCTION]
-    users = defaultdict(set)
+    users: dict[str, set[str]] = defaultdict(set)
     for crate in crates:
         lines.append(f"{crate['name']} {crate['version']} ({crate['license']}) {crate['repository'] or ''}".rstrip())
         for file in notice_files(crate):
@@ -88,7 +92,7 @@ def render(crates):
     return "\n".join(lines) + "\n"
 
 
-def main():
+def main() -> None:
     if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
     folder = Path(sys.argv[1])

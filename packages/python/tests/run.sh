@@ -26,6 +26,10 @@ pip install --quiet --disable-pip-version-check --no-compile 'maturin>=1.9,<2' '
   gunicorn uvicorn starlette flask
 ruff check "$package"
 ruff format --check "$package"
+notices=$package/../release/notices.py
+ruff check --config "$package/pyproject.toml" "$notices"
+ruff format --config "$package/pyproject.toml" --check "$notices"
+mypy --strict --cache-dir "$folder/cache" "$notices"
 if [ -n "${MQRAFT_BUILT:-}" ]; then
   installed=$(python -c 'import sysconfig; print(sysconfig.get_path("platlib"))')/raft_over_mqtt
   cp -r "$package/python/raft_over_mqtt" "$installed"
