@@ -49,6 +49,7 @@ of Rust's standard library are in LICENSE-RUST.html.
 
 
 def run(*command: str) -> str:
+    """Runs a command in the repository, and returns its output."""
     done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, encoding="utf-8", check=False)
     if done.returncode != 0:
         sys.exit(f"error: {' '.join(command)} failed")
@@ -93,6 +94,7 @@ def render(crates: list[Crate]) -> str:
 
 
 def main() -> None:
+    """Writes both files to the folder that the command line names."""
     if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
     folder = Path(sys.argv[1])
