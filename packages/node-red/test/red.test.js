@@ -111,30 +111,40 @@ test("an instance uses the flow's broker and TLS settings, and keeps its data be
   assert.deepEqual(await red.ended, { code: 0, signal: null });
 });
 
-const lacksPfx = Number.parseInt(require('node-red/package.json').version, 10) < 5 && 'needs Node-RED 5';
-
-test('a PFX certificate is refused by name, unless PEM files override it', { skip: lacksPfx }, async () => {
-  const dir = certificates('red');
-  const { port } = await tlsMosquitto(dir);
-  const names = ['authority.pem', 'certificate.pem', 'key.pem', 'client.p12'];
-  const [ca, certificate, key, p12] = names.map((name) => path.join(dir, name));
-  execFileSync('openssl', ['pkcs12', '-export', '-in', certificate, '-inkey', key, '-out', p12, '-passout', 'pass:']);
-  const cases = [
-    [{ mqtt: 'mqtt' }, /\[error\].*use a PFX/],
-    [{ broker: `mqtts://127.0.0.1:${port}`, tls: 'tls' }, /\[error\].*use a PFX/],
-    [{ mqtt: 'mqtt', ca, certificate, key }, /debug.*\] red-1$/],
-  ];
-  for (const [fields, pattern] of cases) {
-    const red = await instance('red-1', '', (flow, cluster) => {
-      Object.assign(cluster, fields);
-      flow.push({ id: 'mqtt', type: 'mqtt-broker', broker: '127.0.0.1', port, usetls: true, tls: 'tls' });
-      flow.push({ id: 'tls', type: 'tls-config', certType: 'pfx', p12, verifyservercert: true });
-    });
-    await until(`it logs ${pattern}`, () => red.texts.some((line) => pattern.test(line)), 60_000);
-    red.child.kill('SIGKILL');
-    await red.ended;
-  }
+test('a PFX certificate is refused by name, unless PEM files override it', () => {
+  const { optionsOf } = require('node-red-contrib-raft-over-mqtt/options.js');
+  const tls = { addTLSOptions: () => ({ pfx: Buffer.from('a PFX file') }) };
+  const RED = { settings: { userDir: temporary() }, nodes: { getNode: () => tls } };
+  const config = { broker: 'mqtts://127.0.0.1', tls: 'tls' };
+  assert.throws(() => optionsOf(RED, {}, config), /use a PFX/);
+  assert.equal(optionsOf(RED, {}, { ...config, certificate: 'a.pem', key: 'a.key' }).certificate, 'a.pem');
 });
+
+// Node-RED has PFX settings since version 5, on which `.ci/campaign newest` runs these tests.
+if (Number.parseInt(require('node-red/package.json').version, 10) >= 5) {
+  test('the PFX settings of a real Node-RED are recognised', async () => {
+    const dir = certificates('red');
+    const { port } = await tlsMosquitto(dir);
+    const names = ['authority.pem', 'certificate.pem', 'key.pem', 'client.p12'];
+    const [ca, certificate, key, p12] = names.map((name) => path.join(dir, name));
+    execFileSync('openssl', ['pkcs12', '-export', '-in', certificate, '-inkey', key, '-out', p12, '-passout', 'pass:']);
+    const cases = [
+      [{ mqtt: 'mqtt' }, /\[error\].*use a PFX/],
+      [{ broker: `mqtts://127.0.0.1:${port}`, tls: 'tls' }, /\[error\].*use a PFX/],
+      [{ mqtt: 'mqtt', ca, certificate, key }, /debug.*\] red-1$/],
+    ];
+    for (const [fields, pattern] of cases) {
+      const red = await instance('red-1', '', (flow, cluster) => {
+        Object.assign(cluster, fields);
+        flow.push({ id: 'mqtt', type: 'mqtt-broker', broker: '127.0.0.1', port, usetls: true, tls: 'tls' });
+        flow.push({ id: 'tls', type: 'tls-config', certType: 'pfx', p12, verifyservercert: true });
+      });
+      await until(`it logs ${pattern}`, () => red.texts.some((line) => pattern.test(line)), 60_000);
+      red.child.kill('SIGKILL');
+      await red.ended;
+    }
+  });
+}
 
 const STORES = `{
   default: 'led',
