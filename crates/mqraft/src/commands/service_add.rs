@@ -18,6 +18,9 @@ use crate::settings::Layer;
 /// The flags of `mqraft run` that are keys.
 pub(super) static FLAGS: LazyLock<Vec<Arg>> = LazyLock::new(config::key_flags);
 
+/// The key that the commands for the other machines omit, since equal priorities would prefer no machine.
+pub(super) const PRIORITY: &str = "priority";
+
 /// Adds a service to this machine's configuration file, checks and reloads the file, and prints the command for the
 /// other machines.
 #[derive(Args)]
@@ -190,7 +193,7 @@ impl AddArgs {
 
     fn for_other_machines(&self) -> String {
         let mut words = Vec::from(["mqraft", "service", "add", &self.name].map(str::to_owned));
-        for (key, value) in &self.keys.0 {
+        for (key, value) in self.keys.0.iter().filter(|(key, _)| key != PRIORITY) {
             match value.starts_with('-') {
                 _ if config::is_switch(key) => words.push(format!("--{key}")),
                 true => words.push(format!("--{key}={value}")),

@@ -7,11 +7,11 @@ use serde_json::json;
 
 use super::init::paths::for_shell;
 use super::init::section::{list, value_of};
-use super::service_add::{FLAGS, must_lie_in, with_full_path};
+use super::service_add::{FLAGS, PRIORITY, must_lie_in, with_full_path};
 use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output;
+use crate::output::{self, printable};
 use crate::service::args::account::variable;
 use crate::service::args::keys::COMMAND;
 use crate::settings::{Layer, Section, editing};
@@ -53,7 +53,10 @@ impl SetArgs {
                 false => format!("changed {}", file.path.display()),
             };
             let lines = [vec![first], applied.lines.clone()].concat();
-            with_next(lines, "On each other machine that has it:", &next)
+            match &next {
+                Some(next) => with_next(lines, "On each other machine that has it:", next),
+                None => Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n"),
+            }
         };
         let json = || json!({ "config": file.path, "reloaded": applied.is_reloaded, "notes": applied.lines, "next": next });
         output::answer(context.format, text, json)
@@ -141,12 +144,17 @@ impl SetArgs {
         Ok(text)
     }
 
-    fn for_other_machines(&self, keys: &[(String, String)]) -> String {
+    /// The same command for the other machines, or `None` if the change concerns only this one.
+    fn for_other_machines(&self, keys: &[(String, String)]) -> Option<String> {
+        let shared = Vec::from_iter(keys.iter().filter(|(key, _)| key != PRIORITY));
+        if shared.is_empty() && self.command.is_empty() {
+            return None;
+        }
         let mut words = Vec::from(["mqraft", "service", "set", &self.name].map(str::to_owned));
-        words.extend(keys.iter().map(|(key, value)| format!("{key}={value}")));
+        words.extend(shared.iter().map(|(key, value)| format!("{key}={value}")));
         words.extend((!self.command.is_empty()).then(|| "--".to_owned()));
         let words = words.iter().chain(&self.command);
-        Vec::from_iter(words.map(|word| for_shell(word))).join(" ")
+        Some(Vec::from_iter(words.map(|word| for_shell(word))).join(" "))
     }
 }
 

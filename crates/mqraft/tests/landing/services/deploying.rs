@@ -76,9 +76,11 @@ fn set_changes_a_section_and_remove_undoes_add() {
     assert_eq!(file(), before);
     let said = set("priority=150").expect_exit(0);
     said.assert_stdout_has("without a restart");
-    said.assert_stdout_has("  mqraft service set door priority=150");
+    assert!(!said.stdout.contains("other machine"), "{}", said.stdout);
     assert_eq!(file(), before.replace("100 # for", "150 # for"));
-    set("env.A=1 env=B=2 check=true check=pwd -- sh program 2").expect_exit(0);
+    let said = set("priority=150 env.A=1 env=B=2 check=true check=pwd -- sh program 2");
+    let said = said.expect_exit(0);
+    said.assert_stdout_has("  mqraft service set door env.A=1 env.B=2 check=true");
     file().assert_contains("env = { A = \"1\", B = \"2\" }\ncheck = [\"true\", \"pwd\"]\n");
     expect_notes(
         &bench,

@@ -85,9 +85,7 @@ fn service_add_writes_a_section_that_runs_and_takes_a_refused_one_out() {
 
     let said = add("door --priority 150 --check true --check pwd -- sh program 1").expect_exit(0);
     said.assert_stdout_has("service door: added");
-    said.assert_stdout_has(
-        "  mqraft service add door --priority 150 --check true --check pwd --directory /",
-    );
+    said.assert_stdout_has("  mqraft service add door --check true --check pwd --directory /");
     file().assert_contains("[service.door]\ncommand = [\"sh\", \"program\", \"1\"]\npriority = 150\ncheck = [\"true\", \"pwd\"]\n");
     expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);
     node.expect_soon(|| {
