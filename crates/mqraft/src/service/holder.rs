@@ -1,4 +1,4 @@
-//! Tells the log the holders of the claim that this machine waits for.
+//! Logs the holders of the claim that this machine waits for.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -7,6 +7,8 @@ use raft_over_mqtt::{
     Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LOCK_HOLDERS, LeaseId, Queue, Session,
     Transaction,
 };
+
+use super::settings::Settings;
 
 /// After how long the holder of a lock writes its machine's name.
 const SIGN_AFTER: Duration = Duration::from_millis(500);
@@ -17,17 +19,15 @@ const MAX_NAMED: usize = 8;
 /// How long to wait before a queue that could not be read is read again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Awaits `campaign`, and meanwhile names each holder of the election. `machine` is the name of this machine.
+/// Awaits `campaign`, and meanwhile logs each holder of the election.
 pub(super) async fn name_winners<T>(
     session: &Session,
-    name: &str,
-    machine: &str,
+    settings: &Settings,
     campaign: impl Future<Output = T>,
 ) -> T {
     let mut winners = Winners {
         session,
-        name,
-        machine,
+        settings,
         named: None,
     };
     tokio::select! {
@@ -106,8 +106,7 @@ fn machine_key(lease: LeaseId) -> Bytes {
 
 struct Winners<'a> {
     session: &'a Session,
-    name: &'a str,
-    machine: &'a str,
+    settings: &'a Settings,
     /// The token of the winner that was named last.
     named: Option<u64>,
 }
@@ -122,7 +121,8 @@ impl Winners<'_> {
     }
 
     async fn watch(&mut self) -> Result<Infallible, Error> {
-        let range = KeyRange::Prefix(format!("{}{}/", Queue::Election.root(), self.name).into());
+        let name = &self.settings.name;
+        let range = KeyRange::Prefix(format!("{}{name}/", Queue::Election.root()).into());
         let (mut queue, mut changes) = self.session.kv().list_and_watch(range).await?;
         loop {
             if let Some(winner) = queue.iter().min_by_key(|entry| entry.created) {
@@ -142,15 +142,19 @@ impl Winners<'_> {
             return;
         }
         let holder = String::from_utf8_lossy(&winner.value);
-        let hint = match holder == self.machine {
+        let hint = match holder == self.settings.node {
             true => {
                 "that is another process with this machine's name, or an earlier one whose claim has yet to end; "
             }
             false => "",
         };
+        let advice = match self.settings.is_child_of_node {
+            true => "",
+            false => " (to run a second service instead, use another --name)",
+        };
         tracing::info!(
-            "election {:?} is held by {holder:?}, fencing token {token}; {hint}this process waits as a standby (to run a second service instead, use another --name)",
-            self.name
+            "election {:?} is held by {holder:?}, fencing token {token}; {hint}this process waits as a standby{advice}",
+            self.settings.name
         );
     }
 }

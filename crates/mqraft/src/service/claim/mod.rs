@@ -251,9 +251,7 @@ impl Task {
     async fn take(&mut self, contender: &mut Contender) -> Result<Option<Held>, Error> {
         self.check_ttl();
         contender.set_ttl(self.ttl());
-        let Settings {
-            claim, name, node, ..
-        } = &self.settings;
+        let Settings { claim, name, .. } = &self.settings;
         let mut progress = contender.step().await?;
         loop {
             let session = match progress {
@@ -263,7 +261,7 @@ impl Task {
             };
             self.silent_since = None;
             progress = match *claim {
-                Wanted::Election => name_winners(session, name, node, contender.step()).await?,
+                Wanted::Election => name_winners(session, &self.settings, contender.step()).await?,
                 Wanted::Lock { wait: false, .. } => contender.try_step().await?,
                 Wanted::Lock { permits, .. } => {
                     let mut queued = std::pin::pin!(contender.step());
