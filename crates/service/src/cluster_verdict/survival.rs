@@ -137,6 +137,9 @@ impl<'a> Site<'a> {
         survival.by = ready.next().map(|pair| pair.tiebreaker);
         let old = self.facts.nodes.iter().find(|node| node.report.is_none());
         survival.remark = match (&at_risk[..], old) {
+            ([one], _) if one.standbys.is_empty() && one.machine.is_some() => {
+                Some(format!("no other machine offers service {:?}", one.name))
+            }
             ([one], _) => Some(format!(
                 "service {:?} is not ready for a failover",
                 one.name

@@ -252,7 +252,7 @@ fn the_line_names_the_losses() {
         ),
         (
             site("a").serving("a"),
-            "does not survive: the loss of a (service \"door\" is not ready for a failover)",
+            "does not survive: the loss of a (no other machine offers service \"door\")",
         ),
         (
             pair().with("b", |node| node.report = None),
