@@ -66,7 +66,7 @@ function drawEvent(event) {
   const { text, at_ms: at, count, last_ms: last, down_ms: down } = event;
   const facts = [clock(at)];
   if (count > 1) facts.push(`${count} times, last at ${clock(last)}`);
-  if (down !== undefined) facts.push(`${event.down_is_bound ? "up to " : ""}${duration(down)} without work`);
+  if (down !== undefined) facts.push(`${event.down_is_bound ? "up to " : ""}${duration(down)} of downtime`);
   return make("li", { "data-level": level(event) },
     make("span", { class: "what" }, text[0].toUpperCase() + text.slice(1)), make("span", { class: "when" }, facts.join(" · ")),
     event.output ? make("pre", { class: "output" }, event.output.join("\n")) : null);

@@ -113,7 +113,7 @@ function drawFacts({ addresses = [], copied_ms: hasCopy, standbys, target, last_
 
 function drawDrill({ state, since_ms: since, text, legs, skipped }) {
   const worked = legs.filter((leg) => leg.failure === null)
-    .map(({ machine, down_ms: down }) => `${machine}: ${down === null ? "worked" : `${duration(down)} without work`}`);
+    .map(({ machine, down_ms: down }) => `${machine}: ${down === null ? "worked" : `${duration(down)} of downtime`}`);
   return make("div", { class: "drill", "data-state": state }, make("p", {}, `Begun at ${clock(since)}, it ${text}`),
     ...[...worked, ...skipped.map((why) => `Not tried: ${why}`)].map((line) => make("p", { class: "quiet" }, line)));
 }

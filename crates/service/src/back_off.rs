@@ -194,7 +194,7 @@ impl BackOff {
         };
     }
 
-    /// How long the program must work to outweigh its failures. A slow start is time without work, too.
+    /// How long the program must work to outweigh its failures. A slow start counts as downtime.
     fn proof(&self) -> Duration {
         let by_runs = (self.longest_run * PROOF_FACTOR).clamp(LEAST_PROOF, STARTED_WELL);
         by_runs.max(self.longest_start.saturating_mul(PROOF_FACTOR).min(STABLE))

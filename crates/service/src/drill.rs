@@ -81,7 +81,7 @@ impl DrillLeg {
         match (&self.failure, self.down_ms) {
             (Some(why), _) => format!("did not work on {machine}: {why}"),
             (None, Some(ms)) => format!(
-                "worked on {machine} after {} without work",
+                "worked on {machine} after {} of downtime",
                 down_in_words(ms, false)
             ),
             (None, None) => format!("worked on {machine}"),

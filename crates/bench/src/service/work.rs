@@ -66,7 +66,7 @@ impl Work {
             .count()
     }
 
-    /// The time without work between two moments; `None` if work had not resumed at the second.
+    /// The downtime between two moments; `None` if work had not resumed at the second.
     pub(super) fn missed(&self, from: Duration, until: Duration) -> Option<Duration> {
         if *self.writes.last()? + HICCUP < until {
             return None;

@@ -30,11 +30,7 @@ impl HistoryArgs {
             if history.is_empty() {
                 return printable(&format!("service {:?} has no events yet", self.name));
             }
-            let mut rows = vec![
-                ["time", "without work", "event"]
-                    .map(str::to_owned)
-                    .to_vec(),
-            ];
+            let mut rows = vec![["time", "downtime", "event"].map(str::to_owned).to_vec()];
             rows.extend(history.iter().map(row));
             let table = output::table(&rows);
             let mut lines = table.lines().map(str::to_owned);
@@ -79,7 +75,7 @@ pub(super) fn print_event(
     let text = || {
         let down = event
             .down_in_words()
-            .map(|down| format!("\t{down} without work"));
+            .map(|down| format!("\t{down} of downtime"));
         format!(
             "service\t{}\t{}{}",
             printable(service),

@@ -80,7 +80,7 @@ async fn run(mut shell: Shell, event: &ServiceEvent) {
 fn variables(service: &str, event: &ServiceEvent) -> Environment {
     let down = event
         .down_in_words()
-        .map(|down| format!(" ({down} without work)"));
+        .map(|down| format!(" ({down} of downtime)"));
     let name = short_line(service, LOGGED);
     let text = format!("service {name} {}{}", event.text, down.unwrap_or_default());
     vec![

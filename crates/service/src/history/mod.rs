@@ -47,6 +47,8 @@ pub struct Note {
     pub(crate) id: (u64, u64),
     pub(crate) machine: String,
     pub(crate) at: Time,
+    /// When the machine last knew the service to work, if it is down.
+    pub(crate) down_since: Option<Time>,
     pub(crate) event: ServiceEvent,
 }
 
@@ -65,7 +67,7 @@ pub struct HistoryHead {
 struct Progress {
     /// The id of its last note.
     noted: (u64, u64),
-    /// The number of the event that gets the time without work when the program works.
+    /// The number of the event that gets the downtime when the program works.
     #[serde(skip_serializing_if = "Option::is_none")]
     awaits_work: Option<u64>,
     /// The beginning of a run whose end is not known.
@@ -219,7 +221,8 @@ impl Draft {
             }
             EventKind::Started | EventKind::Moved => {
                 own.end_run(None);
-                self.end_predecessor(&mut event);
+                let ago = |since: Time| wall_ms.saturating_sub(millis(now.since(since)));
+                self.end_predecessor(&mut event, note.down_since.map(ago));
                 own.awaits_work = Some(self.insert(event));
             }
             EventKind::Failed => {
@@ -242,10 +245,15 @@ impl Draft {
     }
 
     /// Ends the run of the machine before this start, and takes the cause from it if the new holder has not seen that.
-    fn end_predecessor(&mut self, start: &mut ServiceEvent) {
+    fn end_predecessor(&mut self, start: &mut ServiceEvent, down_since_ms: Option<u64>) {
         let Some(from) = &start.from else { return };
         if let Some(progress) = self.head.machines.get_mut(from) {
-            progress.end_run(start.reason.map(|_| start.at_ms));
+            progress.end_run(match start.reason {
+                None => None,
+                // A take-over may come hours after the machine vanished.
+                Some(MoveReason::Lost) => down_since_ms,
+                Some(_) => Some(start.at_ms),
+            });
         }
         let earlier = self
             .events

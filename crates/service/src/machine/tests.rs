@@ -49,6 +49,15 @@ fn end_repeatedly(machine: &mut Machine, code: u8, times: u32) -> Time {
 }
 
 #[test]
+fn the_signal_of_a_crash_is_named() {
+    for (code, why) in [(139, "exit code 139, SIGSEGV"), (128, "exit code 128")] {
+        let mut machine = holder(false);
+        end_repeatedly(&mut machine, code, 1);
+        assert_eq!(machine.placement.record().why.as_deref(), Some(why));
+    }
+}
+
+#[test]
 fn the_third_crash_fails_the_machine() {
     for (crashes, fitness) in [(2, Fitness::Fit), (3, Fitness::Failed)] {
         let mut machine = holder(false);

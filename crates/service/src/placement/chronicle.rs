@@ -1,4 +1,4 @@
-//! The holder's notes for the history: what has happened, why, and for how long the service did no work.
+//! The holder's notes for the history: what has happened, why, and how long the downtime was.
 //!
 //! Times are measured on this machine's monotonic clock, by a standby too, which may have to report them. Nothing here
 //! affects a decision.
@@ -23,8 +23,8 @@ const MAX_NOTES: usize = 64;
 /// How many notes go into one write.
 const BATCH: usize = 12;
 
-/// How long a repeated failure may wait to be stored together with the next ones.
-const REPEATS_WAIT: Duration = Duration::from_secs(60);
+/// How long a repeated failure may wait to be stored together with the next ones. The history's count lags by this much.
+const REPEATS_WAIT: Duration = Duration::from_secs(5);
 
 /// How many different failures are recognised when they come again.
 const MAX_KNOWN: usize = 8;
@@ -49,6 +49,8 @@ pub(super) struct Chronicle {
     /// That claim is lost or being given up; with the cause if it is lost.
     has_ended: bool,
     lost_for: Option<String>,
+    /// A planned end of that claim, which the successor is expected to record.
+    handed_over: Option<(MoveReason, Time)>,
     /// Why the program is down, and will be started again without a failure.
     interruption: Option<&'static str>,
     /// The end of the program's stderr, for the next failure.
@@ -56,9 +58,9 @@ pub(super) struct Chronicle {
     /// The claim under which the program was last seen to work, if it still does.
     works_under: Option<u64>,
     down: Option<Down>,
-    /// The time without work before the program first worked under this claim.
+    /// The downtime before the program first worked under this claim.
     first_down_ms: Option<u64>,
-    /// The time without work if the holder turns out to have vanished while this machine had no session.
+    /// The downtime if the holder turns out to have vanished while this machine had no session.
     cut: Option<Down>,
     /// Since when the present session lasts.
     back_at: Option<Time>,
@@ -72,11 +74,11 @@ pub(super) struct Chronicle {
     news: News,
 }
 
-/// The beginning of a time without work.
+/// The beginning of a downtime.
 #[derive(Clone, Copy, Debug)]
 struct Down {
     seen_at: Time,
-    /// The time without work may have begun so much earlier.
+    /// How much earlier the downtime may have begun.
     unseen: Duration,
 }
 
@@ -146,13 +148,10 @@ impl Placement {
         }
     }
 
-    /// The claim has ended unasked, for this reason.
+    /// Notes that the claim has expired. The cause need not lie with this machine: its peer or the broker may have failed.
     pub fn lost_claim(&mut self, why: &str, now: Time) {
         if self.run.is_some() && !self.chronicle.has_ended {
-            let cause = format!(
-                "{}: {why}",
-                MoveReason::Lost.in_words(&self.candidacy.machine)
-            );
+            let cause = format!("the claim of {} expired: {why}", self.candidacy.machine);
             self.chronicle.lost_for = Some(cause.clone());
             self.note_end(MoveReason::Lost, cause, now);
         }
@@ -210,7 +209,7 @@ impl Placement {
             .is_none_or(|from| *from == start.machine);
         let lost_for = chronicle.lost_for.take().filter(|_| is_again);
         (chronicle.token, chronicle.has_ended) = (start.token, false);
-        chronicle.first_down_ms = None;
+        (chronicle.first_down_ms, chronicle.handed_over) = (None, None);
         chronicle.standbys = StandbyWatch::after(start.from.clone());
         if self.is_idle() {
             return;
@@ -239,17 +238,19 @@ impl Placement {
         self.chronicle.first_seen.get_or_insert((now, holder));
         self.tell_if_stranded(view, now);
         if self.run.is_none() {
+            self.correct_successor(view);
             return self.follow_others_work(view, now);
         }
         let successor = view.queue.get(1);
         match self.leaving {
             _ if self.chronicle.has_ended => {}
-            // The successor tells why, unless it has an earlier version.
+            // The successor records the reason, unless it has an earlier version.
             Some(reason)
                 if successor.is_some_and(|it| it.record.maintenance.is_some())
                     && reason != MoveReason::Stopped =>
             {
-                self.chronicle.has_ended = true
+                self.chronicle.has_ended = true;
+                self.chronicle.handed_over = Some((reason, now));
             }
             Some(reason) => {
                 let why = self.why_unfit().or(self.why_doubtful());
@@ -269,6 +270,21 @@ impl Placement {
         self.follow_own_work(now);
         if self.chronicle.works_under.is_some() && self.back_off.why.is_none() {
             self.chronicle.news.is_steady(now);
+        }
+    }
+
+    /// Records a planned end after all, if the successor started before this machine's last record had reached it.
+    fn correct_successor(&mut self, view: &ServiceView) {
+        let start = view.start.as_ref();
+        let Some(start) = start.filter(|it| it.token > self.chronicle.token) else {
+            return;
+        };
+        let machine = &self.candidacy.machine;
+        if let Some((reason, at)) = self.chronicle.handed_over.take()
+            && start.from.as_ref() == Some(machine)
+            && start.reason == Some(MoveReason::Lost)
+        {
+            self.note_end(reason, reason.in_words(machine), at);
         }
     }
 
@@ -382,6 +398,7 @@ impl Placement {
             id: (chronicle.token, chronicle.serial),
             machine: self.candidacy.machine.clone(),
             at: now,
+            down_since: chronicle.down.map(|down| down.seen_at),
             event,
         });
     }

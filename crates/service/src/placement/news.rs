@@ -1,7 +1,7 @@
 //! The events that an operator is told of at once, by `--on-event`.
 //!
 //! These events are the holder's notes without the repetitions of a failure. A recovery is told only once the program has shown
-//! that it works, with all the time without work since the last event.
+//! that it works, with all the downtime since the last event.
 
 use std::collections::VecDeque;
 

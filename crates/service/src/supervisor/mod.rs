@@ -332,7 +332,7 @@ impl Supervisor {
             Some(0) | None => {}
             Some(code) => {
                 let why = program.failed_step.take();
-                placement.crashed(&why.unwrap_or_else(|| format!("exit code {code}")), now);
+                placement.crashed(&why.unwrap_or_else(|| describe_exit(code)), now);
             }
         }
         placement
@@ -516,4 +516,23 @@ impl Supervisor {
         });
         outputs.push(Output::Spawn { grant, limits });
     }
+}
+
+/// Describes an exit code, with the signal that it usually stands for. Linux numbers these alike on x86 and ARM.
+fn describe_exit(code: u8) -> String {
+    let signal = match code.saturating_sub(128) {
+        1 => "SIGHUP",
+        2 => "SIGINT",
+        3 => "SIGQUIT",
+        4 => "SIGILL",
+        6 => "SIGABRT",
+        7 => "SIGBUS",
+        8 => "SIGFPE",
+        9 => "SIGKILL",
+        11 => "SIGSEGV",
+        13 => "SIGPIPE",
+        15 => "SIGTERM",
+        _ => return format!("exit code {code}"),
+    };
+    format!("exit code {code}, {signal}")
 }

@@ -63,7 +63,7 @@ impl Plant {
         );
     }
 
-    /// The holder vanishes. The history says so, with a time without work that is no shorter than the true one.
+    /// The holder vanishes. The history says so, with a downtime that is no shorter than the true one.
     fn try_history(&mut self) {
         let (holder, worked) = (self.holder(), self.worked);
         self.machines[holder].power_off();
@@ -80,7 +80,7 @@ impl Plant {
         };
         assert!(
             history.iter().filter(tells).count() == 1,
-            "{Convergence}: gw-{holder} vanished, and {down:?} were without work: {history:#?}"
+            "{Convergence}: gw-{holder} vanished, with a downtime of {down:?}: {history:#?}"
         );
         self.repair();
     }

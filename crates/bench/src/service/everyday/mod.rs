@@ -149,7 +149,7 @@ fn print(events: &[(Event, &str)], runs: &[Run]) -> Vec<String> {
         broken.extend(faults.map(|fault| format!("{name}: {fault}")));
     }
     println!(
-        "Seconds without work (median, longest), the most starts of the program in a run, and numbers of runs\n"
+        "Seconds of downtime (median, longest), the most starts of the program in a run, and numbers of runs\n"
     );
     table.print();
     if events.iter().any(|(event, _)| *event == Event::FencedDrop) {
@@ -182,7 +182,7 @@ impl Run {
         let is_noticed = self.restarts > 0 || self.seconds > UNNOTICED;
         let cost = || {
             format!(
-                "{} restart(s), {:.2} s without work",
+                "{} restart(s), {:.2} s of downtime",
                 self.restarts, self.seconds
             )
         };

@@ -177,7 +177,7 @@ fn the_history_has_a_strip_and_keeps_a_checks_output_as_text() {
     bench.write("sick", "<img src=x>");
     browser.await_text(".history li", "Moved from site-a to site-b", PATIENCE);
     browser.await_text(".history li", "<img src=x>", PATIENCE);
-    browser.await_text(".history li", "without work", PATIENCE);
+    browser.await_text(".history li", "of downtime", PATIENCE);
     let count = |selector: &str| {
         browser.run(&format!(
             "return document.querySelectorAll('{selector}').length"

@@ -15,7 +15,7 @@ fn history(bench: &Bench) -> Vec<Value> {
     answer["history"].as_array().expect("events").clone()
 }
 
-/// Waits for an event whose text has these words, and for its time without work if `is_over`.
+/// Waits for an event whose text has these words, and for its downtime if `is_over`.
 #[track_caller]
 fn await_event(bench: &Bench, words: &str, is_over: bool) -> Value {
     let fits =
@@ -110,7 +110,7 @@ fn a_broker_that_was_away_is_named() {
     a.expect_soon(|| a.log().matches("won election").count() == 2);
     await_event(
         &bench,
-        "started on a: a went down, hung or lost its connection: the broker was away",
+        "started on a: the claim of a expired: the broker was away",
         true,
     );
 }

@@ -27,6 +27,33 @@ fn a_standbys_old_entry_is_not_taken_for_the_holder_after_an_outage() {
 }
 
 #[test]
+fn a_planned_move_is_no_crash_even_if_the_successor_misses_the_last_record() {
+    for is_missed in [false, true] {
+        let mut plant = Plant::default();
+        plant.boot("a", |candidacy| candidacy.is_permanent = true);
+        plant.boot("b", |candidacy| candidacy.is_permanent = true);
+        plant.run(SETTLE);
+        let order = ServiceOrder {
+            target: Some("b".to_owned()),
+            ..ServiceOrder::default()
+        };
+        plant.put(ServiceKey::Order.of(NAME), &order, LeaseId::NONE);
+        if is_missed {
+            assert_eq!(plant.step("a"), Decision::GiveWay(MoveReason::Moved));
+            plant.step("a");
+        }
+        plant.settle();
+        assert_eq!(plant.starts, "ab");
+        let notes = plant.machines["a"].placement.notes().into_iter();
+        let ends = notes.filter(|note| note.event.kind == crate::EventKind::Stopped);
+        assert_eq!(
+            Vec::from_iter(ends.map(|note| note.event.reason)),
+            Vec::from_iter(is_missed.then_some(Some(MoveReason::Moved)))
+        );
+    }
+}
+
+#[test]
 fn a_returning_holder_is_awaited_until_its_record_has_arrived() {
     let mut plant = Plant::of(&["a", "b"]);
     let (_, b) = (plant.end_session("a"), plant.end_session("b"));
