@@ -101,6 +101,10 @@ impl ForbiddenTopics {
         while let Some(first) = self.sent.front_mut()
             && let Some(answer) = first.delivery.answer()
         {
+            // The session has just ended, and `on_disconnected` needs its unanswered messages.
+            if matches!(answer, Err(PublishError::Unanswered)) && publisher.epoch().is_none() {
+                break;
+            }
             let first = self.sent.pop_front();
             match (first, answer) {
                 (Some(first), Ok(())) => self.allow(first.topic),
@@ -248,5 +252,40 @@ pub(crate) fn may_be_for_a_message(reason: &DisconnectReason) -> bool {
         | DisconnectReason::Contested
         | DisconnectReason::HangsUp => true,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqtt::{Event, Options, SessionSetup};
+    use testkit::{Broker, SlowPath};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn publishing_just_after_a_session_has_ended_keeps_the_evidence() {
+        let broker = Broker::builder().start();
+        let path = SlowPath::hanging_up_at(broker.port(), |packet| packet[0] >> 4 == 3, &[]);
+        let options = Options::new(path.url().parse().expect("a URL"));
+        let setup = |_| SessionSetup::without_will("gw-1".to_owned(), Vec::new());
+        let (publisher, mut events) = mqtt::connect(options, setup).expect("usable options");
+        let (mut topics, secret) = (ForbiddenTopics::default(), Arc::from("secret"));
+        let mut found = Vec::new();
+        while found.len() < ENDS as usize {
+            let event = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
+            let event = event.expect("an event in time").expect("an open client");
+            // This fails once the session has ended, as when a timer fires before the event is handled.
+            let _ = topics.publish(
+                &publisher,
+                &secret,
+                Bytes::new(),
+                false,
+                Properties::default(),
+            );
+            if let Event::Disconnected { reason, .. } = event {
+                found.push(topics.on_disconnected(&reason));
+            }
+        }
+        assert_eq!(found, [None, Some(secret)]);
     }
 }
