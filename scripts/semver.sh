@@ -7,8 +7,10 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 release=${1:?name the commit of a release}
 
-# The release's source. Its place is fixed, so that its built documentation can be used again.
-baseline=$(realpath -m "${CARGO_TARGET_DIR:-target}")/semver-baseline
+# The sources are unpacked at fixed places, and built outside them, so that the next run can use the built dependencies.
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
+baseline=$CARGO_TARGET_DIR/semver-baseline
 unpack() {
   rm -rf "$baseline"
   mkdir -p "$baseline"
@@ -17,7 +19,7 @@ unpack() {
 }
 
 # cargo-semver-checks takes a hidden item for a removed one, but released items keep working when we hide them. So it
-# gets a copy of the work tree in which the library hides nothing.
+# gets a copy of the work tree in which no crate hides anything.
 current=${baseline%-baseline}-current
 unhide() {
   sed -i '/^ *#\[doc(hidden)\]$/d' "$@"
@@ -26,7 +28,7 @@ copy_work_tree() {
   rm -rf "$current"
   mkdir -p "$current"
   git ls-files -z | tar -c --null -T - | tar -x -C "$current"
-  mapfile -t sources < <(find "$current/crates/node/src" -name '*.rs')
+  mapfile -t sources < <(grep -rlF '#[doc(hidden)]' "$current"/crates/*/src)
   unhide "${sources[@]}"
 }
 
@@ -37,7 +39,7 @@ check() {
 
 # The names that a lib.rs on stdin exports from the crates that match this pattern.
 exported_from() {
-  tr -d '\n' | grep -oP "pub use (::)?($1)::\K[^;]+" | sed -E 's/ as \w+//g' | grep -oP '\w+' | sort -u
+  tr -d '\n' | grep -oP "pub use (::)?($1)::\K[^;]+" | sed -E 's/ as \w+//g; s/\w+:://g' | grep -oP '\w+' | sort -u
 }
 
 copy_work_tree
