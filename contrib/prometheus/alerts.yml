@@ -47,7 +47,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "Service {{ $labels.name }} has moved to another machine"
-          description: "`mqraft service history {{ $labels.name }}` says why, and for how long it did no work."
+          description: "`mqraft service history {{ $labels.name }}` shows the cause and the downtime."
 
       - alert: MqraftServiceFilesStale
         expr: max by (job, name) (mqraft_service_files_stale) == 1

@@ -481,7 +481,7 @@ impl Runner {
                 self.machine
                     .lost_claim(&match self.contact.cluster().broker_fault() {
                         Some(fault) => format!("the broker was away: {fault}"),
-                        None => "the cluster did not renew the claim".to_owned(),
+                        None => "the cluster did not renew it".to_owned(),
                     });
             }
             _ => {}

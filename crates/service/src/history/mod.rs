@@ -251,7 +251,7 @@ impl Draft {
             progress.end_run(match start.reason {
                 None => None,
                 // A take-over may come hours after the machine vanished.
-                Some(MoveReason::Lost) => down_since_ms,
+                Some(MoveReason::Lost) => down_since_ms.or(Some(start.at_ms)),
                 Some(_) => Some(start.at_ms),
             });
         }
@@ -306,7 +306,7 @@ impl Progress {
     /// The program no longer works there: since this time, or since one that is not known.
     fn end_run(&mut self, at_ms: Option<u64>) {
         if let Some(since_ms) = self.works_since_ms.take() {
-            self.ran_ms = Some(at_ms.unwrap_or(since_ms));
+            self.ran_ms = Some(at_ms.map_or(since_ms, |at_ms| at_ms.max(since_ms)));
         }
     }
 }

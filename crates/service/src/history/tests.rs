@@ -186,14 +186,15 @@ fn only_a_run_that_worked_counts_as_the_last_one() {
 
 #[test]
 fn a_late_take_over_does_not_prolong_the_last_run() {
-    for (down_since, last_ran_ms) in [(Some(Time(60_000_000)), 60_000), (None, 10_000)] {
+    let times = [(Some(60), 60_000), (Some(5), 10_000), (None, 3_600_000)];
+    for (down_since, last_ran_ms) in times {
         let mut stored = Stored::default();
         stored.note(1, 10, works("a", 0));
         stored.store(&Note {
             id: (2, 1),
             machine: "b".to_owned(),
             at: Time(3_600_000_000),
-            down_since,
+            down_since: down_since.map(|second| Time(second * 1_000_000)),
             event: moved("a", "b", MoveReason::Lost),
         });
         assert_eq!(stored.head().last_ran_ms("a"), Some(last_ran_ms));

@@ -50,7 +50,7 @@ pub(super) struct Chronicle {
     has_ended: bool,
     lost_for: Option<String>,
     /// A planned end of that claim, which the successor is expected to record.
-    handed_over: Option<(MoveReason, Time)>,
+    handed_over: Option<(ServiceEvent, Time)>,
     /// Why the program is down, and will be started again without a failure.
     interruption: Option<&'static str>,
     /// The end of the program's stderr, for the next failure.
@@ -199,6 +199,7 @@ impl Placement {
         let chronicle = &mut self.chronicle;
         (chronicle.token, chronicle.has_ended) = (token, false);
         (chronicle.works_under, chronicle.down) = (Some(token), None);
+        chronicle.handed_over = None;
     }
 
     pub(super) fn note_start(&mut self, start: &StartRecord, now: Time) {
@@ -250,7 +251,14 @@ impl Placement {
                     && reason != MoveReason::Stopped =>
             {
                 self.chronicle.has_ended = true;
-                self.chronicle.handed_over = Some((reason, now));
+                let why = match reason {
+                    MoveReason::Failed => self.back_off.why.as_deref(),
+                    MoveReason::Unfit => self.why_unfit().or(self.why_doubtful()),
+                    MoveReason::Moved => view.drilling().map(|_| "a drill"),
+                    _ => None,
+                };
+                let cause = with_why(reason.in_words(&self.candidacy.machine), why);
+                self.chronicle.handed_over = Some((self.end_event(reason, &cause), now));
             }
             Some(reason) => {
                 let why = self.why_unfit().or(self.why_doubtful());
@@ -279,12 +287,12 @@ impl Placement {
         let Some(start) = start.filter(|it| it.token > self.chronicle.token) else {
             return;
         };
-        let machine = &self.candidacy.machine;
-        if let Some((reason, at)) = self.chronicle.handed_over.take()
-            && start.from.as_ref() == Some(machine)
+        if let Some((end, at)) = self.chronicle.handed_over.take()
+            && start.from.as_ref() == Some(&end.machine)
             && start.reason == Some(MoveReason::Lost)
         {
-            self.note_end(reason, reason.in_words(machine), at);
+            // No notification, since the service is running again by now.
+            self.queue_note(end, at, at);
         }
     }
 
@@ -359,15 +367,17 @@ impl Placement {
 
     fn note_end(&mut self, reason: MoveReason, cause: String, now: Time) {
         self.chronicle.has_ended = true;
-        let event = ServiceEvent::new(EventKind::Stopped, &self.candidacy.machine, Some(cause));
-        self.note(
-            ServiceEvent {
-                reason: Some(reason),
-                ..event
-            },
-            now,
-        );
+        self.note(self.end_event(reason, &cause), now);
         self.follow_own_work(now);
+    }
+
+    fn end_event(&self, reason: MoveReason, cause: &str) -> ServiceEvent {
+        let cause = Some(short_line(cause, MAX_CAUSE));
+        ServiceEvent {
+            reason: Some(reason),
+            token: self.chronicle.token,
+            ..ServiceEvent::new(EventKind::Stopped, &self.candidacy.machine, cause)
+        }
     }
 
     pub(super) fn note_own(&mut self, kind: EventKind, cause: Option<String>, now: Time) {
@@ -380,15 +390,21 @@ impl Placement {
         event.cause = event.cause.map(|cause| short_line(&cause, MAX_CAUSE));
         let is_repetition = chronicle.is_repetition(&event, now);
         chronicle.news.add(&event, is_repetition, now);
-        // A service that is not permanent leaves no key behind.
-        if !self.candidacy.is_permanent {
-            return;
-        }
         let due = if is_repetition {
             now + REPEATS_WAIT
         } else {
             now
         };
+        self.queue_note(event, now, due);
+    }
+
+    /// Queues an event that happened `at`, to be stored by `due`.
+    fn queue_note(&mut self, event: ServiceEvent, at: Time, due: Time) {
+        // A service that is not permanent leaves no key behind.
+        if !self.candidacy.is_permanent {
+            return;
+        }
+        let chronicle = &mut self.chronicle;
         chronicle.due = Some(chronicle.due.map_or(due, |earlier| earlier.min(due)));
         chronicle.serial += 1;
         if chronicle.notes.len() == MAX_NOTES {
@@ -397,7 +413,7 @@ impl Placement {
         chronicle.notes.push_back(Note {
             id: (chronicle.token, chronicle.serial),
             machine: self.candidacy.machine.clone(),
-            at: now,
+            at,
             down_since: chronicle.down.map(|down| down.seen_at),
             event,
         });

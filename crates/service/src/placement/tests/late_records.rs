@@ -50,6 +50,10 @@ fn a_planned_move_is_no_crash_even_if_the_successor_misses_the_last_record() {
             Vec::from_iter(ends.map(|note| note.event.reason)),
             Vec::from_iter(is_missed.then_some(Some(MoveReason::Moved)))
         );
+        plant.tell("a", |placement, now| {
+            let news = placement.take_news(now, 0);
+            assert!(news.iter().all(|it| it.kind != crate::EventKind::Stopped));
+        });
     }
 }
 
