@@ -34,7 +34,10 @@ impl Monitor {
                 self.events.stdout().contains(&mark)
             });
         }
-        assert_eq!(self.events.log(), "", "events were lost");
+        // At its start `ip` lists all namespaces, and complains of one that another test is just creating or deleting.
+        let unrelated = "Error: Peer netns reference is invalid.\n";
+        let errors = self.events.log().replace(unrelated, "");
+        assert_eq!(errors, "", "events were lost");
     }
 
     /// Asserts that the address has never been on two machines. Returns how often it was added.
