@@ -85,9 +85,13 @@ def likelihood(scratch: Scratch, mutant: Mutant, name: str) -> tuple[bool, bool,
 def test(executable: Executable, crate: str, name: str) -> Verdict:
     words = ["--exact", name, "--include-ignored", "--nocapture"]
     status, output = executable.run(words, SHORT)
+    # On a slow machine, some tests exceed the short limit without any mutant.
+    limit = LONG if status != 0 and executable.times_out_unmutated(words, SHORT) else SHORT
+    if status is None and limit == LONG:
+        status, output = executable.run(words, limit)
     if status == 0:
         return Verdict()
-    executable.must_pass_unmutated(words, SHORT)
+    executable.must_pass_unmutated(words, limit)
     stories = re.findall(r"testscripts/(\w+)\.txt", output.partition("scripts that failed:")[2])
     if stories:
         return Verdict(some(stories), first_panic(output))

@@ -42,6 +42,10 @@ class Executable:
     def run(self, words: list[str], limit: int, **environment: str) -> tuple[int | None, str]:
         return run(self.path, self.folder, tuple(words), limit, **environment, **{schemata.VARIABLE: self.mutant})
 
+    def times_out_unmutated(self, words: list[str], limit: int) -> bool:
+        """Returns whether the program needs more than half of the time without the mutant."""
+        return run_once(self.unmutated, self.folder, tuple(words), limit // 2)[0] is None
+
     def must_pass_unmutated(self, words: list[str], limit: int, **environment: str) -> str:
         """Returns the output. Half of the time has to be enough."""
         status, output = run_once(self.unmutated, self.folder, tuple(words), limit // 2, **environment)
