@@ -81,13 +81,15 @@ fn measure(dir: &Path, megabytes: usize, rate: Option<&str>, seed: u64) -> [f64;
         .and_then(|()| file.sync_all())
         .expect("room for the file");
     let starts = || holder.log().matches("program started").count();
-    site.ask("service start default --no-wait", |_| true);
+    let stored = format!("stored a copy of {} bytes", bytes.len());
+    // Timed from the command, because a small copy is stored before the program starts.
+    let first_copy = time_between(
+        &site,
+        "service start default --no-wait",
+        || true,
+        || holder.log().contains(&stored),
+    );
     holder.expect_soon(|| starts() >= 2);
-    let first_copy = time_until(&site, || {
-        holder
-            .log()
-            .contains(&format!("stored a copy of {} bytes", bytes.len()))
-    });
     sleep(AGE);
 
     let usage = || Usage::of(holder.child.id());
@@ -108,8 +110,14 @@ fn measure(dir: &Path, megabytes: usize, rate: Option<&str>, seed: u64) -> [f64;
         .and_then(|it| it.parse().ok())
         .expect("the program's longest pause");
     let restarts = starts() - 2 + standby.log().matches("program started").count();
-    site.ask("service move default --to gw-2 --no-wait", |_| true);
-    let moved = time_until(&site, || !standby.stdout().is_empty());
+    let exits = || holder.log().matches("program ended").count();
+    let earlier_exits = exits();
+    let moved = time_between(
+        &site,
+        "service move default --to gw-2 --no-wait",
+        || exits() > earlier_exits,
+        || !standby.stdout().is_empty(),
+    );
     assert!(
         fs::read(site.path("files-2/file")).expect("the copy")[200_000..]
             == fs::read(site.path("files-1/file")).expect("the file")[200_000..]
@@ -167,14 +175,23 @@ fn start(dir: &Path, rate: Option<&str>) -> Site {
     site
 }
 
-fn time_until(site: &Site, condition: impl FnMut() -> bool) -> f64 {
-    let begun = Instant::now();
-    assert!(
-        wait_for(Duration::from_secs(180), condition),
-        "{}",
-        site.logs()
-    );
-    begun.elapsed().as_secs_f64()
+/// Runs an `mqraft` command, and returns the seconds from the first condition to the second.
+///
+/// The command runs in another thread, because both can become true before it exits.
+fn time_between(
+    site: &Site,
+    command: &str,
+    first: impl FnMut() -> bool,
+    second: impl FnMut() -> bool,
+) -> f64 {
+    const DEADLINE: Duration = Duration::from_secs(180);
+    std::thread::scope(|scope| {
+        scope.spawn(|| site.ask(command, |_| true));
+        assert!(wait_for(DEADLINE, first), "{}", site.logs());
+        let begun = Instant::now();
+        assert!(wait_for(DEADLINE, second), "{}", site.logs());
+        begun.elapsed().as_secs_f64()
+    })
 }
 
 /// The kilobytes at the interfaces of both machines, in both directions, from an action until it must have been copied.
