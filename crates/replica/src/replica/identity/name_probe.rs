@@ -201,7 +201,8 @@ impl Replica {
         if let Phase::Probing { since, until } = self.phase
             && until == since + PROBE_GIVEN_UP
         {
-            let round_trip = self.now.since(since);
+            // A running node stops waiting at `until`, so any time beyond that was a pause of this process.
+            let round_trip = self.now.since(since).min(PROBE_GIVEN_UP);
             let until = self.now + PROBE_TIME.max(3 * round_trip);
             self.phase = Phase::Probing { since, until };
         }
@@ -355,6 +356,17 @@ mod tests {
             let have_stopped = [here, comes].map(|node| node.phase == Phase::Stopped);
             assert_eq!(have_stopped, [!stays, stays], "{first} {second} {has_led}");
         }
+    }
+
+    #[test]
+    fn a_pause_during_the_first_probe_does_not_count_as_a_slow_link() {
+        let mut paused = node(7);
+        let probes = connect(&mut paused, 0, Time(0));
+        let resumed = Time(0) + Duration::from_secs(60);
+        hear(&mut paused, &probes, resumed);
+        assert!(matches!(paused.phase, Phase::Probing { .. }));
+        paused.step([Input::Tick], resumed + 3 * PROBE_GIVEN_UP);
+        assert!(paused.phase == Phase::Running);
     }
 
     /// A node that reconnects to one of several brokers keeps its name: a process that starts under it stops.
