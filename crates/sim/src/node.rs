@@ -630,6 +630,9 @@ impl World {
                     Trouble::Filling { .. } if self.plan.profile.is_crowded() => {}
                     Trouble::HungDisk if self.tally.contains_key(Fault::Jump.name()) => {}
                     Trouble::HungDisk if self.pair.holder.is_on_trial() => {}
+                    // A node cannot tell a forged status from one that is signed with another key.
+                    Trouble::PeerHasOtherKey { .. }
+                        if self.tally.contains_key(Fault::WrongStatus.name()) => {}
                     // The founder is down.
                     Trouble::Stopped { .. } | Trouble::Leaderless { .. } => {}
                     _ => panic!("{}: {trouble}", self.hosts[host].name),
