@@ -32,9 +32,11 @@ fn a_broker_that_stores_late_is_fit() {
 
 #[test]
 fn a_broker_that_stores_out_of_order_is_no_tiebreaker() {
+    let _turn = testkit::Turn::timed();
     let broker = Broker::start();
-    // Three is prime to the length of a burst, so the last but one of some burst is held.
-    let delay = |number| Duration::from_millis(if number % 3 == 0 { 60 } else { 0 });
+    // Three is prime to the length of a burst, so the last but one of some burst is held. Subscribers get
+    // the stored copies too, so all are delayed: none may overtake the delivery of an earlier message.
+    let delay = |number| Duration::from_millis(if number % 3 == 0 { 160 } else { 100 });
     let report = examine_tiebreaker(&SlowPath::storing_after(broker.port(), delay));
     let report = report.expect_exit(1);
     report.assert_stdout_has("stores one client's retained messages out of order");

@@ -55,12 +55,11 @@ fn a_crash_is_explained_on_any_machine_and_the_output_is_shown_on_its_own() {
             .contains("\\u001b[2Jcannot log in with hunter2")
     });
     assert_eq!(logs("-n 1").stdout.lines().count(), 1);
-    await_history(
-        &bench,
-        &node,
-        "door",
-        "exit code 3\n    | cannot log in with <hidden>",
-    );
+    let output = "\n    | cannot log in with <hidden>";
+    let history = await_history(&bench, &node, "door", output);
+    // The row may end with a count of repeats by now.
+    let rows = history.split(output).next().unwrap();
+    rows.lines().last().unwrap().assert_contains("exit code 3");
     await_history(&bench, &node, "shy", "exit code 3").assert_lacks("cannot log in");
     let told = || fs::read_to_string(bench.path("told")).unwrap_or_default();
     node.expect_soon(|| told().contains(&json!(["cannot log in with <hidden>"]).to_string()));
