@@ -232,10 +232,10 @@ impl Raft {
         self.pace.broker.sample(took);
         self.pace.awaits_probe = false;
         let broker = self.pace.broker;
-        // The lease is the first limit that a slower link changes, unless a slow disk adds to the commit time.
-        let limit = (LEASE_ROUND_TRIPS * 2 * broker.longest())
-            .max(TIMEOUT_ROUND_TRIPS * self.slow_commit_time());
-        let matters = limit > self.options.election_timeout;
+        // A slower link first lengthens the lease. Together with the disk's time it first keeps a pair from
+        // transferring the lead, for which as many commits must fit into an election timeout.
+        let slowest = (2 * broker.longest()).max(self.slow_commit_time());
+        let matters = LEASE_ROUND_TRIPS * slowest > self.options.election_timeout;
         let repeated_probes = &mut self.pace.repeated_probes;
         let differ = broker.longest() > 2 * broker.steady();
         let is_unsure = matters && (differ || broker.steady().is_zero());
@@ -355,4 +355,32 @@ fn is_recent(answers: &LastThree, at: Time, now: Time) -> bool {
 /// not measured an hour.
 fn sample_bounded(samples: &mut LastThree, took: Duration, election_timeout: Duration) {
     samples.sample(took.min(2 * samples.latest().max(election_timeout)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::effect::Input;
+    use crate::fixture::formed;
+    use crate::raft::Options;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// After the slow probe a commit counts as 220 ms plus the disk's time, and four must fit into a second.
+    #[test]
+    fn a_slow_probe_is_repeated_if_it_would_prevent_a_transfer() {
+        for (disk, is_repeated) in [(MS, false), (50 * MS, true)] {
+            let options = Options {
+                follows_link: true,
+                ..Options::default()
+            };
+            let mut raft = Raft::new(NodeKey(1), options, 7, formed(2), Time(0));
+            raft.pace.disk.sample(disk);
+            for _ in 0..3 {
+                raft.step(Input::RoundTrip(MS), Time(0));
+            }
+            let effects = raft.step(Input::RoundTrip(110 * MS), Time(0));
+            assert_eq!(effects.contains(&Effect::MeasureRoundTrip), is_repeated);
+        }
+    }
 }
