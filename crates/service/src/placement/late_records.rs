@@ -2,7 +2,7 @@
 //!
 //! An entry of a plain election never has one, and runs as soon as it is first. But entries and records arrive through
 //! separate watches, so a standby's entry also lacks its record for a moment when its session begins or ends. Such an
-//! entry must count neither as the holder nor as a machine that has returned.
+//! entry must not count as the holder, as a machine that has returned, or as a better place for the service.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use raft::Time;
 use super::Placement;
 use crate::view::{Queued, ServiceView};
 
-/// How long the first entry must lack a record to count as the holder.
+/// How long an entry must lack a record to count as one of a plain election.
 pub(super) const RECORD_LAG: Duration = Duration::from_secs(1);
 
 /// The first entry of the queue, while it has no record.
@@ -20,6 +20,30 @@ pub(super) struct Unrecorded {
     token: u64,
     /// When it begins to count as the holder; `None` once it does.
     holds_at: Option<Time>,
+}
+
+/// Since when a candidate has been seen fit. An entry without a record looks fit and has the default priority.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FitSince {
+    at: Time,
+    has_record: bool,
+}
+
+impl FitSince {
+    /// Restarts the timer if the record has arrived or gone.
+    pub(super) fn update(earlier: Option<FitSince>, has_record: bool, now: Time) -> FitSince {
+        let unchanged = earlier.filter(|it| it.has_record == has_record);
+        let at = unchanged.map_or(now, |it| it.at);
+        FitSince { at, has_record }
+    }
+
+    /// When the candidate will have been fit for `delay`.
+    pub(super) fn after(self, delay: Duration) -> Time {
+        match self.has_record {
+            true => self.at + delay,
+            false => self.at + delay.max(RECORD_LAG),
+        }
+    }
 }
 
 impl Placement {

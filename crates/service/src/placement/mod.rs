@@ -31,7 +31,7 @@ use chronicle::Chronicle;
 use conditions::{Conditions, Field, Source, Yielding};
 pub use conditions::{DEMOTION, Obstacle};
 use drill::Drilling;
-use late_records::Unrecorded;
+use late_records::{FitSince, Unrecorded};
 use maintenance::Upkeep;
 use run::Run;
 use stalls::Stalls;
@@ -192,7 +192,7 @@ pub struct Placement {
     /// An order has come since this machine started.
     has_new_order: bool,
     /// Since when each candidate has been seen fit.
-    fit_since: BTreeMap<LeaseId, Time>,
+    fit_since: BTreeMap<LeaseId, FitSince>,
     /// The latest holder that was seen, this candidate included.
     holder: Option<Holder>,
     unrecorded: Option<Unrecorded>,
@@ -565,7 +565,10 @@ impl Placement {
         let fit = queued
             .chain(&view.candidates)
             .filter(|(_, record)| fitness(view, record) == Fitness::Fit);
-        let since = |lease: &LeaseId| self.fit_since.get(lease).copied().unwrap_or(now);
+        let since = |lease: &LeaseId| {
+            let has_record = view.candidates.contains_key(lease);
+            FitSince::update(self.fit_since.get(lease).copied(), has_record, now)
+        };
         self.fit_since = fit.map(|(lease, _)| (*lease, since(lease))).collect();
         self.follow_holder(view, now);
         let Candidacy {
@@ -716,7 +719,7 @@ impl Placement {
 
     /// When and why the service is to move to this standby, if it stays fit.
     fn move_due(&self, view: &ServiceView, standby: &Queued) -> Option<(Time, MoveReason)> {
-        let since = *self.fit_since.get(&standby.lease)?;
+        let since = self.fit_since.get(&standby.lease)?;
         let theirs = standby.record.failback_ms.map(Duration::from_millis);
         let failback = theirs.or(self.candidacy.failback);
         if view.is_target(&standby.record.machine) {
@@ -724,11 +727,11 @@ impl Placement {
                 true => Duration::ZERO,
                 false => failback.unwrap_or(TARGET_STEADY),
             };
-            return Some((since + steady, MoveReason::Moved));
+            return Some((since.after(steady), MoveReason::Moved));
         }
         let is_higher = standby.record.priority > self.candidacy.priority;
         Some((
-            since + failback.filter(|_| is_higher)?,
+            since.after(failback.filter(|_| is_higher)?),
             MoveReason::Failback,
         ))
     }

@@ -34,7 +34,7 @@ const NAME: &str = "collector";
 /// For how long faults and orders come.
 const TROUBLE: Duration = Duration::from_secs(600);
 
-/// Lives through these seeds, and returns those that failed. A panic has said why.
+/// Runs these seeds, and returns those that failed. Each failed seed is printed at once, after its panic message.
 pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
     let live = |seed| {
         Plant::new(seed, traces).live();
@@ -45,7 +45,8 @@ pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
         Plant::new(seed, traces).with_files().try_files();
     };
     let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();
-    seeds.filter(fails).collect()
+    let report = |seed: &u64| eprintln!("seed {seed} failed");
+    seeds.filter(fails).inspect(report).collect()
 }
 
 struct Plant {
@@ -287,4 +288,10 @@ fn fifty_seeds_hold() {
 #[test]
 fn a_failed_machine_does_not_win_again_ahead_of_a_sound_one() {
     assert_eq!(run(101_602..101_603, false), [0; 0]);
+}
+
+/// With a failback time of zero, a rebooted machine's entry reaches the holder before its record does.
+#[test]
+fn the_service_does_not_move_for_an_entry_whose_record_is_late() {
+    assert_eq!(run(8_485..8_486, false), [0; 0]);
 }

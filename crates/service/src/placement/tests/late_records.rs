@@ -95,3 +95,32 @@ fn only_an_entry_that_stays_without_a_record_supersedes_a_kept_program() {
     plant.run(RECORD_LAG);
     assert!(is_superseded(&plant));
 }
+
+/// A holder whose priority is below the default one.
+fn with_modest_holder(failback: Duration) -> Plant {
+    let mut plant = Plant::default();
+    plant.boot("a", |it| (it.priority, it.failback) = (50, Some(failback)));
+    plant.run(SETTLE);
+    assert_eq!(plant.starts, "a");
+    plant
+}
+
+#[test]
+fn a_failback_waits_for_the_record_of_a_new_entry() {
+    let mut plant = with_modest_holder(Duration::ZERO);
+    plant.put_bytes(entry(STRAY), "b".into(), STRAY);
+    assert_eq!(plant.step("a"), Decision::Stay);
+    plant.now = plant.now + RECORD_LAG;
+    let failback = Decision::GiveWay(MoveReason::Failback);
+    assert_eq!(plant.step("a"), failback, "a record that never comes");
+}
+
+#[test]
+fn a_standby_whose_record_goes_before_its_entry_causes_no_failback() {
+    let mut plant = with_modest_holder(30 * SECOND);
+    plant.boot("b", |it| it.priority = 10);
+    plant.run(60 * SECOND);
+    let standby = plant.machines.remove("b").unwrap();
+    plant.delete(ServiceKey::Candidate(standby.lease).of(NAME));
+    assert_eq!(plant.step("a"), Decision::Stay);
+}
