@@ -119,7 +119,12 @@ impl World {
     /// The machines are shut down one after the other, as by a UPS, and `broken` does not boot with the others.
     fn power_down(&mut self, broken: usize) {
         let nodes = self.voters();
-        let is_sound = nodes.len() >= 3 && self.is_one_cluster().is_ok();
+        // A machine that is off with an old image may have lost its vote with its data. That is a second failure.
+        let has_second_failure = nodes.iter().filter(|host| **host != broken).any(|host| {
+            let h = &self.hosts[*host];
+            h.process.is_none() && self.sites.plant.restored.contains(&h.disk.key)
+        });
+        let is_sound = nodes.len() >= 3 && self.is_one_cluster().is_ok() && !has_second_failure;
         let (gap, first) = (
             self.rng.spread(MS, 2 * SECOND),
             self.rng.below(nodes.len() as u64) as usize,
