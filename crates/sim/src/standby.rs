@@ -247,8 +247,10 @@ impl World {
         let until = self.now + WHOLE_BOUND;
         let mut since = self.now;
         while self.now < since + SECOND {
-            if !self.is_pair_ready() || leader.is_some_and(|host| self.live_leader() != Some(host))
-            {
+            // On a slow link a node may take longer to leave than its trial lasts.
+            let is_leaving = self.hosts[self.standby()].leaves;
+            let has_other_leader = leader.is_some_and(|host| self.live_leader() != Some(host));
+            if !self.is_pair_ready() || is_leaving || has_other_leader {
                 since = self.now;
             }
             assert!(

@@ -336,7 +336,10 @@ impl World {
             match input {
                 Input::Connected(session) => {
                     let h = &mut self.hosts[host];
-                    if std::mem::take(&mut h.seen.pace.was_cut_off) {
+                    // A node of a pair may have run since its start without any session.
+                    let is_running = h.replica().is_some_and(|it| it.raft().is_some());
+                    let ran_offline = is_running && !h.seen.leading.is_connected();
+                    if std::mem::take(&mut h.seen.pace.was_cut_off) || ran_offline {
                         h.seen.pace.outage_until = now + AFTER_OUTAGE;
                     }
                     if let Some(Process::Node(_, plan)) = &h.process
