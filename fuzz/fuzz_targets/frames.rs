@@ -163,6 +163,7 @@ impl World {
             | Effect::Read(_)
             | Effect::Fence(..)
             | Effect::CancelFence
+            | Effect::SavePairNotes(_)
             | Effect::Event(_) => {}
         }
     }
