@@ -188,9 +188,10 @@ End ==
     /\ Accept
     /\ UNCHANGED <<node, disk, votes, acked, wiped, applied, run, before, waiting>>
 
+\* A write that only measures the disk changes nothing, and is no step of the specification.
 Written ==
     /\ left = 0 /\ line <= Len(Runs[run].lines) /\ Line.input = "written"
-    /\ \E n \in {Line.node} : Persist(n)
+    /\ (\E n \in {Line.node} : Persist(n)) \/ Nothing
     /\ LET held == disk'[Line.node] IN
          /\ held.term = RecordedDisk.term /\ held.vote = RecordedDisk.vote
          /\ held.base = RecordedDisk.base /\ Rest(held.log, held.base) = RecordedDisk.log

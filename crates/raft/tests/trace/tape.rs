@@ -184,7 +184,8 @@ fn hidden(raft: &Raft, now: Time) -> Hidden {
         rest.split(')').next()?.parse().ok()
     };
     let timeout = raft.options().election_timeout;
-    let heard_at = number("heard_at: Some(Time(").map(Time);
+    // The space keeps this from matching `last_heard_at`.
+    let heard_at = number(" heard_at: Some(Time(").map(Time);
     Hidden {
         verified: number("verified: Index(").expect("a follower knows how far it verified"),
         heard: raft.role() == Role::Follower && heard_at.is_some_and(|at| now < at + timeout),
