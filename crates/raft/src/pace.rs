@@ -232,8 +232,8 @@ impl Raft {
         self.pace.broker.sample(took);
         self.pace.awaits_probe = false;
         let broker = self.pace.broker;
-        // A slower link first lengthens the lease. Together with the disk's time it first keeps a pair from
-        // transferring the lead, for which as many commits must fit into an election timeout.
+        // A probe matters if it affects one of two limits. The lease lasts four round trips between voters, and a
+        // pair transfers the lead only if four commits fit into an election timeout.
         let slowest = (2 * broker.longest()).max(self.slow_commit_time());
         let matters = LEASE_ROUND_TRIPS * slowest > self.options.election_timeout;
         let repeated_probes = &mut self.pace.repeated_probes;
