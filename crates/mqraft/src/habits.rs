@@ -1,8 +1,9 @@
 //! Tips for a command line that was refused: the habits of etcdctl and mosquitto_pub, and pasted text.
 
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::pasted;
+use crate::service::args::keys::Key;
 
 /// The commands that take keys.
 const OF_KEYS: [&str; 7] = ["get", "del", "delete", "list", "watch", "put", "export"];
@@ -104,6 +105,14 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
     if let Some(found) = refused.chars().find_map(pasted::describe) {
         return Some(format!("{refused:?} holds {found}"));
     }
+    let key = refused
+        .strip_prefix("--")
+        .filter(|it| Key::find(it).is_some());
+    if let Some(key) =
+        key.filter(|_| has("service") && has("set") && error.kind() == ErrorKind::UnknownArgument)
+    {
+        return Some(format!("write `mqraft service set NAME {key}=VALUE`"));
+    }
     let other = OTHERS
         .iter()
         .find(|(theirs, _)| theirs.contains(&refused.as_str()));
@@ -126,6 +135,7 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
             KEY_PREFIX
         }
         None if has("snapshot") && refused == "status" => "write `mqraft snapshot inspect FILE`",
+        None if has("service") && refused == "status" => "write `mqraft service list`",
         None if is_hex && (has("lease") || has("--lease")) => {
             "a lease is the decimal number that `mqraft lease grant` printed"
         }
@@ -143,6 +153,20 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
         None => return None,
     };
     Some(tip.to_owned())
+}
+
+/// Removes mqraft's internal commands from those that the parser suggests for a misspelt one.
+pub(crate) fn without_internal_commands(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
+        names.retain(|name| !name.starts_with("__"));
+        if !names.is_empty() {
+            error.insert(
+                ContextKind::SuggestedSubcommand,
+                ContextValue::Strings(names),
+            );
+        }
+    }
+    error
 }
 
 /// The mistake in a command line that the parser has taken, and that would do something else than was meant.

@@ -64,7 +64,7 @@ pub fn main() -> ExitCode {
     let Cli { general, command } = match parsed {
         Ok(cli) => cli,
         Err(said) if said.use_stderr() => {
-            log::raw_line(&refusal(&words, &said));
+            log::raw_line(&refusal(&words, &habits::without_internal_commands(said)));
             return Exit::Usage.into();
         }
         // The text of `--help` is an answer.

@@ -86,6 +86,9 @@ fn habits_of_other_programs_and_pasted_text_get_a_tip() {
         ("endpoint health", "mqraft status"),
         ("logs meter", "mqraft service logs NAME"),
         ("history meter", "mqraft service history NAME"),
+        ("service status meter", "mqraft service list"),
+        ("service set meter --priority 150", "NAME priority=VALUE"),
+        ("service set meter --user ann", "NAME user=VALUE"),
         ("put a", "--file -"),
         ("lock a rm file", "write -- before"),
         ("run mosquitto", "`mqraft run -- CMD`"),
@@ -115,6 +118,17 @@ fn habits_of_other_programs_and_pasted_text_get_a_tip() {
     bench.write("pasted", "cluster = “plant-a”\n");
     let refused = bench.run("status --config pasted");
     refused.expect_failure(2, "typographic quote");
+}
+
+#[test]
+fn a_misspelt_command_suggests_no_internal_one() {
+    let bench = Bench::without_broker();
+    let misspelt = bench.run("stauts");
+    assert!(!misspelt.stderr.contains("__"), "{}", misspelt.stderr);
+    misspelt.expect_failure(2, "'status'");
+    let unknown = bench.run("chek");
+    assert!(!unknown.stderr.contains("tip"), "{}", unknown.stderr);
+    unknown.expect_failure(2, "unrecognized subcommand");
 }
 
 #[test]
