@@ -104,6 +104,7 @@ impl AddArgs {
         let file = ConfigFile::open(context)?;
         let (path, section) = (&file.path, text_of(&self.name, &self.keys.0, &self.command));
         self.must_fit(&file, &section)?;
+        must_not_take_broker_address(&file, &self.keys.0)?;
         let line_end = if file.text.ends_with('\n') { "" } else { "\n" };
         let text = format!("{}{line_end}\n{section}", file.text);
         let applied = file.apply(&text, true, "the service is not added").await?;
@@ -218,5 +219,29 @@ pub(super) fn must_lie_in(working: &str, synced: &str) -> Result<(), Failure> {
         false => Err(Failure::usage(format!(
             "a relative `sync-dir` means {synced} here, and not a folder in the program's directory {working}: write the full path"
         ))),
+    }
+}
+
+/// Refuses the broker's address as a floating one: the machine that took it would cut all nodes off from the broker.
+pub(super) fn must_not_take_broker_address(
+    file: &ConfigFile,
+    keys: &[(String, String)],
+) -> Result<(), Failure> {
+    let addresses = keys.iter().filter(|(key, _)| key == "address");
+    let mut ips = addresses.filter_map(|(_, value)| {
+        value
+            .trim()
+            .split(['/', '@', '%', ' '])
+            .next()?
+            .parse()
+            .ok()
+    });
+    // `service set` may be repairing a file that cannot be read yet.
+    let node = file.settings().unwrap_or_default();
+    match ips.find(|ip| node.has_all_brokers_at(*ip)) {
+        Some(ip) => Err(Failure::usage(format!(
+            "{ip} is the address of the broker, which no node could reach any more: give the service a free address"
+        ))),
+        None => Ok(()),
     }
 }

@@ -7,7 +7,9 @@ use serde_json::json;
 
 use super::init::paths::for_shell;
 use super::init::section::{list, value_of};
-use super::service_add::{FLAGS, PRIORITY, must_lie_in, with_full_path};
+use super::service_add::{
+    FLAGS, PRIORITY, must_lie_in, must_not_take_broker_address, with_full_path,
+};
 use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -39,6 +41,7 @@ impl SetArgs {
         let file = ConfigFile::open(context)?;
         let section = must_have(&file, &self.name)?;
         let keys = self.assignments(&section)?;
+        must_not_take_broker_address(&file, &keys)?;
         self.complete_program(&section, &keys);
         let text = self
             .edit(&file.text, &keys)

@@ -1,6 +1,7 @@
 //! The settings of one source (flags, environment or file), and how sources override each other.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -187,6 +188,16 @@ impl Layer {
         let mut brokers = self.brokers().iter().filter_map(|url| Mqtt::new(url).ok());
         let hosts = ["://127.", "://localhost:", "://[::1]"];
         brokers.any(|broker| hosts.iter().any(|host| broker.url().contains(host)))
+    }
+
+    /// Whether there are brokers, and all their URLs have this IP address as the host. Names are not resolved.
+    pub(crate) fn has_all_brokers_at(&self, ip: IpAddr) -> bool {
+        let ip_of = |url: &String| {
+            let url = Mqtt::new(url).ok()?.url();
+            let authority = url.split('/').nth(2)?;
+            Some(authority.parse::<SocketAddr>().ok()?.ip())
+        };
+        !self.brokers().is_empty() && self.brokers().iter().all(|url| ip_of(url) == Some(ip))
     }
 
     pub(crate) fn voters(&self) -> &[String] {

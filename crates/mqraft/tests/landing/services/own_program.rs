@@ -96,3 +96,29 @@ fn service_add_writes_a_section_that_runs_and_takes_a_refused_one_out() {
     });
     assert_eq!(notes(&bench, "first"), ["start 1 on gw-1"]);
 }
+
+/// No node runs, so nothing connects to these addresses or adds them.
+#[test]
+fn service_add_and_set_refuse_the_address_of_the_broker() {
+    let bench = Bench::without_broker();
+    for (broker, address) in [
+        ("mqtt://192.0.2.1", "192.0.2.1/24"),
+        ("ws://192.0.2.1:8080/mqtt", "192.0.2.1@eth0"),
+        ("mqtt://[2001:db8::1]", "2001:db8:0::1/64"),
+    ] {
+        let text =
+            format!("broker = {broker:?}\ninsecure = true\n[service.web]\ncommand = ['true']\n");
+        bench.write("gw-1.toml", &text);
+        for change in [
+            format!("add door --address {address}"),
+            format!("set web address={address}"),
+        ] {
+            let refused = bench.run(&format!("service {change} --config gw-1.toml"));
+            refused.expect_failure(2, "is the address of the broker");
+        }
+        assert_eq!(
+            fs::read_to_string(bench.path("gw-1.toml")).expect("a file"),
+            text
+        );
+    }
+}
