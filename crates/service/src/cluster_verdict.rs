@@ -335,7 +335,7 @@ impl ClusterFacts {
                 Absence::OtherKey => return None,
                 Absence::NoAnswer => Finding::new(
                     format!("no answer from {voter}, in spite of a direct path"),
-                    "its connection to the broker fails, and `mqraft status` on that machine says why",
+                    "its connection to the broker fails or it lacks a new cluster key, and `mqraft status` on that machine says which",
                 ),
                 Absence::Stopped => {
                     Finding::new(format!("voter {voter} was stopped"), "start it again")
@@ -345,7 +345,7 @@ impl ClusterFacts {
                     format!("voter {voter} is offline"),
                     match can_write {
                         true => format!("start it again, or if it is lost for good run `mqraft member replace {voter} NEW`"),
-                        false => "start it again".to_owned(),
+                        false => "start it again, or if it is running check the network".to_owned(),
                     },
                 ),
             })

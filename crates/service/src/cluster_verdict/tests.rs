@@ -355,6 +355,8 @@ fn the_last_line_names_the_most_serious_problem() {
 fn a_remedy_is_one_that_can_work() {
     let problems = trio().without("b").without("c").verdict(0).problems;
     let lines: Vec<String> = problems.iter().map(Problem::to_string).collect();
-    let expected = ["b", "c"].map(|it| format!("voter {it} is offline: start it again"));
+    let expected = ["b", "c"].map(|it| {
+        format!("voter {it} is offline: start it again, or if it is running check the network")
+    });
     assert_eq!(lines, expected);
 }
