@@ -89,10 +89,25 @@ async fn works(url: &str) {
     catches_up(&new, "meanwhile/large", &largest).await;
     let remote = Remote::connect(mqtt(url), "raft", "plant-a", None, SOON);
     let mut remote = soon(remote).await.expect("a session");
-    let saved = soon(remote.save_snapshot(None, false)).await;
-    let saved = saved.expect("saved");
-    assert!(saved.to_bytes().len() > 300_000);
-    assert_ne!(Some(&saved.meta().node), new.leader().as_ref());
+    // A hang-up can start an election, so only a snapshot within one term shows that a follower is preferred.
+    let saves_within_a_term = async || {
+        let (term, leader) = (new.term(), new.leader());
+        let agrees = |it: &RaftNode| it.term() == term && it.leader() == leader;
+        if leader.is_none() || !nodes.iter().all(agrees) {
+            return false;
+        }
+        let saved = remote.save_snapshot(None, false).await.expect("saved");
+        assert!(saved.to_bytes().len() > 300_000);
+        let is_same_term = nodes.iter().all(agrees);
+        if is_same_term {
+            assert_ne!(Some(&saved.meta().node), leader.as_ref());
+        }
+        is_same_term
+    };
+    assert!(
+        wait_for_answer(SOON, saves_within_a_term).await,
+        "no leader lasts"
+    );
 }
 
 #[tokio::test]
