@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use testkit::machines::{now, time_of_day};
 use testkit::{PATIENCE, Rng, wait_for};
 
+use super::BOUND;
 use super::site::{Layout, MACHINES, SERVICE, Site, TAKE_OVER_AFTER, node};
 use super::writes::Writes;
 use crate::faults::worker::{Work, judge};
@@ -143,14 +144,19 @@ impl Lane {
         let is_lost = matches!(fault, PowerLoss | Cut | Pause | Kill | Stop | OneReturns);
         let took = self.await_service(struck_at, is_lost.then(|| node(machine)));
         self.note(&format!("works again after {took:?}"));
+        let wait = match fault {
+            OneReturns | TheOtherReturns => TAKE_OVER_AFTER + STALE_STATUS_WAIT,
+            PathByPath => TAKE_OVER_AFTER,
+            _ => Duration::ZERO,
+        };
+        // The bound is checked at the end, when these logs are gone.
+        if took > BOUND + wait {
+            self.print_recent_logs();
+        }
         self.outcome.recoveries.push(Recovery {
             fault: format!("{}: {fault:?}", self.site.layout.tiebreaker),
             took,
-            wait: match fault {
-                OneReturns | TheOtherReturns => TAKE_OVER_AFTER + STALE_STATUS_WAIT,
-                PathByPath => TAKE_OVER_AFTER,
-                _ => Duration::ZERO,
-            },
+            wait,
         });
         if matches!(fault, BrokerDies | OneWay) {
             self.last_up_to(LONG_MS);
@@ -362,17 +368,24 @@ impl Lane {
     fn note(&mut self, what: &str) {
         self.story.push(format!("{} {what}", time_of_day()));
     }
+
+    fn print_recent_logs(&self) {
+        let logs = self.site.logs();
+        let logs = logs[logs.len().saturating_sub(SHOWN)..].join("\n");
+        println!("--- seed {}\n{}\n{logs}", self.seed, self.story.join("\n"));
+    }
 }
 
 impl Drop for Lane {
     fn drop(&mut self) {
-        let logs = self.site.logs();
         if let Some(dir) = std::env::var_os("MQRAFT_PAIR_LOGS") {
             let file = std::path::Path::new(&dir).join(format!("seed-{}.log", self.seed));
-            let _ = fs::write(file, [&self.story[..], &logs].concat().join("\n"));
+            let _ = fs::write(
+                file,
+                [&self.story[..], &self.site.logs()].concat().join("\n"),
+            );
         } else if std::thread::panicking() {
-            let logs = logs[logs.len().saturating_sub(SHOWN)..].join("\n");
-            println!("--- seed {}\n{}\n{logs}", self.seed, self.story.join("\n"));
+            self.print_recent_logs();
         }
     }
 }
