@@ -75,6 +75,8 @@ impl Pair {
         let why = match self.kind() {
             _ if raft.partner().is_none() => Undecided::Behind,
             Tiebreaker::Fence if self.tiebreak.fails() => Undecided::FenceFails,
+            // The fence command will run once the peer has been silent for long enough.
+            Tiebreaker::Fence if self.tiebreak.is_armed() => return None,
             Tiebreaker::Fence => Undecided::Restarted,
             Tiebreaker::Broker => Undecided::Reconnected,
         };
