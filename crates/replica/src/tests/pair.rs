@@ -178,6 +178,81 @@ fn a_node_that_is_stopped_passes_its_vote_on_and_is_not_fenced() {
     }
 }
 
+/// The stall outlasts the transfer, so the node that stops is elected again and has to start over.
+#[test]
+fn a_leader_that_stops_while_its_peer_stalls_is_not_fenced() {
+    for is_listed in [false, true] {
+        for stall_ms in [1_000, 1_300, 1_600, 1_900] {
+            let mut plant = pair(Tiebreaker::Fence, is_listed);
+            let peer = other(leader(&plant));
+            stop_leader_during_stall(&mut plant, Duration::from_millis(stall_ms));
+            plant.run(FAILOVER);
+            assert_eq!(voters(&plant, peer), [peer], "after {stall_ms} ms");
+            assert_eq!((fences(&plant, "a"), fences(&plant, "b")), (0, 0));
+            assert_eq!(plant.sole_runner(), peer);
+        }
+    }
+}
+
+#[test]
+fn a_follower_that_stops_while_its_leader_is_silent_is_not_fenced() {
+    for is_listed in [false, true] {
+        let mut plant = pair(Tiebreaker::Fence, is_listed);
+        let peer = leader(&plant);
+        let stopping = other(peer);
+        plant.stop_program(stopping);
+        plant.world.deaf_to = [(stopping, peer)].into();
+        plant.run(SECOND * 3 / 2);
+        assert_eq!(plant.world.node(stopping).replica.status().leader, None);
+        plant.world.step(&name(stopping), vec![Input::Leave]);
+        plant.world.deaf_to.clear();
+        plant.run(2 * SECOND);
+        assert!(plant.world.node(stopping).replica.has_stopped());
+        assert_eq!(voters(&plant, peer), [peer]);
+        plant.run(FAILOVER);
+        assert_eq!((fences(&plant, "a"), fences(&plant, "b")), (0, 0));
+    }
+}
+
+#[test]
+fn a_peer_that_stalls_too_long_for_a_hand_over_runs_the_fence_command() {
+    let mut plant = pair(Tiebreaker::Fence, true);
+    let peer = other(leader(&plant));
+    stop_leader_during_stall(&mut plant, 6 * SECOND);
+    assert_eq!(fences(&plant, other(peer)), 0);
+    let deadline = plant.world.now + 30 * SECOND;
+    while fences(&plant, peer) == 0 {
+        assert!(plant.world.now < deadline, "no fence command has run");
+        let trouble = plant.trouble(peer);
+        assert!(!trouble.contains("may not fence"), "{trouble}");
+        plant.run(SECOND / 2);
+    }
+}
+
+/// Tells the leader to stop while its peer's disk hangs. Returns when it has stopped and the disk works again.
+fn stop_leader_during_stall(plant: &mut Plant, stall: Duration) {
+    let (stopping, start) = (leader(plant), plant.world.now);
+    plant.stop_program(stopping);
+    plant.world.hang_disk(other(stopping));
+    plant.world.step(&name(stopping), vec![Input::Leave]);
+    let mut is_hung = true;
+    while is_hung || !plant.world.node(stopping).down {
+        let node = plant.world.node(stopping);
+        let elapsed = plant.world.now.since(start);
+        if node.replica.has_stopped() {
+            plant.world.vanish(stopping);
+        } else {
+            assert!(elapsed < 5 * SECOND, "{stopping} has not stopped");
+            plant.world.step(&name(stopping), vec![Input::Relinquished]);
+        }
+        if is_hung && elapsed >= stall {
+            plant.world.mend_disk(other(stopping));
+            is_hung = false;
+        }
+        plant.world.run(Duration::from_millis(1));
+    }
+}
+
 #[test]
 fn the_survivor_goes_on_once_the_fence_has_confirmed() {
     let mut plant = pair(Tiebreaker::Fence, true);

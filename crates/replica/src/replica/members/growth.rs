@@ -388,12 +388,10 @@ impl Replica {
         if self.growth.departure.as_ref().is_none_or(is_over) {
             self.growth.departure = Some(begun);
         }
-        let Some(departure) = &self.growth.departure else {
-            return false;
-        };
-        let leaving = self.leaving_time();
-        let (until, is_asked) = (departure.since + leaving, departure.is_asked);
-        if self.now >= until || (is_asked && answered) {
+        let departure = self.growth.departure.as_ref();
+        let is_asked = departure.is_some_and(|departure| departure.is_asked);
+        let is_late = self.departure_deadline().is_none_or(|at| self.now >= at);
+        if is_late || (is_asked && answered) {
             return false;
         }
         if self.leads() {
@@ -412,6 +410,7 @@ impl Replica {
             leads: false,
             is_asked: true,
         });
+        let leaving = self.leaving_time();
         self.leaves_by(self.now + leaving);
         self.request_change(changes, leaving);
         self.send_requests();
@@ -420,10 +419,13 @@ impl Replica {
 
     /// When passing the vote on is given up.
     pub(crate) fn departure_deadline(&self) -> Option<Time> {
-        self.growth
-            .departure
-            .as_ref()
-            .map(|departure| departure.since + self.leaving_time())
+        let departure = self.growth.departure.as_ref()?;
+        // A transfer that times out can cost a leader its term. It then needs an election and a second transfer.
+        let retry = match departure.leads && self.has_online_partner() {
+            true => 2 * self.campaign_timeout(),
+            false => Duration::ZERO,
+        };
+        Some(departure.since + self.leaving_time() + retry)
     }
 
     fn leaving_time(&self) -> Duration {
@@ -493,7 +495,7 @@ impl Replica {
         let change = match (spares.first(), stops) {
             (Some(successor), _) => MemberChange::Promote(*successor),
             (None, Some(stops)) => MemberChange::Demote(stops),
-            (None, None) => return false,
+            (None, None) => return self.has_online_partner(),
         };
         let members = vec![change];
         self.consensus(raft::Input::Reconfigure {
@@ -502,6 +504,16 @@ impl Replica {
             settings: None,
         });
         true
+    }
+
+    /// Whether this node is in a pair whose other voter is online.
+    ///
+    /// A node that stops waits for such a voter even if it does not answer at the moment. If the node stopped with its
+    /// vote, the other would have to use the tiebreaker, and a fence would switch this machine off.
+    pub(crate) fn has_online_partner(&self) -> bool {
+        let is_online = |key| self.shares_tiebreaker(key) && self.reaches(key, &self.called(key));
+        let partner = self.raft.as_ref().and_then(Raft::partner);
+        !self.live.is_empty() && partner.is_some_and(is_online)
     }
 
     /// The changes that let the other voters decide without this node; none where they do anyway.
