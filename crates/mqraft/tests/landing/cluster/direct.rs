@@ -100,12 +100,11 @@ fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
     });
     let _strangers: Vec<TcpStream> = strangers.map(|it| it.expect("a connection")).collect();
 
-    let [old, new] = [key.clone(), bench.keygen("next")].map(|file| {
-        let keys = raft_over_mqtt::KeyFile::read(file.as_ref());
-        keys.expect("a key file")
-    });
-    let new = new.to_text().lines().find_map(|line| line.parse().ok());
-    let both = old.add_next(new.expect("a key")).expect("a second key");
+    let old = raft_over_mqtt::KeyFile::read(key.as_ref()).expect("a key file");
+    // A key's id is short, so a random key can have the id of the old one.
+    let new_keys = (0..8).map(|_| raft_over_mqtt::generate_cluster_key().expect("a key"));
+    let mut added = new_keys.filter_map(|new| old.clone().add_next(new).ok());
+    let both = added.next().expect("a second key");
     let promoted = both.clone().promote().expect("the second step");
     for (step, keys) in [
         both,
