@@ -30,7 +30,8 @@ apt() {
 install /dev/stdin "$machine/bin/systemctl" <<'END'
 #!/bin/sh -e
 [ "$1 $2" = 'enable --now' ]
-setsid sh -c "exec $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$3.service")" </dev/null >>"$HOME/../$3.journal" 2>&1 &
+# Returns only once the node is in its own session, where the end of the caller's terminal cannot kill it.
+setsid --wait sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$3.service") &" </dev/null >>"$HOME/../$3.journal" 2>&1
 END
 
 journalctl() {

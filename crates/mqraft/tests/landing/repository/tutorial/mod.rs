@@ -150,6 +150,18 @@ impl Site {
     }
 }
 
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for host in &MACHINES[1..] {
+                let journal = self.bench.path(&format!("{host}/mqraft.journal"));
+                let journal = fs::read_to_string(journal).unwrap_or_default();
+                println!("The journal of {host}:\n{journal}");
+            }
+        }
+    }
+}
+
 fn page(name: &str) -> String {
     fs::read_to_string(root().join(name)).expect("a page")
 }
