@@ -307,31 +307,31 @@ impl Request {
 }
 
 /// Builds a copy that has every batch stored before the call, and a watch for the batches after those.
+///
+/// The batches after the snapshot have two sources. Their keys last until the next trim, which busy writers can reach
+/// before every listing ends. A watch still sees trimmed batches, but only recent ones. Attempts alternate between them.
 async fn load<M: StateMachine>(storage: &Storage, id: u64) -> Result<(Core<M>, Watch)> {
+    let mut prefer_watch = false;
     loop {
-        if let Some(loaded) = try_load(storage, id).await? {
+        if let Some(loaded) = try_load(storage, id, prefer_watch).await? {
             return Ok(loaded);
         }
+        prefer_watch = !prefer_watch;
     }
 }
 
-/// Returns `None` if a newer snapshot has replaced what was being read.
-async fn try_load<M: StateMachine>(storage: &Storage, id: u64) -> Result<Option<(Core<M>, Watch)>> {
-    let manifest = storage.manifest().await?;
-    let mut snapshot = None;
-    if manifest != Manifest::default() {
-        snapshot = storage.snapshot(manifest).await?;
-        if snapshot.is_none() {
-            return match storage.manifest().await? == manifest {
-                true => Err(storage.error(Fault::Damaged("the snapshot is incomplete"))),
-                false => Ok(None),
-            };
-        }
-    }
-    let restore = move || Core::<M>::new(id, snapshot.as_deref().map(|bytes| (manifest, bytes)));
-    let mut core = offload(storage, restore).await?;
-
+/// Returns `None` if the batches after the snapshot were gone before they could be read.
+async fn try_load<M: StateMachine>(
+    storage: &Storage,
+    id: u64,
+    prefer_watch: bool,
+) -> Result<Option<(Core<M>, Watch)>> {
+    let mut core: Core<M> = load_snapshot(storage, id).await?;
+    let manifest = core.manifest;
     let head = storage.head().await?;
+    if prefer_watch && !core.is_newer_than_log() {
+        return replay_from_watch(storage, core, head.revision).await;
+    }
     let batches = storage
         .batches(core.progress.revision, head.revision)
         .await?;
@@ -354,10 +354,38 @@ async fn try_load<M: StateMachine>(storage: &Storage, id: u64) -> Result<Option<
     if core.manifest == manifest {
         return Err(storage.error(Fault::Damaged("the log is incomplete")));
     }
+    // The log was trimmed meanwhile.
+    replay_from_watch(storage, core, head.revision).await
+}
 
-    // The log was trimmed meanwhile. Under heavy load that could happen on every attempt, but a watch still sees it.
+/// Builds a copy from the current snapshot. Starts again if a newer one replaces it meanwhile.
+async fn load_snapshot<M: StateMachine>(storage: &Storage, id: u64) -> Result<Core<M>> {
+    let mut manifest = storage.manifest().await?;
+    let snapshot = loop {
+        if manifest == Manifest::default() {
+            break None;
+        }
+        if let Some(bytes) = storage.snapshot(manifest).await? {
+            break Some(bytes);
+        }
+        let newer = storage.manifest().await?;
+        if newer == manifest {
+            return Err(storage.error(Fault::Damaged("the snapshot is incomplete")));
+        }
+        manifest = newer;
+    };
+    let restore = move || Core::new(id, snapshot.as_deref().map(|bytes| (manifest, bytes)));
+    offload(storage, restore).await
+}
+
+/// Applies the batches up to revision `through`. Returns `None` if a watch no longer reaches back to them.
+async fn replay_from_watch<M: StateMachine>(
+    storage: &Storage,
+    mut core: Core<M>,
+    through: u64,
+) -> Result<Option<(Core<M>, Watch)>> {
     let mut log = storage.watch(core.progress.revision);
-    while core.progress.revision < head.revision {
+    while core.progress.revision < through {
         match storage.next_change(&mut log).await? {
             Change::Batch(batch) => core
                 .apply(batch.created, &batch.value)

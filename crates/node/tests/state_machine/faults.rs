@@ -118,21 +118,7 @@ struct World {
 async fn a_machine_agrees_with_a_plain_model_under_random_faults() {
     use Strike::*;
     let _turn = Turn::heavy();
-    let seed = number_from_env("MQRAFT_SEED", 1);
-    println!("MQRAFT_SEED={seed}");
-    // Megabytes of commands delay heartbeats in a debug build, so the default of 150 ms would keep deposing leaders.
-    let cluster = TestCluster::start_with(NAMES, |url, name| {
-        Ok(RaftNode::initialize(mqtt(url), name).election_timeout(Duration::from_secs(1)))
-    })
-    .await;
-    let mut world = World {
-        client: cluster.client().await.kv(),
-        cluster,
-        rng: Rng::with_seed(seed),
-        history: Arc::default(),
-        processes: BTreeMap::new(),
-    };
-    world.start_all();
+    let mut world = World::new().await;
     for _ in 0..number_from_env("MQRAFT_MACHINE_ROUNDS", 1) {
         let mut strikes = [
             KillLeader,
@@ -153,7 +139,37 @@ async fn a_machine_agrees_with_a_plain_model_under_random_faults() {
     world.check().await;
 }
 
+#[tokio::test]
+#[ignore = "takes two minutes: .ci/campaign tests"]
+async fn a_copy_catches_up_while_others_write_at_full_speed() {
+    let _turn = Turn::heavy();
+    let mut world = World::new().await;
+    for _ in 0..30 {
+        world.strike(Strike::CutOffForLong).await;
+    }
+    world.check().await;
+}
+
 impl World {
+    async fn new() -> World {
+        let seed = number_from_env("MQRAFT_SEED", 1);
+        println!("MQRAFT_SEED={seed}");
+        // Megabytes of commands delay heartbeats in a debug build, so the default of 150 ms would keep deposing leaders.
+        let cluster = TestCluster::start_with(NAMES, |url, name| {
+            Ok(RaftNode::initialize(mqtt(url), name).election_timeout(Duration::from_secs(1)))
+        })
+        .await;
+        let mut world = World {
+            client: cluster.client().await.kv(),
+            cluster,
+            rng: Rng::with_seed(seed),
+            history: Arc::default(),
+            processes: BTreeMap::new(),
+        };
+        world.start_all();
+        world
+    }
+
     async fn strike(&mut self, strike: Strike) {
         let leader = self.cluster.leader().await;
         let is_leader = |name: &&str| *name == leader.name();
