@@ -66,7 +66,11 @@ if [ "$skipped" != 0 ]; then
 fi
 if [ -s "$scratch/failed" ]; then
   printf '\nFailed:\n'
-  sed 's/^/  /' "$scratch/failed"
+  while read -r name; do
+    echo "  $name"
+    # The start of its panic, for logs of which only the end is kept.
+    grep -F -m 1 -A 3 "thread '$name'" "$scratch/output" | cut -c -1000 | sed 's/^/    /' || true
+  done <"$scratch/failed"
 fi
 echo
 [ "$ignored" = 0 ] || echo "Not counted: $ignored with #[ignore], which belong to .ci/campaign or are helpers of other tests."
