@@ -320,7 +320,7 @@ async fn load<M: StateMachine>(storage: &Storage, id: u64) -> Result<(Core<M>, W
     }
 }
 
-/// Returns `None` if the batches after the snapshot were gone before they could be read.
+/// Returns `None` if a newer snapshot made this attempt useless, or a watch no longer reaches back far enough.
 async fn try_load<M: StateMachine>(
     storage: &Storage,
     id: u64,
@@ -329,6 +329,7 @@ async fn try_load<M: StateMachine>(
     let mut core: Core<M> = load_snapshot(storage, id).await?;
     let manifest = core.manifest;
     let head = storage.head().await?;
+    // A newer program must start again if the snapshot changes, which only the listing below checks.
     if prefer_watch && !core.is_newer_than_log() {
         return replay_from_watch(storage, core, head.revision).await;
     }
