@@ -127,7 +127,12 @@ impl World {
             let Some((input, own)) = self.following.pop_front() else {
                 break;
             };
-            for effect in self.replica.step([input], self.now) {
+            let environment = replica::Environment {
+                now: self.now,
+                wall_clock: None,
+                backlog: replica::Backlog::default(),
+            };
+            for effect in self.replica.step([input], environment) {
                 self.carry_out(effect, own);
             }
             // Asked for after each step by whoever drives the node.

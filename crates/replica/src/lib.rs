@@ -1,7 +1,7 @@
 //! The complete protocol logic of a node, without I/O.
 //!
 //! [`Replica`] wraps [`raft::Raft`] and adds what a node needs to work over an MQTT broker. It is
-//! driven in the same way: the caller passes in [`Input`]s and the current time, and carries out
+//! driven in the same way: the caller passes in [`Input`]s and the [`Environment`], and carries out
 //! the resulting [`Effect`]s. It never touches a clock, a random source, a socket or a file. The
 //! `raft-over-mqtt` library provides those in production, and the simulator does in tests.
 //!
@@ -61,9 +61,10 @@ pub use presence::session_plan::SessionPlan;
 pub use presence::survey::Survey;
 pub use presence::{ActiveNode, MAX_NODES, PresenceEvent, PresenceRole};
 pub use replica::{
-    Autopilot, Availability, Bequest, Config, Effect, Event, Gatherings, HandOver, Input,
-    LeaderTask, Limit, Part, RecordLease, Replica, ServiceRecords, Sizes, StartError, StopReason,
-    TaskEnd, TooShort, TransferReason, VoterState, Work, WorkHistory, WriteId,
+    Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, Gatherings,
+    HandOver, Input, LeaderTask, Limit, Part, RecordLease, Replica, ServiceRecords, Sizes,
+    StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work, WorkHistory,
+    WriteId,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use replica::{Input, Publish};
 
 use crate::event::{Delivery, Event, MS, Micros, SECOND};
-use crate::node::Process;
 use crate::pair::{PairEvent, is_flag};
 use crate::trace;
 use crate::world::World;
@@ -292,8 +291,12 @@ impl World {
             format!("session {id} with broker {broker}, epoch {epoch}")
         });
         let address = format!("{broker}.{}", self.brokers.all[broker].address);
-        if let Some(Process::Node(replica, _)) = &mut self.hosts[host].process {
-            replica.set_broker_addresses(session.link, vec![address]);
+        if self.hosts[host].is_node() {
+            self.hosts[host].inbox.push(Input::BrokerFound {
+                link: session.link,
+                addresses: vec![address],
+                is_local: false,
+            });
         }
         self.send_down(id, Delivery::Connected { epoch });
         let session = &self.brokers.sessions[&id];

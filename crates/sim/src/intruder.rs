@@ -54,18 +54,18 @@ impl World {
         if self.hosts[host].process.is_none() || self.hosts[host].paused {
             return false;
         }
-        let now = self.hosts[host].clock.read(self.now);
+        let environment = self.environment(host);
         let Some(Process::Node(replica, _)) = &mut self.hosts[host].process else {
             return false;
         };
         // What is due by now is done first, so that the intruder is not blamed for it.
-        let mut due = replica.step([Input::Tick], now);
+        let mut due = replica.step([Input::Tick], environment);
         let before = self.fingerprint(host);
         let Some(Process::Node(replica, _)) = &mut self.hosts[host].process else {
             return false;
         };
         let input = Input::received(topic.to_owned(), payload.clone());
-        let effects = replica.step([input], now);
+        let effects = replica.step([input], environment);
         let after = self.fingerprint(host);
         assert_eq!(before, after, "{topic}: an intruder had an effect");
         for effect in &effects {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use raft::{NodeKey, Role, Time};
 use replica::{
-    Client, ClientEffect, ClientInput, ClientPlan, Config, Effect, Event as Told, Input, Name,
-    PairEvent, Plan, Publish, Replica, SessionPlan, StopReason, Trouble,
+    Backlog, Client, ClientEffect, ClientInput, ClientPlan, Config, Effect, Environment,
+    Event as Told, Input, Name, PairEvent, Plan, Publish, Replica, SessionPlan, StopReason,
+    Trouble,
 };
 
 use store::{OpenError, WriteError};
@@ -235,6 +236,7 @@ impl World {
                     .filter(|after| !after.is_zero()),
                 pair_notes: h.disk.pair_notes.clone(),
                 boot: h.boot,
+                bequest: self.sites.elections.on_start(host),
                 services: replica::ServiceRecords {
                     count: crate::standby::count_services,
                     ..service::RECORDS
@@ -259,8 +261,7 @@ impl World {
                 seed,
                 local,
             );
-            let mut replica = replica.expect("a disk that it wrote itself");
-            self.sites.elections.on_start(host, &mut replica);
+            let replica = replica.expect("a disk that it wrote itself");
             let plan = replica.session_plan();
             Process::Node(Box::new(replica), plan)
         };
@@ -476,13 +477,14 @@ impl World {
         }
         let local = self.hosts[host].clock.read(self.now);
         self.check_inputs(host, &inputs, local);
+        let environment = self.environment(host);
         let h = &mut self.hosts[host];
         match &mut h.process {
             None => return,
             Some(Process::Node(replica, _)) => {
                 let plotted = self.plot.is_some();
                 let before = plotted.then(|| replica.role());
-                let effects = replica.step(inputs, local);
+                let effects = replica.step(inputs, environment);
                 let after = plotted.then(|| replica.role());
                 self.observe(host, &effects);
                 if let Some(Some(role)) = after.filter(|_| after != before) {
@@ -501,6 +503,14 @@ impl World {
         match stopped {
             true => self.has_stopped(host),
             false => self.set_timer(host),
+        }
+    }
+
+    pub(crate) fn environment(&self, host: usize) -> Environment {
+        Environment {
+            now: self.hosts[host].clock.read(self.now),
+            wall_clock: None,
+            backlog: Backlog::default(),
         }
     }
 
@@ -907,6 +917,17 @@ fn client_input(input: Input) -> ClientInput {
         Input::Unwatch(token) => ClientInput::Unwatch(token),
         Input::Tick
         | Input::Task(_)
+        | Input::BrokerFound { .. }
+        | Input::BrokerFailed(..)
+        | Input::DirectAddresses(_)
+        | Input::DirectPeers(_)
+        | Input::DirectNeighbours(_)
+        | Input::SetAside(_)
+        | Input::Poll
+        | Input::TakeOver
+        | Input::SetTags(_)
+        | Input::SetRelinquishTimeout(_)
+        | Input::SystemStopping
         | Input::Forbidden(..)
         | Input::Persisted(_)
         | Input::FormationSaved

@@ -316,28 +316,31 @@ impl DirectPaths {
         }
     }
 
-    /// Tells the pure node what has changed, before its step. `round_trip` is that to the broker, if one is there.
-    pub(crate) fn inform(&mut self, replica: &mut Replica, round_trip: Option<Duration>) {
+    /// Returns the inputs for what has changed since the last step. `round_trip` is that to the broker, if one is there.
+    pub(crate) fn changes(&mut self, round_trip: Option<Duration>) -> Vec<Input> {
+        let mut inputs = Vec::new();
         let wait = round_trip.map(|took| BROKER_WAIT + BROKER_WAIT_ROUND_TRIPS * took);
         self.hub.set_broker_wait(wait.unwrap_or_default());
         if self.setting.is_local_only {
-            return replica.expect_local_clients();
+            return inputs;
         }
         if self.listening.1.has_changed().unwrap_or(false) {
             let Listening { port, addresses } = self.listening.1.borrow_and_update().clone();
-            replica.set_direct_addresses(addresses.iter().map(ToString::to_string).collect());
+            let addresses = addresses.iter().map(ToString::to_string);
+            inputs.push(Input::DirectAddresses(addresses.collect()));
             self.change_book(|book| book.port = port.or(book.port));
         }
         self.are_peers_new |=
             std::mem::replace(&mut self.reached_broker, wait.is_some()) != wait.is_some();
         if std::mem::take(&mut self.are_peers_new) {
-            replica.set_direct_neighbours(self.neighbours().into_iter());
+            inputs.push(Input::DirectNeighbours(self.neighbours()));
             let mut names: Vec<String> =
                 self.peers.values().map(|peer| peer.name.clone()).collect();
             names.sort_unstable();
             names.dedup();
-            replica.set_direct_peers(names);
+            inputs.push(Input::DirectPeers(names));
         }
+        inputs
     }
 
     /// The connected nodes with their addresses; none while a broker lets each node speak for itself.

@@ -80,14 +80,14 @@ impl TestMessages {
         };
         let (mut asker, mut greeter) = (start()?, start()?);
         let own = topics.unicast(&me, &me);
-        let probe = said_on(&own, asker.step([connected()], clock::now()));
+        let probe = said_on(&own, asker.step([connected()], idle_at(clock::now())));
         let probe = probe.expect("a node that connects asks whether its name is free");
         // Each has a key of its own, so that no sequence number is used for two frames.
-        greeter.step([connected()], clock::now());
+        greeter.step([connected()], idle_at(clock::now()));
         let mut hello = None;
         for _ in 0..2 {
             let later = clock::now() + PROBED;
-            let effects = greeter.step([Input::Tick], later);
+            let effects = greeter.step([Input::Tick], idle_at(later));
             hello = hello.or(said_on(&topics.broadcast(&me), effects));
         }
         let mut quiet = [0; HEADER];
@@ -154,7 +154,7 @@ impl TestMessages {
     pub(super) fn is_taken_by(&mut self, payload: Bytes) -> bool {
         let topic = self.own_topic();
         let heard = Input::received(topic, payload);
-        let effects = self.asker.step([heard], clock::now());
+        let effects = self.asker.step([heard], idle_at(clock::now()));
         let taken = |effect: &Effect| {
             matches!(effect, Effect::Event(Event::Stop(StopReason::NameTaken(_))))
         };
@@ -206,6 +206,15 @@ fn said_on(topic: &str, effects: Vec<Effect>) -> Option<Publish> {
     })
 }
 
+/// The environment of a node that only drafts messages.
+fn idle_at(now: raft::Time) -> replica::Environment {
+    replica::Environment {
+        now,
+        wall_clock: None,
+        backlog: replica::Backlog::default(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -242,12 +251,12 @@ mod tests {
         let mut node = Replica::new(config, None, Durable::default(), [3; 32], raft::Time(0))
             .expect("a good prefix");
         let at = raft::Time;
-        node.step([connected()], at(0));
-        node.step([Input::Tick], at(3_000_000));
+        node.step([connected()], idle_at(at(0)));
+        node.step([Input::Tick], idle_at(at(3_000_000)));
         let heard =
             |payload: Bytes| Input::received("raft/plant/rpc/gw-1/gw-1".to_owned(), payload);
         let probe = messages.probe.payload.clone();
-        let effects = node.step([heard(probe)], at(3_100_000));
+        let effects = node.step([heard(probe)], idle_at(at(3_100_000)));
         let answers = effects.into_iter().filter_map(|effect| match effect {
             Effect::Publish(publish) if publish.topic == messages.own_topic() => Some(publish),
             _ => None,

@@ -139,7 +139,8 @@ impl Integrations {
     /// Does what is due. True if the legacy fleet may have changed.
     pub(crate) fn step(
         &mut self,
-        replica: &mut Replica,
+        replica: &Replica,
+        inputs: &mut Vec<replica::Input>,
         links: &Links,
         shared: &Shared,
         log: &Log,
@@ -162,11 +163,10 @@ impl Integrations {
                 None | Some(Role::Learner) => false,
                 Some(role) => role == Role::Leader || replica.leader().is_none(),
             };
-            if speaks && !has_answers {
-                replica.poll_nodes(now);
-            }
+
             self.poll_at = speaks.then_some(now + POLL_INTERVAL);
-            self.awaits_poll = speaks && replica.is_polling();
+            self.awaits_poll = speaks && !has_answers;
+            inputs.extend(self.awaits_poll.then_some(replica::Input::Poll));
         } else {
             (self.poll_at, self.awaits_poll) = (None, false);
         }

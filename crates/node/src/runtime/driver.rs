@@ -17,9 +17,9 @@ use std::time::{Duration, SystemTime};
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
-    Availability, Bequest, Done, Effect, Event, FrameError, Input, KeyRing, LeaderTask, Link,
-    Metric, Name, PairEvent, PresenceEvent, Publish, Refused, Replica, RequestError, Session,
-    SessionPlan, StopReason, Token, Trouble,
+    Availability, Backlog, Bequest, Done, Effect, Environment, Event, FrameError, Input, KeyRing,
+    LeaderTask, Link, Metric, Name, PairEvent, PresenceEvent, Publish, Refused, Replica,
+    RequestError, Session, SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -204,21 +204,17 @@ impl Driver {
         self.wait().await?;
         self.gather()?;
         self.follow_work();
-        let inputs = std::mem::take(&mut self.state.inputs);
+        let mut inputs = std::mem::take(&mut self.state.inputs);
         self.state.watchers.next_step();
         let now = clock::now();
         if let Some(due) = self.state.wake_at.take() {
             self.cluster_log.stalled(now.since(due), now);
         }
-        if let Ok(shown) = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH) {
-            self.replica.set_wall_clock(shown, now);
-        }
-        let (messages, bytes) = self.links.backlog();
-        self.replica.set_backlog(messages, bytes);
         if let Some(direct) = &mut self.direct {
-            direct.inform(&mut self.replica, self.links.round_trip());
+            // First, so that the handshakes of this step have the new addresses.
+            inputs.splice(..0, direct.changes(self.links.round_trip()));
         }
-        let effects = self.replica.step(inputs, now);
+        let effects = self.replica.step(inputs, self.environment(now));
         if let Some(direct) = &mut self.direct {
             direct.learn(&mut self.replica);
         }
@@ -242,7 +238,8 @@ impl Driver {
         self.repeat_as_leader();
         self.carry_out(effects).await?;
         let integrations = self.integrations.step(
-            &mut self.replica,
+            &self.replica,
+            &mut self.state.inputs,
             &self.links,
             &self.shared,
             &self.log,
@@ -261,6 +258,15 @@ impl Driver {
             let _ = caller.send(());
         }
         Ok(())
+    }
+
+    fn environment(&self, now: Time) -> Environment {
+        let (messages, bytes) = self.links.backlog();
+        Environment {
+            now,
+            wall_clock: SystemTime::UNIX_EPOCH.elapsed().ok(),
+            backlog: Backlog { messages, bytes },
+        }
     }
 
     /// Passes on a change in the program's fitness to lead.
@@ -514,12 +520,15 @@ impl Driver {
         let Some((_, session)) = self.links.publishers().find(|(its, _)| *its == link) else {
             return;
         };
-        self.replica
-            .set_broker_local(link, session.is_broker_local());
+
         let url = self.urls.get(link.place()).map_or("", String::as_str);
         let addresses = session.broker_addresses().into_iter();
         let addresses = addresses.map(|address| format!("{url} {address}"));
-        self.replica.set_broker_addresses(link, addresses.collect());
+        self.state.inputs.push(Input::BrokerFound {
+            link,
+            addresses: addresses.collect(),
+            is_local: session.is_broker_local(),
+        });
         let text = self.addresses.0.to_text();
         if text != self.addresses.1 {
             self.writer.replace(SideFile::Brokers, text.clone().into());
@@ -536,7 +545,7 @@ impl Driver {
         self.state.changed = true;
         let for_good = reason.is_permanent();
         let refusal = (!reason.is_broker_away()).then(|| reason.to_string());
-        self.replica.set_broker_refusal(link, refusal);
+        self.state.inputs.push(Input::BrokerFailed(link, refusal));
         // The others may take more.
         self.on_packet_limit();
         if let Some(topic) = self.state.leader_topic.on_disconnected(link, &reason) {
@@ -630,7 +639,7 @@ impl Driver {
                     .inputs
                     .extend((file == SideFile::Pair).then_some(saved));
             }
-            Some(Written::SetAside(file)) => self.replica.note_set_aside(file),
+            Some(Written::SetAside(file)) => self.state.inputs.push(Input::SetAside(file)),
             Some(Written::Trouble(trouble)) => {
                 self.state.file_troubles.disk = trouble;
                 self.state.inputs.push(self.state.file_troubles.to_input());
@@ -688,8 +697,8 @@ impl Driver {
                 return;
             }
             Command::ClusterFacts(answer) => {
-                self.replica.poll_nodes(clock::now());
-                return self.state.polled_by.push(answer);
+                self.state.polled_by.push(answer);
+                Input::Poll
             }
             Command::SetMetric(metric) => {
                 self.state.changed = true;
@@ -699,16 +708,13 @@ impl Driver {
             Command::SetTags(tags) => {
                 self.state.changed = true;
                 self.shared.on_tags(tags.clone());
-                self.replica.set_tags(tags);
-                Input::Tick
+                Input::SetTags(tags)
             }
             Command::SetConfigTrouble(trouble) => {
                 self.state.file_troubles.config = trouble;
                 self.state.file_troubles.to_input()
             }
-            Command::SetRelinquishTimeout(timeout) => {
-                return self.replica.set_relinquish_timeout(timeout);
-            }
+            Command::SetRelinquishTimeout(timeout) => Input::SetRelinquishTimeout(timeout),
             Command::SetKeys(ring)
                 if self.state.new_keys.is_none() && self.replica.has_keys(&ring) =>
             {
@@ -724,7 +730,7 @@ impl Driver {
                 self.state.stopping = true;
                 if self.replica.heeds_system_state() && crate::runtime::system_state::is_stopping()
                 {
-                    self.replica.set_system_stopping();
+                    self.state.inputs.push(Input::SystemStopping);
                 }
                 Input::Leave
             }
@@ -1051,7 +1057,9 @@ impl Driver {
     async fn close(&mut self, result: &Result<()>) {
         self.shared.set_lease(None);
         if result.is_err() {
-            let effects = self.replica.step([Input::Shutdown], clock::now());
+            let effects = self
+                .replica
+                .step([Input::Shutdown], self.environment(clock::now()));
             for effect in effects {
                 match effect {
                     _ if name_is_taken(result) => {}

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use integrations::{Copies, HomeAssistant, Legacy};
 use raft::NodeKey;
 use replica::{
-    Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Tags, Tiebreaker, Topics,
+    Bequest, Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Tags, Tiebreaker,
+    Topics,
 };
 use store::{RealDisk, Store, StoreOptions};
 use tokio::sync::{mpsc, watch};
@@ -128,8 +129,9 @@ impl NodeBuilder {
         })
     }
 
-    /// `former` is the node id of a node whose place this one takes in the process.
-    async fn begin(&self, changed: Changed, former: Option<NodeKey>) -> Result<Begun> {
+    /// `former` is the node id and the bequest of the node that this one replaces in the process.
+    async fn begin(&self, changed: Changed, former: Option<(NodeKey, Bequest)>) -> Result<Begun> {
+        let (former, bequest) = former.unzip();
         let mut checked = self.check()?;
         checked.metric = changed.metric.unwrap_or(checked.metric);
         checked.tags = changed.tags.unwrap_or(checked.tags);
@@ -139,7 +141,7 @@ impl NodeBuilder {
                 "{voter} stands twice in the list of voters and counts once: is another one missing?"
             );
         }
-        let opened = self.open(&checked).await?;
+        let opened = self.open(&checked, bequest).await?;
         let direct = prepare_direct(&checked, &opened, former).await?;
         let mut others = checked.integrations.subscriptions();
         if checked.plan.is_auto() {
@@ -265,7 +267,7 @@ impl NodeBuilder {
         }
     }
 
-    async fn open(&self, checked: &Checked) -> Result<Opened> {
+    async fn open(&self, checked: &Checked, bequest: Option<Bequest>) -> Result<Opened> {
         let names = &checked.names;
         let (store, recovered) = open_store(checked.data_dir.clone(), names).await?;
         let identity = recovered.identity;
@@ -304,14 +306,16 @@ impl NodeBuilder {
             take_over_after: self.take_over_after,
             pair_notes: SideFile::Pair.read(&checked.data_dir).await,
             boot: super::system_state::boot(),
+            machine: super::system_state::machine(),
+            has_local_clients: checked.direct.as_ref().is_some_and(|it| it.is_local_only),
+            bequest: bequest.unwrap_or_default(),
             services: service::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
         let formation = identity.formation.as_deref();
         let seed = random()?;
-        let mut replica = Replica::new(config, formation, recovered.durable, seed, clock::now())
+        let replica = Replica::new(config, formation, recovered.durable, seed, clock::now())
             .map_err(Error::of_start)?;
-        replica.set_machine(super::system_state::machine());
         let (reports, written) = mpsc::unbounded_channel();
         let writer = Writer::start(store, &checked.data_dir, reports).map_err(|source| {
             Error::Open(store::OpenError::Unreadable {
@@ -407,8 +411,9 @@ impl NodeBuilder {
             let left = &handles.shared.clusters_left;
             left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;
-            begun = self.begin(handles.shared.changed(), Some(key)).await?;
-            begun.opened.replica.inherit(bequest);
+            begun = self
+                .begin(handles.shared.changed(), Some((key, bequest)))
+                .await?;
         }
     }
 

@@ -30,9 +30,8 @@ impl DirectPaths {
 }
 
 impl Replica {
-    /// Sets the addresses at which other nodes may connect to this one. The next step announces a change.
-    pub fn set_direct_addresses(&mut self, addresses: Vec<String>) {
-        self.expect_local_clients();
+    pub(super) fn set_direct_addresses(&mut self, addresses: Vec<String>) {
+        self.endpoint.has_several = true;
         self.direct.peers.get_or_insert_default();
         if self.endpoint.addresses.as_ref() != Some(&addresses) {
             self.endpoint.addresses = Some(addresses);
@@ -40,14 +39,7 @@ impl Replica {
         }
     }
 
-    /// Tells the node that a client on its machine may speak through the broker and through its listener at once.
-    pub fn expect_local_clients(&mut self) {
-        self.endpoint.has_several = true;
-    }
-
-    /// Sets the nodes whose addresses this one passes on. Without a broker, two nodes that know only a third find each
-    /// other in this way. The next step announces a change.
-    pub fn set_direct_neighbours(&mut self, nodes: impl Iterator<Item = Announced>) {
+    pub(super) fn set_direct_neighbours(&mut self, nodes: impl Iterator<Item = Announced>) {
         let neighbour = |Announced {
                              node,
                              key,
@@ -67,11 +59,6 @@ impl Replica {
         if std::mem::replace(&mut self.endpoint.neighbours, nodes) != self.endpoint.neighbours {
             self.announce_addresses();
         }
-    }
-
-    /// Sets the nodes that this one is connected with directly, for its status.
-    pub fn set_direct_peers(&mut self, peers: Vec<String>) {
-        self.direct.peers = Some(peers);
     }
 
     /// The addresses that other nodes have announced since the last call, if this node has any itself.

@@ -23,6 +23,20 @@ impl Replica {
             return self.refuse_when_stopped(input);
         }
         match input {
+            Input::BrokerFound {
+                link,
+                addresses,
+                is_local,
+            } => {
+                self.set_broker_local(link, is_local);
+                if let Some(pair) = &mut self.pair {
+                    pair.set_broker_addresses(link, addresses);
+                }
+            }
+            Input::BrokerFailed(link, cause) => self.set_broker_refusal(link, cause),
+            Input::DirectAddresses(addresses) => self.set_direct_addresses(addresses),
+            Input::DirectPeers(peers) => self.direct.peers = Some(peers),
+            Input::DirectNeighbours(nodes) => self.set_direct_neighbours(nodes.into_iter()),
             Input::Connected(session) => self.on_connected(session),
             Input::Disconnected(link) => self.on_disconnected(link),
             Input::PacketLimit(bytes) => {
@@ -63,11 +77,17 @@ impl Replica {
             Input::Task(task) => self.begin_task(task),
             Input::Watch { token, range, from } => self.watch(token, range, from),
             Input::Unwatch(token) => self.unwatch(token),
+            Input::SetAside(file) => self.set_aside = file,
+            Input::Poll => self.poll_nodes(),
+            Input::TakeOver => self.order_take_over(),
+            Input::SetTags(tags) => self.set_tags(tags),
+            Input::SetRelinquishTimeout(timeout) => self.set_relinquish_timeout(timeout),
             Input::SetMetric(metric) => self.set_preference(metric, self.availability()),
             Input::SetAvailability(availability) => {
                 self.set_preference(self.preference.metric, availability);
             }
             Input::Relinquished => self.consensus(raft::Input::Relinquished),
+            Input::SystemStopping => self.on_system_stopping(),
             Input::Leave => self.leave(),
             Input::SetKeys(ring) => {
                 self.endpoint.set_ring(ring);

@@ -28,6 +28,7 @@ mod pair;
 mod serve;
 mod split_brain;
 mod status;
+mod wall_clock;
 
 use raft::{ClientId, Durable, Lease, NodeKey, Raft, Time};
 
@@ -79,7 +80,7 @@ pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferRea
 pub use interface::services::ServiceRecords;
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
-pub use interface::{Effect, Input};
+pub use interface::{Backlog, Effect, Environment, Input};
 pub use leadership::availability::{Availability, WorkHistory};
 pub use serve::gathering::Gatherings;
 pub use serve::tasks::RecordLease;
@@ -116,6 +117,9 @@ pub struct Replica {
     witness: bool,
     outdated: Outdated,
     now: Time,
+    /// The wall clock when `now` was zero, in microseconds since the Unix epoch.
+    wall_clock_offset: Option<i128>,
+    backlog: Backlog,
     effects: Vec<Effect>,
     // `identity`
     name_probe: NameProbe,
@@ -220,6 +224,9 @@ impl Replica {
             brokers,
             has_broker,
             bounds,
+            machine,
+            has_local_clients,
+            bequest,
             ..
         } = config;
         if let Holds::Accepted(record) = &holds
@@ -242,10 +249,11 @@ impl Replica {
             .asking_for_lease(failover.map(Failover::lease));
         let tiebreaker = tiebreaker.filter(|_| !witness);
         endpoint.tiebreaker = tiebreaker.map(|kind| kind as u8);
+        endpoint.has_several = has_local_clients;
         // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
         let is_patient = options.election_timeout > raft::Options::default().election_timeout;
         let rides_out_outages = refound || failover.is_some() || is_patient;
-        Ok(Replica {
+        let mut replica = Replica {
             endpoint,
             lobby: Lobby::new(name, key, plan, settings, witness, holds).refounding(refound),
             presence: Presence::default(),
@@ -271,6 +279,8 @@ impl Replica {
                 limits: true,
             },
             now,
+            wall_clock_offset: None,
+            backlog: Backlog::default(),
             effects: Vec::new(),
             name_probe: NameProbe::new(now),
             duplicates: Duplicates::default(),
@@ -301,10 +311,12 @@ impl Replica {
             compaction: Compaction::new(bounds.log_bytes),
             disk: DiskProgress::default(),
             board: StatusBoard::new(tags, version, brokers),
-            site: Site::default(),
+            site: Site::new(machine),
             poll: Poll::default(),
             reported_troubles: Vec::new(),
-        })
+        };
+        replica.inherit(bequest);
+        Ok(replica)
     }
 
     /// The client id, Last Will and subscriptions for each session with a broker.
@@ -312,10 +324,23 @@ impl Replica {
         SessionPlan::of(&self.endpoint)
     }
 
-    /// Takes what has happened by `now`, all at once, and returns what is to be done, in order.
+    /// Takes what has happened, all at once, and returns what is to be done, in order.
     /// Inputs that come together are answered together: one append, one write, one publish.
-    pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Time) -> Vec<Effect> {
+    pub fn step(
+        &mut self,
+        inputs: impl IntoIterator<Item = Input>,
+        environment: Environment,
+    ) -> Vec<Effect> {
+        let Environment {
+            now,
+            wall_clock,
+            backlog,
+        } = environment;
+        if let Some(shown) = wall_clock {
+            self.follow_wall_clock(shown, now);
+        }
         self.now = self.now.max(now);
+        self.backlog = backlog;
         self.consensus.ticked = false;
         for input in inputs {
             self.take(input);

@@ -50,11 +50,6 @@ impl Replica {
         })
     }
 
-    /// Tells the node of the newest file in which its state was kept after it lost to a take-over, for its status.
-    pub fn note_set_aside(&mut self, file: Option<String>) {
-        self.set_aside = file;
-    }
-
     /// Returns the pair's answer, or the default for a node without a tiebreaker.
     pub(super) fn ask_pair<T: Default>(
         &self,
@@ -163,13 +158,6 @@ impl Replica {
 
     // Inputs.
 
-    /// Tells the node, before [`Input::Connected`](crate::Input::Connected), at which addresses it has found its broker.
-    pub fn set_broker_addresses(&mut self, link: Link, addresses: Vec<String>) {
-        if let Some(pair) = &mut self.pair {
-            pair.set_broker_addresses(link, addresses);
-        }
-    }
-
     /// A frame that is sealed with the cluster key has come on this topic.
     pub(super) fn note_meeting(&mut self, over: Link, topic: &Topic) {
         if let Topic::Broadcast { from } | Topic::Unicast { from, .. } = topic
@@ -180,8 +168,8 @@ impl Replica {
         }
     }
 
-    /// Gives this node the order of `mqraft take-over`, for the simulator. The next step carries it out.
-    pub fn order_take_over(&mut self) {
+    /// Carries out [`Input::TakeOver`](crate::Input::TakeOver).
+    pub(super) fn order_take_over(&mut self) {
         let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
         self.on_take_over(TakeOver { incarnation, term });
     }

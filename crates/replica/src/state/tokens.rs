@@ -75,7 +75,7 @@ pub(crate) fn term_after_take_over(term: Term) -> Term {
 }
 
 /// The highest revision and term that the topic `leader` has told of.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Told {
     pub(crate) revision: u64,
     pub(crate) term: Term,

@@ -112,8 +112,8 @@ fn a_flag_on_a_direct_path_is_refused() {
 fn addresses_reach_the_nodes_that_have_some_and_are_not_played_back() {
     let mut world = World::formed(&["a", "b", "c"]);
     let listen = |world: &mut World, who, address: &str| {
-        replica(world, who).set_direct_addresses(vec![address.to_owned()]);
-        let said = world.step(&name(who), vec![Input::Tick]);
+        let listens = Input::DirectAddresses(vec![address.to_owned()]);
+        let said = world.step(&name(who), vec![listens]);
         world.run(SECOND);
         said
     };

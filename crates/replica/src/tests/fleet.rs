@@ -8,7 +8,7 @@ use super::auto::config;
 use super::world::{World, name};
 use crate::name::Metric;
 use crate::pair::Tiebreaker;
-use crate::replica::{Config, Event, HandOver, Input};
+use crate::replica::{Bequest, Config, Event, HandOver, Input};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
@@ -60,8 +60,13 @@ impl Fleet {
 
     /// Starts a node with an empty disk, and with the metric that it had before.
     pub(super) fn start(&mut self, who: &str) {
+        self.start_with(who, Bequest::default());
+    }
+
+    fn start_with(&mut self, who: &str, bequest: Bequest) {
         self.key += 1;
         let mut config = config(who, self.key);
+        config.bequest = bequest;
         (self.configure)(&mut config);
         if self.patient == Some(who) {
             config.settings.lease_ms = 8_000;
@@ -126,9 +131,7 @@ impl Fleet {
         while let Some((who, successor)) = self.retired() {
             let bequest = self.world.node(&who).replica.bequest(&name(&successor));
             self.world.kill(&who);
-            self.start(&who);
-            let node = self.world.nodes.get_mut(who.as_str()).unwrap();
-            node.replica.inherit(bequest);
+            self.start_with(&who, bequest);
             begun_anew += 1;
         }
         begun_anew

@@ -13,11 +13,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A wall clock for all nodes: it shows this many seconds now.
 fn set_wall_clocks(world: &mut World, seconds: u64) {
-    let now = world.now;
-    for node in world.nodes.values_mut() {
-        let shown = Duration::from_millis(seconds * 1_000 + 900);
-        node.replica.set_wall_clock(shown, now);
-    }
+    let shown = Duration::from_millis(seconds * 1_000 + 900);
+    world.unix_time = Some(shown - world.now.since(raft::Time(0)));
 }
 
 /// All hints that were ever published.

@@ -16,9 +16,7 @@ fn status(plant: &Plant, who: &str) -> PairStatus {
 }
 
 fn order_take_over(plant: &mut Plant, who: &str) {
-    let node = plant.world.nodes.get_mut(&name(who)).unwrap();
-    node.replica.order_take_over();
-    plant.world.step(&name(who), vec![Input::Tick]);
+    plant.world.step(&name(who), vec![Input::TakeOver]);
 }
 
 fn reboot(plant: &mut Plant, who: &str) {
@@ -421,8 +419,7 @@ fn after_a_shutdown_only_files_that_are_known_to_have_changed_are_old() {
         }
         plant.stop_program("a");
         if is_shutdown {
-            let node = plant.world.nodes.get_mut(&name("a")).unwrap();
-            node.replica.set_system_stopping();
+            plant.world.step(&name("a"), vec![Input::SystemStopping]);
         }
         plant.world.step(&name("a"), vec![Input::Leave]);
         plant.run(5 * SECOND);

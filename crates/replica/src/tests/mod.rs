@@ -59,3 +59,12 @@ mod voters;
 mod watches;
 mod witness;
 mod world;
+
+/// The environment of a machine without a wall clock, whose broker keeps up.
+pub(crate) fn idle_at(now: raft::Time) -> crate::Environment {
+    crate::Environment {
+        now,
+        wall_clock: None,
+        backlog: crate::Backlog::default(),
+    }
+}

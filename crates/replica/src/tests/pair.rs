@@ -73,9 +73,7 @@ fn lose_power(plant: &mut Plant, who: &str) {
 }
 
 fn take_over(plant: &mut Plant, who: &str) {
-    let replica = &mut plant.world.nodes.get_mut(&name(who)).unwrap().replica;
-    replica.order_take_over();
-    plant.world.step(&name(who), vec![Input::Tick]);
+    plant.world.step(&name(who), vec![Input::TakeOver]);
 }
 
 fn fences(plant: &Plant, who: &str) -> usize {

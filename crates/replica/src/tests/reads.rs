@@ -83,11 +83,9 @@ fn large_answers_leave_in_portions_and_once() {
     assert_eq!(ask(&mut world, waiting.map(read).collect()), []);
     // The broker has not taken what was answered.
     world.now = world.now + PAUSE;
-    let node = world.nodes.get_mut(&name("a")).unwrap();
-    node.replica.set_backlog(10, PORTION);
+    (world.backlog.messages, world.backlog.bytes) = (10, PORTION);
     assert_eq!(hear(&mut world, vec![Input::Tick]), []);
-    let node = world.nodes.get_mut(&name("a")).unwrap();
-    node.replica.set_backlog(0, 0);
+    world.backlog = crate::Backlog::default();
     for _ in 0..QUESTIONS {
         world.now = world.now + PAUSE;
         answers.extend(hear(&mut world, vec![Input::Tick]));

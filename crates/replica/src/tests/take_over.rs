@@ -294,9 +294,7 @@ fn a_machine_that_boots_alone_waits_for_an_answer_the_time_or_an_operator() {
             "answer" => plant.boot("a"),
             "time" => plant.run(AFTER - 10 * SECOND),
             _ => {
-                let replica = &mut plant.world.nodes.get_mut(&name("b")).unwrap().replica;
-                replica.order_take_over();
-                plant.world.step(&name("b"), vec![Input::Tick]);
+                plant.world.step(&name("b"), vec![Input::TakeOver]);
             }
         }
         plant.run(5 * SECOND);
@@ -373,7 +371,7 @@ fn only_a_fresh_answer_of_a_peer_that_needs_this_node_gives_a_permit() {
         (false, long_ago, false),
         (false, now, true),
     ] {
-        replica.step([Input::Tick], now);
+        replica.step([Input::Tick], super::idle_at(now));
         let mut answer = replica.hello(&name("a"), key, false);
         answer.report.as_mut().unwrap().pair = Some(PairReport {
             votes_alone,

@@ -183,9 +183,7 @@ fn the_later_of_two_take_overs_has_the_higher_floor_and_term() {
             plant.cut_power();
             let [earlier, later] = order.map(|who| {
                 restart(&mut plant, &[who]);
-                let replica = &mut plant.world.nodes.get_mut(&name(who)).unwrap().replica;
-                replica.order_take_over();
-                plant.world.step(&name(who), vec![Input::Tick]);
+                plant.world.step(&name(who), vec![Input::TakeOver]);
                 plant.run(25 * SECOND);
                 assert_eq!(plant.sole_runner(), who);
                 (

@@ -453,7 +453,7 @@ fn callers_at_the_node_are_told_in_portions() {
     let mut inputs: Vec<Input> = (0..CALLERS).map(watch).collect();
     let mut told = 0;
     while !inputs.is_empty() {
-        let effects = replica.step(std::mem::take(&mut inputs), now);
+        let effects = replica.step(std::mem::take(&mut inputs), super::idle_at(now));
         let has_all = |effect: &&Effect| match effect {
             Effect::Watched {
                 watched: Watched::Events { events, .. },

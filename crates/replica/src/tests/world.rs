@@ -21,7 +21,7 @@ use crate::replica::{Config, Effect, Event, Input, Replica, StopReason, TaskEnd}
 use crate::state::Watched;
 use crate::topic::{Topic, Topics};
 use crate::wire::{Answer, Body, Formation, Hello, Holds, Operation, Write, from_slice};
-use crate::{Plan, Publish, Refused};
+use crate::{Backlog, Environment, Plan, Publish, Refused};
 
 pub(super) const HOP: Duration = Duration::from_micros(100);
 
@@ -37,6 +37,7 @@ pub(super) struct World {
     pub(super) now: Time,
     /// What the wall clocks of all nodes show at time zero; `None`: they have none.
     pub(super) unix_time: Option<Duration>,
+    pub(super) backlog: Backlog,
     pub(super) nodes: BTreeMap<Name, Node>,
     /// A process with the cluster key that says what the test wants.
     pub(super) member: Option<Member>,
@@ -142,6 +143,7 @@ impl World {
         World {
             now: Time(1_000_000),
             unix_time: None,
+            backlog: Backlog::default(),
             nodes: BTreeMap::new(),
             member: None,
             captured: Vec::new(),
@@ -194,7 +196,7 @@ impl World {
         kept.collect()
     }
 
-    pub(super) fn start(&mut self, config: Config, formation: Option<Bytes>, durable: Durable) {
+    pub(super) fn start(&mut self, mut config: Config, formation: Option<Bytes>, durable: Durable) {
         self.seeds += 1;
         let [high, low] = self.seeds.to_be_bytes();
         let mut seed = [low; 32];
@@ -203,6 +205,8 @@ impl World {
         let held = formation.as_deref();
         let replica =
             Replica::new(config.clone(), held, durable.clone(), seed, self.now).expect("starts");
+        // A restart is a new process.
+        config.bequest = crate::Bequest::default();
         let node = Node {
             config,
             replica,
@@ -233,11 +237,14 @@ impl World {
         if self.is_broker_gone {
             return;
         }
-        let addresses = vec![self.broker_address.to_owned()];
-        node.replica.set_broker_addresses(Link::FIRST, addresses);
+        let found = Input::BrokerFound {
+            link: Link::FIRST,
+            addresses: vec![self.broker_address.to_owned()],
+            is_local: false,
+        };
         node.epoch += 1;
         let epoch = node.epoch;
-        let mut inputs = vec![Input::Connected(Session::first(epoch))];
+        let mut inputs = vec![found, Input::Connected(Session::first(epoch))];
         for (topic, payload) in self.retained.iter().filter(|_| !self.exact_only) {
             inputs.push(Input::Received {
                 over: Link::FIRST,
@@ -461,15 +468,16 @@ impl World {
         let mut published = Vec::new();
         let (mut inputs, mut reads) = (inputs, Vec::new());
         while !inputs.is_empty() {
-            let shown = self.wall_clock();
+            let environment = Environment {
+                now: self.now,
+                wall_clock: self.wall_clock(),
+                backlog: self.backlog,
+            };
             let node = self.nodes.get_mut(who).unwrap();
-            if let Some(shown) = shown {
-                node.replica.set_wall_clock(shown, self.now);
-            }
             if node.down {
                 break;
             }
-            let effects = node.replica.step(std::mem::take(&mut inputs), self.now);
+            let effects = node.replica.step(std::mem::take(&mut inputs), environment);
             let removed = Effect::Event(Event::Stop(StopReason::Removed));
             let stopped_at = effects.iter().position(|effect| *effect == removed);
             let is_last = stopped_at.is_none_or(|at| at + 1 == effects.len());

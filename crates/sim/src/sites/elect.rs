@@ -298,15 +298,9 @@ impl World {
 
 impl Elections {
     /// A process starts on a host. Unless it continues a retired one, its program starts afresh.
-    pub(crate) fn on_start(&mut self, host: usize, replica: &mut Replica) {
-        let bequest = self
-            .programs
-            .get_mut(&host)
-            .and_then(|it| it.bequest.take());
+    pub(crate) fn on_start(&mut self, host: usize) -> Bequest {
         // The simulator gives each process a new clock, so the times of the work's history would be meaningless.
-        self.programs.remove(&host);
-        if let Some(bequest) = bequest {
-            replica.inherit(bequest);
-        }
+        let program = self.programs.remove(&host);
+        program.and_then(|it| it.bequest).unwrap_or_default()
     }
 }

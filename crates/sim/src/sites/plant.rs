@@ -14,7 +14,7 @@ use crate::check::Checker;
 use crate::disk::Disk;
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
-use crate::node::{Death, Process};
+use crate::node::Death;
 use crate::quiet::SERVICE_BOUND;
 use crate::world::World;
 
@@ -160,11 +160,12 @@ impl World {
             return;
         }
         self.stop_program(host);
-        if let Some(Process::Node(replica, _)) = &mut self.hosts[host].process
-            && is_told
-            && replica.heeds_system_state()
+        let h = &mut self.hosts[host];
+        if is_told
+            && h.replica()
+                .is_some_and(replica::Replica::heeds_system_state)
         {
-            replica.set_system_stopping();
+            h.inbox.push(Input::SystemStopping);
         }
         self.hosts[host].leaves = true;
         self.arrive(host, Input::Leave);

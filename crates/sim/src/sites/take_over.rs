@@ -15,7 +15,7 @@ use crate::broker::Retained;
 use crate::check::Checker;
 use crate::event::{Event, Micros, SECOND};
 use crate::faults::Fault;
-use crate::node::{Death, Process};
+use crate::node::Death;
 use crate::plan::{FOUNDING, Profile, Strike};
 use crate::rng::Rng;
 use crate::world::World;
@@ -133,13 +133,11 @@ impl World {
 
     /// The operator runs `mqraft take-over` on this machine, if the other one is still kept off.
     pub(super) fn order_take_over(&mut self, host: usize) {
-        let h = &mut self.hosts[host];
+        let h = &self.hosts[host];
         let is_true = self.sites.take_overs.declared_off == Some(1 - host);
-        if let Some(Process::Node(replica, _)) = h.process.as_mut().filter(|_| is_true && !h.paused)
-        {
-            replica.order_take_over();
+        if is_true && h.process.is_some() && !h.paused {
             self.sites.take_overs.has_happened = true;
-            self.step(host, vec![Input::Tick]);
+            self.step(host, vec![Input::TakeOver]);
         }
     }
 

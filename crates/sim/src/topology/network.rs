@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Time};
-use replica::{Config, Effect, Event, Failover, Input, Link, Name, Publish, Replica, Session};
+use replica::{
+    Backlog, Config, Effect, Environment, Event, Failover, Input, Link, Name, Publish, Replica,
+    Session,
+};
 use service::{ClusterFacts, ClusterVerdict, ServiceKeys};
 
 use super::program::Program;
@@ -60,6 +63,7 @@ impl Network {
                 take_over_after: settings.takes_over.then_some(2 * FAILOVER),
                 services: service::RECORDS,
                 witness: settings.is_witness,
+                machine: Some(settings.machine as u64),
                 brokers: vec!["mqtt://broker".to_owned()],
                 ..Config::new(
                     name(place),
@@ -69,23 +73,31 @@ impl Network {
                 )
             };
             let replica = Replica::new(config, None, Durable::default(), rng.bytes(), Time(0));
-            let mut replica = replica.expect("it starts");
-            replica.set_machine(Some(settings.machine as u64));
-            replica.set_broker_local(Link::FIRST, settings.machine == layout.broker);
+            let replica = replica.expect("it starts");
+            let mut inputs = vec![Input::BrokerFound {
+                link: Link::FIRST,
+                addresses: vec!["broker".to_owned()],
+                is_local: settings.machine == layout.broker,
+            }];
             let is_peer =
                 |it: &usize| *it != place && settings.has_direct && layout.nodes[*it].has_direct;
             let peers: Vec<usize> = (0..count).filter(is_peer).collect();
             if settings.has_direct {
-                replica.set_direct_addresses(vec![format!("192.0.2.{place}:7374")]);
-                replica.set_direct_peers(peers.iter().map(|it| name(*it).to_string()).collect());
+                inputs.push(Input::DirectAddresses(vec![format!(
+                    "192.0.2.{place}:7374"
+                )]));
+                inputs.push(Input::DirectPeers(
+                    peers.iter().map(|it| name(*it).to_string()).collect(),
+                ));
             }
             let sessions = [Session::first(1)]
                 .into_iter()
                 .chain(peers.first().map(|_| DIRECT));
+            inputs.extend(sessions.map(Input::Connected));
             Node {
                 settings: *settings,
                 program: (!settings.is_witness).then(|| Program::new(name(place))),
-                inputs: sessions.map(Input::Connected).collect(),
+                inputs,
                 filters: replica.session_plan().subscriptions().to_vec(),
                 replica,
                 has_session: true,
@@ -128,7 +140,7 @@ impl Network {
         let mut waiting = self.running();
         waiting
             .iter()
-            .for_each(|it| self.nodes[*it].replica.poll_nodes(self.now));
+            .for_each(|it| self.nodes[*it].inputs.push(Input::Poll));
         let mut verdicts = Vec::new();
         while !waiting.is_empty() {
             self.run_for(TURN);
@@ -196,7 +208,15 @@ impl Network {
         if node.inputs.is_empty() {
             return;
         }
-        for effect in node.replica.step(std::mem::take(&mut node.inputs), now) {
+        let environment = Environment {
+            now,
+            wall_clock: None,
+            backlog: Backlog::default(),
+        };
+        for effect in node
+            .replica
+            .step(std::mem::take(&mut node.inputs), environment)
+        {
             self.carry_out(place, effect);
         }
     }
@@ -331,8 +351,9 @@ impl Network {
             let node = &mut self.nodes[place];
             node.inputs
                 .extend(kept.is_empty().then_some(Input::Disconnected(Link::DIRECT)));
-            node.replica
-                .set_direct_peers(kept.iter().map(|it| name(*it).to_string()).collect());
+            node.inputs.push(Input::DirectPeers(
+                kept.iter().map(|it| name(*it).to_string()).collect(),
+            ));
             node.peers = kept;
         }
     }

@@ -13,7 +13,7 @@ use crate::state::tokens::Told;
 use crate::topic::Topic;
 
 /// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Bequest {
     known: Told,
     has_lost_majority: bool,
@@ -33,7 +33,7 @@ impl Replica {
     }
 
     /// Keeps this new node's fencing tokens above its predecessor's, and spares it the wait for the old cluster.
-    pub fn inherit(&mut self, bequest: Bequest) {
+    pub(crate) fn inherit(&mut self, bequest: Bequest) {
         self.split_brain
             .on_told(bequest.known.revision, bequest.known.term);
         if bequest.has_lost_majority {

@@ -289,6 +289,7 @@ mod tests {
     use crate::channel::endpoint::Publish;
     use crate::channel::link::Session;
     use crate::replica::{Config, Effect, Input};
+    use crate::tests::idle_at;
     use crate::wire::{Formation, Holds, to_vec};
     use raft::{Entry, HardState, Payload, Term};
 
@@ -303,14 +304,14 @@ mod tests {
     fn connect(node: &mut Replica, place: usize, now: Time) -> Vec<Publish> {
         let link = Link::new(place).expect("few brokers");
         let session = Session { link, epoch: 1 };
-        said(node.step([Input::Connected(session)], now))
+        said(node.step([Input::Connected(session)], idle_at(now)))
     }
 
     fn hear(node: &mut Replica, publishes: &[Publish], now: Time) -> Vec<Publish> {
         let inputs = publishes
             .iter()
             .map(|publish| Input::received(publish.topic.clone(), publish.payload.clone()));
-        said(node.step(inputs.collect::<Vec<_>>(), now))
+        said(node.step(inputs.collect::<Vec<_>>(), idle_at(now)))
     }
 
     /// The messages to the name that both nodes have.
@@ -346,7 +347,7 @@ mod tests {
         ] {
             let (mut here, mut comes) = (copy(7, first), copy(8, second));
             connect(&mut here, 0, Time(0));
-            here.step([Input::Tick], Time(0) + PROBE_GIVEN_UP);
+            here.step([Input::Tick], idle_at(Time(0) + PROBE_GIVEN_UP));
             here.on_leader_known(has_led);
             let now = Time(0) + 2 * PROBE_GIVEN_UP;
             let asks = connect(&mut comes, 0, now);
@@ -365,7 +366,7 @@ mod tests {
         let resumed = Time(0) + Duration::from_secs(60);
         hear(&mut paused, &probes, resumed);
         assert!(matches!(paused.phase, Phase::Probing { .. }));
-        paused.step([Input::Tick], resumed + 3 * PROBE_GIVEN_UP);
+        paused.step([Input::Tick], idle_at(resumed + 3 * PROBE_GIVEN_UP));
         assert!(paused.phase == Phase::Running);
     }
 
@@ -375,7 +376,7 @@ mod tests {
         for (here, comes) in [(7, 8), (8, 7)] {
             let (mut here, mut comes) = (node(here), node(comes));
             connect(&mut here, 0, Time(0));
-            here.step([Input::Tick], Time(0) + PROBE_GIVEN_UP);
+            here.step([Input::Tick], idle_at(Time(0) + PROBE_GIVEN_UP));
             let now = Time(0) + 2 * PROBE_GIVEN_UP;
             connect(&mut here, 1, now);
             let asks = connect(&mut comes, 0, now);

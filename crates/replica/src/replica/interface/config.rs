@@ -10,7 +10,7 @@ use crate::failover::Failover;
 use crate::formation::Plan;
 use crate::name::{Metric, Name};
 use crate::pair::Tiebreaker;
-use crate::replica::ServiceRecords;
+use crate::replica::{Bequest, ServiceRecords};
 use crate::state::bounds::Bounds;
 use crate::tags::Tags;
 use crate::topic::PrefixError;
@@ -50,6 +50,12 @@ pub struct Config {
     pub pair_notes: Option<bytes::Bytes>,
     /// A number that differs for each boot of the machine. Within one boot, times of different processes can be compared.
     pub boot: Option<u64>,
+    /// A number that all nodes on this machine share.
+    pub machine: Option<u64>,
+    /// Whether a client on this machine may send through the broker and through the node's listener at once.
+    pub has_local_clients: bool,
+    /// The knowledge of the node that this one replaces in the same process.
+    pub bequest: Bequest,
     /// How to read the records of services. Default: there are none.
     pub services: ServiceRecords,
     /// The cluster keys.
@@ -103,6 +109,9 @@ impl Config {
             take_over_after: None,
             pair_notes: None,
             boot: None,
+            machine: None,
+            has_local_clients: false,
+            bequest: Bequest::default(),
             services: ServiceRecords::NONE,
             ring: KeyRing::insecure(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -12,20 +12,62 @@ pub(super) mod write_id;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{Persist, PersistSeq};
+use raft::{Persist, PersistSeq, Time};
 
-use crate::channel::endpoint::Publish;
+use crate::channel::endpoint::{Announced, Publish};
 use crate::channel::keys::KeyRing;
 use crate::channel::link::{Link, Session};
 use crate::client::requests::{RequestError, Token};
 use crate::name::{Metric, Name};
 use crate::replica::{Availability, Event, LeaderTask, TaskEnd};
 use crate::state::{Cursor, KeyRange, Watched};
+use crate::tags::Tags;
 use crate::wire::{Answer, Operation};
+
+/// The readings that a runtime takes before each step.
+///
+/// There is no default, so that the simulator has to supply everything that production does.
+#[derive(Clone, Copy, Debug)]
+pub struct Environment {
+    /// The steady clock, which leases and timeouts use.
+    pub now: Time,
+    /// The time since the Unix epoch, if the machine shows one. It may be wrong, and may jump. Fencing tokens and terms
+    /// skip ahead by it, but exclusion does not depend on it.
+    pub wall_clock: Option<Duration>,
+    /// The publishes that wait for the broker. The more there are, the fewer reads are answered.
+    pub backlog: Backlog,
+}
+
+/// The size of the queue to the broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    /// The number of queued messages.
+    pub messages: usize,
+    /// Their total size.
+    pub bytes: usize,
+}
 
 /// An input to a node.
 #[derive(Clone, Debug)]
 pub enum Input {
+    /// A broker has accepted a connection. [`Input::Connected`] follows.
+    BrokerFound {
+        /// The broker.
+        link: Link,
+        /// The addresses at which it was found.
+        addresses: Vec<String>,
+        /// Whether it runs on this machine.
+        is_local: bool,
+    },
+    /// A connection has failed for this cause, which includes the remedy. `None` means that the broker is down.
+    BrokerFailed(Link, Option<String>),
+    /// Other nodes may connect to this one at these addresses.
+    DirectAddresses(Vec<String>),
+    /// The names of the nodes that this one is connected with directly.
+    DirectPeers(Vec<String>),
+    /// The nodes whose addresses this one passes on. Without a broker, two nodes that know only a third find each other
+    /// in this way.
+    DirectNeighbours(Vec<Announced>),
     /// A session with a broker is up and subscribed.
     Connected(Session),
     /// The session with this broker is gone.
@@ -78,6 +120,16 @@ pub enum Input {
     /// A warning for the operator about a disk that still takes writes;
     /// `None`: nothing any more.
     Disk(Option<String>),
+    /// The newest file in which this node's state was saved after it lost to a take-over.
+    SetAside(Option<String>),
+    /// Starts a poll of all nodes, unless one is running or has just ended.
+    Poll,
+    /// The node's own program orders a take-over.
+    TakeOver,
+    /// The node's tags changed.
+    SetTags(Tags),
+    /// Changes [`Config::relinquish_timeout`](crate::Config::relinquish_timeout).
+    SetRelinquishTimeout(Duration),
     /// The node's metric changed.
     SetMetric(Metric),
     /// The program's fitness for the leader's work changed.
@@ -88,6 +140,8 @@ pub enum Input {
     /// The callers that acted on this node's being the only leader have stopped: the answer to
     /// [`Event::Relinquish`].
     Relinquished,
+    /// The machine is shutting down. [`Input::Leave`] follows.
+    SystemStopping,
     /// The node is to stop: if it leads, it hands the lead over first. [`Replica::has_stopped`](crate::Replica::has_stopped)
     /// tells when it is done.
     Leave,

@@ -94,7 +94,7 @@ impl Replica {
     }
 
     /// How long a transfer waits from now on for the code that acts on the lead.
-    pub fn set_relinquish_timeout(&mut self, timeout: Duration) {
+    pub(crate) fn set_relinquish_timeout(&mut self, timeout: Duration) {
         self.transfers.relinquish_timeout = timeout;
     }
 

@@ -580,7 +580,7 @@ impl Replica {
         self.growth.is_system_stopping || stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
     }
 
-    /// Whether [`Replica::set_system_stopping`] would change anything. In a cluster whose votes follow the nodes, a stop
+    /// Whether [`Input::SystemStopping`](crate::Input::SystemStopping) would change anything. In a cluster whose votes follow the nodes, a stop
     /// may leave fewer voters if one is offline already.
     pub fn heeds_system_state(&self) -> bool {
         let voters = self.voters();
@@ -588,9 +588,9 @@ impl Replica {
         self.grows() && misses_voter || self.pair.as_ref().is_some_and(Pair::takes_over_by_time)
     }
 
-    /// Tells a node, before [`Input::Leave`](crate::Input::Leave), that its machine shuts down. It then gives its vote to a learner as usual,
-    /// but does not leave a last voter to decide alone: that one may be next.
-    pub fn set_system_stopping(&mut self) {
+    /// The machine shuts down. The node gives its vote to a learner as usual, but does not leave a last voter to decide
+    /// alone, because that one may be next.
+    pub(crate) fn on_system_stopping(&mut self) {
         self.growth.is_system_stopping = true;
         let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
         if let Some(pair) = self.pair.as_mut().filter(|_| has_partner) {

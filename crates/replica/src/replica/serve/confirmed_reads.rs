@@ -35,8 +35,6 @@ pub(super) struct ConfirmedReads {
     known: BTreeSet<(ClientId, RequestNumber)>,
     /// No read is answered before this.
     paused_until: Time,
-    /// The bytes that waited for the broker when the step began.
-    backlog: usize,
 }
 
 impl ConfirmedReads {
@@ -63,17 +61,11 @@ impl ConfirmedReads {
 }
 
 impl Replica {
-    /// Sets how much waits for the broker; to be called before each step. The more waits, the fewer reads are
-    /// answered.
-    pub fn set_backlog(&mut self, messages: usize, bytes: usize) {
-        self.serving.confirmed_reads.backlog = bytes.max(messages * LEAST);
-    }
-
     pub(crate) fn answer_confirmed_reads(&mut self) {
         if self.now < self.serving.confirmed_reads.paused_until {
             return;
         }
-        let mut bytes = self.serving.confirmed_reads.backlog;
+        let mut bytes = self.backlog.bytes.max(self.backlog.messages * LEAST);
         while bytes < PORTION {
             let Some((asked, read)) = self.serving.confirmed_reads.pop() else {
                 return;

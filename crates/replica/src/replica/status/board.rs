@@ -55,7 +55,7 @@ impl StatusBoard {
 
 impl Replica {
     /// Replaces this node's tags. The next steps publish them.
-    pub fn set_tags(&mut self, tags: Tags) {
+    pub(crate) fn set_tags(&mut self, tags: Tags) {
         self.board.tags = tags;
     }
 

@@ -1,18 +1,12 @@
 //! The retained message on the topic `leader`, which names the leader to other MQTT clients. It also tells nodes
 //! whose disks have gone back how far terms and tokens had come; a tag covers those two numbers.
 
-use std::time::Duration;
-
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
 use crate::channel::endpoint::Publish;
 use crate::name::Metric;
 use crate::pair::Pair;
 use crate::replica::{Effect, Phase, Replica};
-use crate::state::tokens::WallClock;
-
-/// A wall clock that moved by more than this against ours was set.
-const CLOCK_STEP: Duration = Duration::from_secs(2);
 
 /// This node's message on the topic `leader`.
 #[derive(Default)]
@@ -24,8 +18,6 @@ pub(crate) struct LeaderHint {
     pub(crate) doubtful_until: Option<Time>,
     /// The last term that this node led, and when that began in unix seconds.
     led_since: (Term, Option<u64>),
-    /// The wall clock when `now` is zero, in microseconds; `None`: there is no wall clock.
-    wall_clock: Option<i128>,
 }
 
 /// The contents of the retained hint.
@@ -76,33 +68,12 @@ fn tagged(topic: &str, term: u64, revision: u64) -> Vec<u8> {
 }
 
 impl Replica {
-    /// Tells the node what the wall clock showed at `at`, since the Unix epoch. No exclusion rests on
-    /// it: fencing tokens skip ahead by it, and MQTT clients are told since when a leader leads. Where it was
-    /// set meanwhile, as on a machine that begins in 1970, both happen again.
-    pub fn set_wall_clock(&mut self, shown: Duration, at: Time) {
-        let shown = i128::try_from(shown.as_micros()).unwrap_or(i128::MAX);
-        let zero = shown.saturating_sub(at.0.into());
-        let before = self.board.hint.wall_clock.replace(zero);
-        let was_set = before.is_none_or(|before| before.abs_diff(zero) > CLOCK_STEP.as_micros());
-        if was_set {
-            self.tokens.on_clock_set();
-        }
-        if was_set && self.board.hint.led_since.0 == self.term() {
+    /// Corrects the published start of this node's leadership after the wall clock was stepped.
+    pub(crate) fn redate_leadership(&mut self) {
+        if self.board.hint.led_since.0 == self.term() {
             self.board.hint.led_since.1 = self.seconds(self.tasks.leads_since);
             self.board.hint.published = None;
         }
-    }
-
-    /// The wall clock at this time, in seconds since the Unix epoch.
-    pub(crate) fn seconds(&self, at: Time) -> Option<u64> {
-        let micros = self.board.hint.wall_clock? + i128::from(at.0);
-        u64::try_from(micros / 1_000_000).ok()
-    }
-
-    /// The wall clock now, if it is set.
-    pub(crate) fn wall_clock(&self) -> Option<WallClock> {
-        let micros = self.board.hint.wall_clock? + i128::from(self.now.0);
-        WallClock::of(Duration::from_micros(u64::try_from(micros).ok()?))
     }
 
     /// Takes the term and the revision of a hint, if its tag verifies.

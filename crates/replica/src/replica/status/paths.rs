@@ -59,6 +59,13 @@ pub(crate) struct Site {
 }
 
 impl Site {
+    pub(crate) fn new(machine: Option<u64>) -> Site {
+        Site {
+            machine,
+            ..Site::default()
+        }
+    }
+
     pub(crate) fn on_frame(&mut self, over: Link, topic: &Topic, now: Time) {
         let (from, kind) = match topic {
             Topic::Broadcast { from } => (from, 0),
@@ -77,20 +84,15 @@ impl Site {
 }
 
 impl Replica {
-    /// Sets the number that all nodes on this machine share.
-    pub fn set_machine(&mut self, machine: Option<u64>) {
-        self.site.machine = machine;
-    }
-
     /// Notes whether a broker that has just accepted a connection runs on this machine.
-    pub fn set_broker_local(&mut self, link: Link, is_local: bool) {
+    pub(crate) fn set_broker_local(&mut self, link: Link, is_local: bool) {
         if let Some(known) = self.site.is_local.get_mut(link.place()) {
             *known = is_local;
         }
     }
 
     /// Notes why a connection has failed, with the remedy. `None` means that the broker is simply away.
-    pub fn set_broker_refusal(&mut self, link: Link, cause: Option<String>) {
+    pub(crate) fn set_broker_refusal(&mut self, link: Link, cause: Option<String>) {
         if let Some(known) = self.site.refusals.get_mut(link.place()) {
             *known = cause;
         }

@@ -28,8 +28,9 @@ pub(crate) struct Poll {
 }
 
 impl Replica {
-    /// Starts a poll with the next step, unless one is running or has just ended.
-    pub fn poll_nodes(&mut self, now: Time) {
+    /// Starts a poll, unless one is running or has just ended.
+    pub(crate) fn poll_nodes(&mut self) {
+        let now = self.now;
         if self.poll.ended_at.is_none_or(|at| now.since(at) >= FRESH) {
             self.poll.running.get_or_insert((now, now));
         }
