@@ -52,6 +52,7 @@ pub use client::{
 pub use clock::{SteadyClock, SystemClocks};
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
+pub use formation::evidence::KeysOnDisk;
 pub use hash::{digest, sha256};
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
 pub use pair::{Loss, PairEvent, PairStatus, Tiebreaker};

@@ -8,6 +8,9 @@ use crate::pair::Tiebreaker;
 use crate::utc::utc;
 use crate::wire::Problem;
 
+/// The call by which a program with the library ends a wait.
+const TAKE_OVER: &str = "`node.take_over()` (`takeOver()` in JavaScript)";
+
 fn with_voters(list: &str) -> String {
     match list {
         "" => "without --voters".to_owned(),
@@ -86,6 +89,16 @@ pub enum Trouble {
         leader: String,
         /// The topic of the retained message.
         topic: String,
+    },
+    /// The broker shows a cluster with keys, and none of the nodes that store them is online.
+    KeysOffline {
+        /// Those nodes.
+        nodes: Vec<String>,
+    },
+    /// Another data directory of this machine holds keys, and its cluster is offline.
+    KeysOnDisk {
+        /// That directory.
+        path: String,
     },
     /// Two voters that would count as one.
     SharedKey {
@@ -207,6 +220,13 @@ pub enum Trouble {
         peer: Name,
         /// Whether the other node says that it leads.
         peer_leads: bool,
+    },
+    /// The peer has continued with another cluster key, and is offline now.
+    Outdated {
+        /// This node.
+        node: Name,
+        /// The peer.
+        peer: Name,
     },
     /// A node of a pair has no session.
     CutOff {
@@ -383,6 +403,23 @@ impl Trouble {
                     "start them again, with their own data directories. If these directories are lost and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all data directories are lost (as in a container without a volume): `mosquitto_pub -r -n -t {topic}` clears the retained message, and a new cluster is founded"
                 ),
             ),
+            Trouble::KeysOffline { nodes } => Problem::new(
+                format!(
+                    "this node waits for a cluster that is offline and has stored keys on {}",
+                    nodes.join(", ")
+                ),
+                format!(
+                    "start those nodes with their data directories. If these are lost, {TAKE_OVER} starts an empty cluster, which loses all keys"
+                ),
+            ),
+            Trouble::KeysOnDisk { path } => Problem::new(
+                format!(
+                    "this node waits for a cluster that is offline and has stored keys in {path}"
+                ),
+                format!(
+                    "start its nodes under their former names. To lose all keys and start an empty cluster, delete their directories and restart, or call {TAKE_OVER}"
+                ),
+            ),
             Trouble::SharedKey { one, other } => Problem::new(
                 format!(
                     "{one} and {other} have the same node id: one data directory is a copy of the other"
@@ -521,12 +558,20 @@ impl Trouble {
                 ),
                 match peer_leads {
                     true => format!(
-                        "give both machines the same key file. {peer} leads and may be running the services, so {node} cannot take over while it runs"
+                        "give both machines the same key file. {peer} leads and may be running the services, so {node} cannot take over while it runs. If a machine was set up again with a new disk, stop it, move its configuration and data directory away, and let it join the other"
                     ),
                     false => format!(
                         "give both machines the same key file. Until then, `mqraft take-over {node}` lets {node} go on alone"
                     ),
                 },
+            ),
+            Trouble::Outdated { node, peer } => Problem::new(
+                format!(
+                    "{node} does not take over by itself, because {peer} has led with another cluster key and may have newer data"
+                ),
+                format!(
+                    "give both machines the same key file, and start {peer}. If {peer} is lost, `mqraft take-over {node}` continues without its writes"
+                ),
             ),
             Trouble::CutOff { node, peer } => Problem::new(
                 format!("{node} reaches neither the broker nor {peer}"),

@@ -142,6 +142,16 @@ impl RealDisk {
         })
     }
 
+    /// The directory at `path`, read only and without its lock, so that its node can run or start meanwhile. Reading may
+    /// then fail.
+    pub fn peek(path: impl AsRef<Path>) -> RealDisk {
+        RealDisk {
+            path: path.as_ref().to_path_buf(),
+            read_only: true,
+            lock: None,
+        }
+    }
+
     /// The directory at `path` to be read only, held so that no node starts on it meanwhile. It may
     /// stand on a medium that cannot be written.
     ///

@@ -84,7 +84,10 @@ async fn read(broker: &Mqtt, survey: &mut Survey, deadline: Instant) -> Result<(
     let (id, late) = (move |_| id.clone(), Error::TimedOut(left));
     let (publisher, mut events) = plain_session(broker.first(), id, &[], left, late).await?;
     // One after the other: a broker may hang up on a filter that its access list forbids.
-    for filters in [vec![survey.own_filter()], Survey::wide_filters().to_vec()] {
+    for filters in [
+        vec![survey.own_filter(), survey.leader_topic()],
+        Survey::wide_filters().to_vec(),
+    ] {
         if survey.has_online_node() {
             break;
         }

@@ -461,6 +461,12 @@ pub fn is_unused_data_dir(data_dir: impl AsRef<Path>) -> bool {
     refuse_unless_unused(data_dir.as_ref()).is_ok()
 }
 
+/// The cluster that a data directory holds, if it has one that can be read. This does not lock the directory.
+pub(crate) fn peek(data_dir: &Path) -> Option<Survivor> {
+    let found = Store::read(&RealDisk::peek(data_dir)).ok()?;
+    Survivor::read(found.identity.formation.as_deref(), &found.durable).ok()
+}
+
 fn refuse_unless_unused(data_dir: &Path) -> Result<()> {
     match RealDisk::first_in_use(data_dir) {
         Ok(None) => Ok(()),

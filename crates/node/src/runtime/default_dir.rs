@@ -4,14 +4,19 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use replica::KeysOnDisk;
 use rustix::fs::Access;
 
 use crate::error::{Error, Result};
+use crate::files::archive;
 
 const OURS: &str = "raft-over-mqtt";
 
 /// The longest folder name that is derived from a broker and a cluster. File systems allow 255 bytes.
 const MAX_FOLDER: usize = 200;
+
+/// How many other nodes' directories are read at a start. Each takes a few milliseconds.
+const MAX_SIBLINGS: usize = 8;
 
 /// Returns a directory in the user's state folder, or in a temporary folder if there is no state folder to write to.
 pub(super) fn choose(broker: &mqtt::BrokerUrl, topic_root: &str, node: &str) -> Result<PathBuf> {
@@ -36,6 +41,27 @@ pub(super) fn choose(broker: &mqtt::BrokerUrl, topic_root: &str, node: &str) -> 
         .ok_or(Error::Missing(
             "a node needs a data directory, and neither the home directory nor the temporary one is writable: set one, or set XDG_STATE_HOME",
         ))
+}
+
+/// Looks for keys in the newest directories that [`choose`] gave to other nodes of the same broker and cluster.
+pub(super) fn keys_beside(own: &Path, topic_root: &str) -> Option<KeysOnDisk> {
+    let entries = fs::read_dir(own.parent()?).ok()?.flatten();
+    let mut siblings: Vec<PathBuf> = entries
+        .map(|it| it.path())
+        .filter(|dir| dir != own)
+        .collect();
+    siblings.sort_by_cached_key(|dir| dir.metadata().and_then(|it| it.modified()).ok());
+    let states = siblings
+        .iter()
+        .rev()
+        .filter_map(|dir| Some((dir, archive::peek(dir)?)));
+    let (dir, state) = states
+        .take(MAX_SIBLINGS)
+        .find(|(_, state)| state.has_user_keys())?;
+    Some(KeysOnDisk {
+        path: dir.display().to_string(),
+        cluster: state.cluster_id(topic_root),
+    })
 }
 
 fn folder_name(broker: &mqtt::BrokerUrl, topic_root: &str) -> String {

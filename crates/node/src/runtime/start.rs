@@ -308,7 +308,10 @@ impl NodeBuilder {
             boot: super::system_state::boot(),
             machine: super::system_state::machine(),
             has_local_clients: checked.direct.as_ref().is_some_and(|it| it.is_local_only),
-            bequest: bequest.unwrap_or_default(),
+            bequest: match bequest {
+                Some(bequest) => bequest,
+                None => Bequest::of_machine(self.keys_on_machine(checked).await),
+            },
             services: service::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
@@ -330,6 +333,17 @@ impl NodeBuilder {
             writer,
             written,
         })
+    }
+
+    /// The keys that a node with the default data directory finds under other names.
+    async fn keys_on_machine(&self, checked: &Checked) -> Option<replica::KeysOnDisk> {
+        if self.data_dir.is_some() {
+            return None;
+        }
+        let (own, root) = (checked.data_dir.clone(), checked.topics.root().to_owned());
+        tokio::task::spawn_blocking(move || default_dir::keys_beside(&own, &root))
+            .await
+            .ok()?
     }
 
     /// Leaves the node to its task.

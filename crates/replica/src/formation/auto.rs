@@ -6,7 +6,7 @@
 //! broker may have just started, and the nodes of a cluster be about to connect again. No node founds while
 //! there are signs of a cluster that may come back:
 //!
-//! - the broker keeps a `leader`: its cluster is stopped, and its data directories may exist;
+//! - the broker or a disk shows a cluster that is stopped (`evidence.rs`);
 //! - frames of a formed cluster are heard, or frames under another cluster key;
 //! - the broker does not take what this node says, so that no other node would answer.
 //!
@@ -22,6 +22,7 @@ use std::time::Duration;
 use raft::{Index, NodeKey, Time};
 
 use crate::channel::link::Link;
+use crate::formation::evidence::Awaits;
 use crate::formation::{Heard, LISTEN, Lobby, SILENT, Step};
 use crate::name::Name;
 use crate::trouble::Trouble;
@@ -45,10 +46,6 @@ pub(super) struct Signs {
     listens_since: Option<Time>,
     /// A connection with a broker was refused or lost.
     was_cut_off: bool,
-    /// The node that the topic `leader` names, and that topic.
-    leader: Option<(String, String)>,
-    /// The nodes with other names that have been in a cluster, as far as the broker knows.
-    company: BTreeSet<Name>,
     formed_at: Option<Time>,
     other_key_at: Option<Time>,
     /// The brokers that do not let this node say that it is there, and the topic.
@@ -211,31 +208,6 @@ impl Lobby {
         }
     }
 
-    /// The broker brought what the topic `leader` holds; nothing: it was cleared.
-    pub(crate) fn on_leader_hint(&mut self, topic: String, payload: &[u8]) {
-        let Some(signs) = &mut self.auto else { return };
-        let hint: Option<serde_json::Value> = serde_json::from_slice(payload).ok();
-        let leader = hint.as_ref().and_then(|hint| hint.get("leader")?.as_str());
-        // Any MQTT client may have written it.
-        let leader = leader.and_then(|leader| Name::new(leader).ok());
-        let leader = leader.map_or("a node".to_owned(), |leader| leader.to_string());
-        signs.leader = (!payload.is_empty()).then_some((leader, topic));
-    }
-
-    /// The broker knows a node with another name that is in a cluster, or was.
-    pub(crate) fn on_company(&mut self, name: &Name) {
-        if let Some(signs) = &mut self.auto {
-            signs.company.insert(name.clone());
-        }
-    }
-
-    /// That node has just started without a cluster on its disk.
-    pub(crate) fn on_newcomer(&mut self, name: &Name) {
-        if let Some(signs) = &mut self.auto {
-            signs.company.remove(name);
-        }
-    }
-
     /// A frame of a formed cluster under our key.
     pub(crate) fn on_formed_frame(&mut self, now: Time) {
         if let Some(signs) = &mut self.auto {
@@ -265,7 +237,7 @@ impl Lobby {
             .awaited
             .take_if(|awaited| now.since(awaited.heard_at) >= sign_time);
         let since = *signs.listens_since.get_or_insert(now);
-        let may_be_stopped = signs.leader.is_some() && !signs.has_given_up;
+        let may_be_stopped = self.evidence.has_hint() && !signs.has_given_up;
         let listens = match signs.refounds {
             true if signs.was_cut_off || may_be_stopped => WAIT_FOR_STOPPED,
             false if signs.was_cut_off => LISTEN_LONG,
@@ -276,7 +248,12 @@ impl Lobby {
         }
         if let Some(trouble) = self.obstacle(now).or_else(|| self.shared_key()) {
             // A cluster that is heard is not stopped: its answer is under way.
-            if matches!(trouble, Trouble::Stopped { .. }) && self.is_formed_nearby(now) {
+            if matches!(
+                trouble,
+                Trouble::Stopped { .. } | Trouble::KeysOffline { .. } | Trouble::KeysOnDisk { .. }
+            ) && !self.awaits_voters()
+                && self.is_formed_nearby(now)
+            {
                 return None;
             }
             return self.trouble(trouble);
@@ -326,19 +303,31 @@ impl Lobby {
             let other = other.clone();
             return Some(Trouble::Listed { other });
         }
-        if let Some(awaited) = &signs.awaited {
-            let mut voters: Vec<String> = awaited.voters.values().cloned().collect();
-            voters.sort();
-            return (!awaited.is_lost()).then_some(Trouble::Leaderless { voters });
-        }
-        let (leader, topic) = signs.leader.clone().filter(|_| !signs.refounds)?;
-        let is_empty_leader = |(name, heard): (&Name, &Heard)| {
-            name.as_str() == leader && heard.hello.holds == Holds::Nothing
+        let is_empty = |node: &Name| {
+            *node == self.me
+                || self
+                    .heard
+                    .get(node)
+                    .is_some_and(|it| it.hello.holds == Holds::Nothing)
         };
-        let lost_its_disk = leader == self.me.as_str() || self.heard.iter().any(is_empty_leader);
-        // Every node of its cluster has lost its disk: none can bring that cluster back.
-        let is_gone = lost_its_disk && signs.company.is_empty();
-        (!is_gone).then_some(Trouble::Stopped { leader, topic })
+        let [keys, any_cluster] = [Awaits::Keys, Awaits::AnyCluster]
+            .map(|awaits| self.evidence.obstacle(awaits, is_empty));
+        match &signs.awaited {
+            // The nodes that are heard have no keys, which shows nothing about those that are off.
+            Some(awaited) if keys.is_none() => {
+                let mut voters: Vec<String> = awaited.voters.values().cloned().collect();
+                voters.sort();
+                (!awaited.is_lost()).then_some(Trouble::Leaderless { voters })
+            }
+            _ if signs.refounds => keys,
+            _ => any_cluster,
+        }
+    }
+
+    fn awaits_voters(&self) -> bool {
+        self.auto
+            .as_ref()
+            .is_some_and(|signs| signs.awaited.is_some())
     }
 
     /// Whether a formed cluster speaks that has not answered yet.
@@ -483,9 +472,9 @@ mod tests {
         {
             let mut a = lobby("a");
             advance(&mut a, 0).expect("no trouble");
-            a.on_leader_hint(topic(), &hint(leader));
+            a.evidence.on_hint(&topic(), &hint(leader));
             if has_company {
-                a.on_company(&named("b"));
+                a.evidence.on_status(&named("b"), true);
             }
             let stopped = Trouble::Stopped {
                 leader: leader.to_owned(),
@@ -493,7 +482,7 @@ mod tests {
             };
             let expected = if founds { Ok(true) } else { Err(stopped) };
             assert_eq!(advance(&mut a, 1_000), expected, "{leader} {has_company}");
-            a.on_leader_hint(topic(), b"");
+            a.evidence.on_hint(&topic(), b"");
             assert_eq!(advance(&mut a, 2_000), Ok(true));
         }
     }
@@ -503,13 +492,13 @@ mod tests {
     fn a_node_that_begins_anew_is_no_company_any_more() {
         let mut a = lobby("a");
         advance(&mut a, 0).expect("no trouble");
-        a.on_leader_hint("raft/plant/leader".to_owned(), &hint("a"));
-        a.on_company(&named("b"));
+        a.evidence.on_hint("raft/plant/leader", &hint("a"));
+        a.evidence.on_status(&named("b"), true);
         assert!(matches!(
             advance(&mut a, 1_000),
             Err(Trouble::Stopped { .. })
         ));
-        a.on_newcomer(&named("b"));
+        a.evidence.on_status(&named("b"), false);
         assert_eq!(advance(&mut a, 2_000), Ok(true));
     }
 }

@@ -20,6 +20,7 @@
 //! (`expect.rs`). With `--auto`, one node creates the cluster and the others join it (`auto.rs`).
 
 mod auto;
+pub(crate) mod evidence;
 mod expect;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +78,7 @@ pub(crate) struct Lobby {
     /// A single voter listens since then whether its cluster is there already.
     listens_since: Option<Time>,
     last_trouble: Option<Trouble>,
+    pub(crate) evidence: evidence::Evidence,
     /// How long a message to another node and its answer take.
     link_time: Duration,
     /// A process was heard that is not admitted yet, so what it says is unknown.
@@ -170,6 +172,7 @@ impl Lobby {
             last_hello: None,
             listens_since: None,
             last_trouble: None,
+            evidence: evidence::Evidence::default(),
             link_time: Duration::ZERO,
             is_admitting: false,
         }

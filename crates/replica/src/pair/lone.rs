@@ -54,13 +54,14 @@ impl Pair {
         if node.is_rival(from) {
             let notes = &mut self.notebook.notes;
             notes.is_vouched = false;
+            notes.is_outdated = false;
             notes.was_shut_down &= self.is_system_stopping;
         }
     }
 
     /// Whether [`Pair::on_fresh_frame`] could change anything.
     pub(crate) fn awaits_peer(&self) -> bool {
-        self.is_vouched() || self.notebook.notes.was_shut_down
+        self.is_vouched() || self.notebook.notes.was_shut_down || self.notebook.notes.is_outdated
     }
 
     /// This voter is about to stop, because its machine shuts down.
@@ -82,10 +83,7 @@ impl Pair {
         // A peer that was removed never returns.
         let is_needless = !has_rival && node.reaches_broker;
         self.notebook.notes.is_vouched &= votes_alone && !is_needless;
-        // Two histories under different keys never meet, so the node that worked first goes on.
-        let peer_leads = self.peer_leads_with_other_key(node);
-        self.defers_to_peer = votes_alone && peer_leads && !self.has_worked;
-        self.has_worked |= !self.defers_to_peer && node.is_exclusive();
+        self.defer_to_foreign_leader(node);
         let has_reason = match &self.timed {
             _ if self.is_vouched() => true,
             _ if node.split_brain.has_foreign_nodes() => false,

@@ -22,6 +22,7 @@
 //! - `lone.rs` keeps a survivor working without a broker, and `notes.rs` persists what it needs
 //!   after a restart.
 //! - `operator.rs` handles a take-over that an operator orders.
+//! - `other_key.rs` keeps a node from continuing alone beside one with another cluster key.
 //! - `votes.rs` restores the vote of a peer that has returned.
 //!
 //! [`Pair`] reads the node's state from a [`Situation`] and returns [`Action`]s, which
@@ -34,6 +35,7 @@ mod missing;
 mod notes;
 mod old_files;
 mod operator;
+mod other_key;
 pub(crate) mod peer;
 mod silence;
 mod situation;
@@ -77,9 +79,13 @@ pub(crate) struct Pair {
     is_system_stopping: bool,
     /// When a frame last came under the name of a rival, whichever key had sealed it, or a session began.
     sign_at: Option<Time>,
+    /// The same for a node that leads with another cluster key.
+    foreign_leader_at: Option<Time>,
+    /// Whether this process has followed another leader.
+    has_followed: bool,
     /// Whether this process has been the exclusive leader.
     has_worked: bool,
-    /// Whether this node starts no work, because its peer leads with another cluster key.
+    /// Whether this node starts no work, because another node leads with another cluster key.
     defers_to_peer: bool,
     was_ready: bool,
     /// The fencing tokens that a take-over has had this process skip.
@@ -141,6 +147,8 @@ impl Pair {
             may_work_offline: false,
             is_system_stopping: false,
             sign_at: None,
+            foreign_leader_at: None,
+            has_followed: false,
             has_worked: false,
             defers_to_peer: false,
             was_ready: false,
@@ -258,7 +266,9 @@ impl Pair {
         let other = node.name_of(key)?;
         if is_silent(key) && !configuration.is_voter(key) && !node.is_online(key) {
             let peer = other.to_string();
-            let is_explained = self.peer_with_other_key(node).is_some();
+            let is_explained = self
+                .node_with_other_key(node)
+                .is_some_and(|(it, _)| it == other);
             return (!is_explained).then_some(Trouble::Alone { peer });
         }
         let differs = node.peers.tiebreaker(key)? != Some(ours as u8);

@@ -26,6 +26,8 @@ pub(super) struct Notes {
     pub(super) is_vouched: bool,
     /// This node gave up its vote because its machine was shutting down.
     pub(super) was_shut_down: bool,
+    /// The peer was seen leading with another cluster key, so it may have writes that this node lacks.
+    pub(super) is_outdated: bool,
 }
 
 /// The start of a permit (`silence.rs`). It counts only in the same boot, since no clock is sure to run across one.

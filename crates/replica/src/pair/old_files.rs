@@ -56,8 +56,19 @@ fn tagged(service: &str, fingerprint: &str) -> Vec<u8> {
 }
 
 impl OldFiles {
-    pub(super) fn on_hint(&mut self, payload: &[u8]) {
-        self.hint = StoredHint::parse(payload);
+    pub(super) fn on_hint(&mut self, hint: Option<StoredHint>) {
+        self.hint = hint;
+    }
+
+    /// The peer's hint, if it is from after the end of this node's log. A broker that has lost power may keep an older one.
+    pub(super) fn newer_hint(&self, node: &Situation<'_>, peer: &Name) -> Option<&StoredHint> {
+        let raft = node.raft?;
+        let configured = Some(raft.configuration_index().0);
+        let hint = self.hint.as_ref().filter(|it| it.leader == peer.as_str())?;
+        let is_newer = hint.term > raft.last().term.0
+            || hint.alone > configured
+            || !node.is_voter(node.key) && hint.alone == configured;
+        is_newer.then_some(hint)
     }
 
     /// Whether old files are yet to be recorded.
@@ -77,16 +88,8 @@ impl OldFiles {
         peer: &Name,
         was_shut_down: bool,
     ) -> bool {
-        let Some(raft) = node.raft else { return false };
-        let (has_vote, configured) = (node.is_voter(node.key), raft.configuration_index().0);
-        // A broker that has lost power may bring back a hint from before the end of our log.
-        let is_newer = |hint: &&StoredHint| {
-            hint.term > raft.last().term.0
-                || hint.alone > Some(configured)
-                || !has_vote && hint.alone == Some(configured)
-        };
-        let hint = self.hint.as_ref().filter(|it| it.leader == peer.as_str());
-        let unchanged = match hint.filter(is_newer) {
+        let has_vote = node.is_voter(node.key);
+        let unchanged = match self.newer_hint(node, peer) {
             Some(hint) => hint.unchanged.clone(),
             None if has_vote || was_shut_down => return false,
             None => Vec::new(),

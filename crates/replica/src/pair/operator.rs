@@ -3,49 +3,12 @@
 //! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
 //! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
-use std::time::Duration;
-
-use raft::Raft;
-
 use super::peer::missing_peer;
 use super::{Action, Pair, PairEvent, Situation, Tiebreaker};
-use crate::name::Name;
 use crate::trouble::{Trouble, Undecided};
 use crate::wire::TakeOver;
 
-/// A peer with another key counts as running for this long after its last frame, or for two election timeouts.
-const SIGN_LASTS: Duration = Duration::from_secs(10);
-
 impl Pair {
-    /// The peer, if it runs with another cluster key, and whether it says that it leads.
-    pub(super) fn peer_with_other_key(&self, node: &Situation<'_>) -> Option<(Name, bool)> {
-        if node.other_key.is_empty() {
-            return None;
-        }
-        // The status alone may be left from a process that died together with the broker.
-        let timeout = node.raft.map_or(Duration::ZERO, Raft::election_timeout);
-        self.sign_at
-            .filter(|at| node.now.since(*at) < SIGN_LASTS.max(2 * timeout))?;
-        let peer = node.rival()?;
-        let leads = *node.other_key.get(peer.as_str())?;
-        Some((peer, leads))
-    }
-
-    pub(super) fn peer_leads_with_other_key(&self, node: &Situation<'_>) -> bool {
-        self.peer_with_other_key(node)
-            .is_some_and(|(_, leads)| leads)
-    }
-
-    pub(super) fn other_key_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
-        let (peer, peer_leads) = self.peer_with_other_key(node)?;
-        let node = node.name.clone();
-        Some(Trouble::PeerHasOtherKey {
-            node,
-            peer,
-            peer_leads,
-        })
-    }
-
     /// The trouble of a node that has no session, unless it can go on like this for ever.
     pub(crate) fn cut_off_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
         let is_unlimited = self.may_work_offline && (self.timed.is_none() || self.is_vouched());
@@ -94,8 +57,8 @@ impl Pair {
         node: &Situation<'_>,
         outage: Option<&Trouble>,
     ) -> Option<String> {
-        // Such a peer may be running the services, and would never learn of the take-over.
-        if self.peer_leads_with_other_key(node) {
+        // Such a node may be running the services, and would never learn of the take-over.
+        if self.foreign_leader(node).is_some() {
             return None;
         }
         let is_cut_off = node.is_cut_off && node.is_running && !self.is_vouched();
@@ -135,6 +98,7 @@ impl Pair {
     pub(crate) fn on_take_over(&mut self, node: &Situation<'_>, floor: u64) {
         self.with_tiebreak(node, |pair, _| {
             pair.skipped_tokens = floor;
+            pair.notebook.notes.is_outdated = false;
             pair.tiebreak.on_take_over();
         });
     }

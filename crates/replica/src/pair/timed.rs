@@ -15,6 +15,7 @@ use super::{Action, Pair, PairEvent, Situation};
 use crate::channel::frame::{Header, VERSION};
 use crate::channel::link::{Link, Session};
 use crate::name::Name;
+use crate::replica::StoredHint;
 use crate::topic::Topic;
 use crate::trouble::Trouble;
 use crate::wire::{Hello, PairReport, Report, name};
@@ -29,7 +30,7 @@ const STORED_PERMITS: u32 = 4;
 pub(super) struct TimedTakeOver {
     silence: Silence,
     pub(super) place: MeetingPlace,
-    old_files: OldFiles,
+    pub(super) old_files: OldFiles,
     /// The present boot of the machine, if it can be told from others.
     boot: Option<u64>,
     /// A peer that was started with another time, or with none.
@@ -185,7 +186,7 @@ impl Pair {
 
     pub(crate) fn on_connected(&mut self, node: &Situation<'_>, session: Session) {
         // The peer's retained status counts until its frames have had time to arrive.
-        self.sign_at = Some(node.now);
+        (self.sign_at, self.foreign_leader_at) = (Some(node.now), Some(node.now));
         let Some(timed) = &mut self.timed else { return };
         timed.silence.ask_now();
         if session.link == Link::FIRST {
@@ -197,9 +198,9 @@ impl Pair {
     }
 
     /// Takes note of a message on the topic `leader`, and returns whether this node has a use for it.
-    pub(crate) fn on_leader_hint(&mut self, payload: &[u8]) -> bool {
+    pub(crate) fn on_leader_hint(&mut self, hint: Option<StoredHint>) -> bool {
         let timed = self.timed.as_mut();
-        timed.map(|it| it.old_files.on_hint(payload)).is_some()
+        timed.map(|it| it.old_files.on_hint(hint)).is_some()
     }
 
     /// The broker has delivered a status that is signed with the cluster key.
@@ -243,6 +244,7 @@ impl Pair {
     }
 
     /// Looks at a frame before it is opened: even one under another cluster key shows that the peer's process runs.
+    /// So does the frame of any leader with another key, which may be the peer's machine with a new disk.
     pub(crate) fn on_frame(
         &mut self,
         node: &Situation<'_>,
@@ -258,11 +260,12 @@ impl Pair {
         let is_sender =
             |(key, member)| from.as_str() == member && sender.is_none_or(|it| it == key);
         let is_sign = node.rivals().any(is_sender);
+        self.note_foreign_leader(node, from, is_sign);
         if is_sign {
             self.sign_at = Some(node.now);
         }
         let Some(timed) = &mut self.timed else { return };
-        if is_sign {
+        if is_sign || node.other_key.get(from.as_str()) == Some(&true) {
             timed.silence.count_anew();
         } else if over == Link::FIRST
             && timed.place.is_known()
@@ -320,7 +323,9 @@ impl Pair {
 
     fn take_over_after_silence(&mut self, node: &Situation<'_>, asked_at: Time) {
         let is_able = node.is_running && node.could_go_alone() && !node.split_brain.is_retiring();
-        let peer = self.awaited_peer(node).filter(|_| is_able);
+        let peer = self
+            .awaited_peer(node)
+            .filter(|_| is_able && !self.is_outdated(node));
         let (Some(peer), Some(timed)) = (peer, &mut self.timed) else {
             return;
         };
@@ -409,10 +414,11 @@ impl Pair {
         let timed = self.timed.as_ref()?;
         let (me, after) = (node.name.clone(), timed.silence.after());
         match self.overdue_peer(node) {
-            _ if self.peer_with_other_key(node).is_some() => {
+            _ if self.node_with_other_key(node).is_some() => {
                 let is_blocked = node.votes_alone() && self.overdue_peer(node).is_some();
                 self.other_key_trouble(node).filter(|_| is_blocked)
             }
+            Some(peer) if self.is_outdated(node) => Some(Trouble::Outdated { node: me, peer }),
             _ if self.is_on_other_broker(node) => Some(Trouble::OtherBroker {
                 node: me,
                 peer: node.rival()?,

@@ -1,6 +1,6 @@
 //! What the statuses that a broker retains say to a process that no node answers.
 //!
-//! Any client of the broker can write such a status, so the result is for messages only.
+//! Any client of the broker can write such a status, so the result only explains a failure or makes `setup` wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::status::{STOPPED, Status};
 use crate::channel::keys::KeyRing;
 use crate::channel::refused::Refused;
+use crate::formation::evidence::{Awaits, Evidence};
 use crate::name::Name;
 use crate::topic::{Topics, name_in};
 
@@ -23,6 +24,7 @@ pub struct Survey {
     own: Place,
     ring: KeyRing,
     nodes: BTreeMap<(Place, Name), Seen>,
+    evidence: Evidence,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +63,7 @@ impl Survey {
             own: Place { prefix, cluster },
             ring,
             nodes: BTreeMap::new(),
+            evidence: Evidence::default(),
         }
     }
 
@@ -74,14 +77,21 @@ impl Survey {
         format!("{}/{}/nodes/+/status", self.own.prefix, self.own.cluster)
     }
 
+    /// The topic `leader` of the process's own cluster.
+    pub fn leader_topic(&self) -> String {
+        format!("{}/{}/leader", self.own.prefix, self.own.cluster)
+    }
+
     /// The filters for those of all clusters: a prefix has up to three levels.
     pub fn wide_filters() -> [String; 3] {
         [1, 2, 3].map(|levels| format!("{}+/nodes/+/status", "+/".repeat(levels)))
     }
 
-    /// Takes a message. One that is no status of a node is ignored.
+    /// Takes a message. Any but a node's status and the topic `leader` is ignored.
     pub fn take(&mut self, topic: &str, payload: &[u8]) {
-        if self.nodes.len() < MAX_STATUSES {
+        if topic == self.leader_topic() {
+            self.evidence.on_hint(topic, payload);
+        } else if self.nodes.len() < MAX_STATUSES {
             let read = self.read(topic, payload);
             self.nodes.extend(read);
         }
@@ -129,6 +139,24 @@ impl Survey {
     pub fn with_other_key(&self) -> BTreeSet<String> {
         let nodes = self.own_nodes(|seen| seen.is_online && seen.signed != Signed::AsOurs);
         nodes.into_iter().map(Name::to_string).collect()
+    }
+
+    /// The nodes with another cluster key that would keep an empty node called `me` from creating a cluster.
+    pub fn awaited_by(&self, me: &str) -> Vec<String> {
+        let mut others = self.own_nodes(|seen| seen.signed != Signed::AsOurs);
+        others.retain(|node| node.as_str() != me);
+        let mut evidence = self.evidence.clone();
+        others
+            .iter()
+            .for_each(|node| evidence.on_status(node, true));
+        let waits = evidence
+            .obstacle(Awaits::AnyCluster, |node| node.as_str() == me)
+            .is_some();
+        others
+            .into_iter()
+            .filter(|_| waits)
+            .map(Name::to_string)
+            .collect()
     }
 
     /// Why no node answers, with the remedy. `None` if the statuses do not explain it.

@@ -94,6 +94,7 @@ impl Replica {
                 self.on_pair_session(false);
                 // The birth that stands on the broker is to be read under the new key.
                 self.board.published = None;
+                self.board.hint.published = None;
             }
             Input::Shutdown => self.shut_down(),
             Input::Tick => {}
@@ -283,12 +284,13 @@ impl Replica {
         let Endpoint { topics, ring, .. } = &self.endpoint;
         let parsed = Status::parse(ring, topics.root(), node, payload);
         let is_foreign = matches!(parsed, Err(Refused::Tag));
-        self.note_other_key(
-            node,
-            is_foreign
-                .then(|| Status::role_if_online(payload))
-                .flatten(),
-        );
+        let foreign_role = is_foreign
+            .then(|| Status::role_if_online(payload))
+            .flatten();
+        if is_foreign {
+            self.note_member(node, foreign_role.as_deref(), retained);
+        }
+        self.note_other_key(node, foreign_role);
         let claim = match parsed {
             Ok(claim) => claim,
             Err(refused) => {
@@ -306,7 +308,11 @@ impl Replica {
             self.endpoint.peers.on_end(key, incarnation);
         }
         self.with_split_brain(|split, node, _| split.on_status(node, &claim));
-        self.note_company(&claim, retained);
+        self.note_member(
+            node,
+            claim.is_online().then_some(claim.node.role.as_str()),
+            retained,
+        );
         if over == Link::FIRST {
             let (session, is_online) = (claim.session().id(incarnation), claim.is_online());
             self.with_pair(|pair, at, _| pair.on_status(at, node, session, is_online, retained));

@@ -400,6 +400,9 @@ impl Replica {
 
     fn settle(&mut self) {
         self.pass_time();
+        if self.is_led() {
+            self.lobby.evidence.on_leader();
+        }
         self.with_split_brain(|split, node, nonces| {
             split.take_stance(node, nonces);
             split.rise_above_others(node);

@@ -13,7 +13,7 @@ use crate::name::Name;
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, PairStatus, Situation, Tiebreaker};
-use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
+use crate::replica::{Effect, Event, Phase, Replica, StoredHint, TransferReason};
 use crate::topic::Topic;
 use crate::trouble::Trouble;
 use crate::wire::{Body, Hello, TakeOver, Write};
@@ -195,7 +195,9 @@ impl Replica {
     pub(super) fn note_leader_hint(&mut self, topic: &str, payload: &Bytes) -> bool {
         let is_hint = topic.strip_prefix(self.endpoint.topics.root()) == Some("/leader");
         let pair = self.pair.as_mut().filter(|_| is_hint);
-        pair.is_some_and(|pair| pair.on_leader_hint(payload))
+        pair.is_some_and(|pair| {
+            pair.on_leader_hint(StoredHint::parse(&self.endpoint.ring, topic, payload))
+        })
     }
 
     pub(super) fn on_take_over(&mut self, order: TakeOver) {

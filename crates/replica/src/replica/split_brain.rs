@@ -26,6 +26,8 @@ macro_rules! situation {
             is_connected: $node.can_work(),
             is_silent: $node.is_silent(),
             formation: $node.lobby.formation(),
+            cluster_id: $node.endpoint.cluster_id(),
+            evidence: &$node.lobby.evidence,
             raft: $node.raft.as_ref(),
             store: &$node.store,
             services: &$node.services,

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use raft::{NodeKey, Raft, Term, Time};
 
-use super::SplitBrain;
 use super::situation::Situation;
+use super::{Action, SplitBrain};
 use crate::name::Name;
 use crate::presence::{Claim, MAX_NODES, Standing};
 use crate::state::tokens::Told;
@@ -54,6 +54,8 @@ pub(super) struct Refounding {
 struct Birth {
     claim: Claim,
     has_answered: bool,
+    /// The voter was asked for its keys since the majority was lost.
+    is_asked: bool,
 }
 
 impl Refounding {
@@ -82,6 +84,7 @@ impl Refounding {
             let same = known.filter(|birth| birth.claim.process() == claim.process());
             let birth = Birth {
                 has_answered: same.is_some_and(|birth| birth.has_answered),
+                is_asked: false,
                 claim: claim.clone(),
             };
             self.births.insert(name.clone(), birth);
@@ -135,10 +138,14 @@ impl SplitBrain {
                 self.on_told(0, term);
             }
         }
+        if self.is_obsolete(node) {
+            return self.retire_now(node, node.name.clone());
+        }
         if !self.may_refound(node) {
             (self.refounding.due, self.refounding.majority_lost_at) = (None, None);
             return;
         }
+        self.ask_voters_for_keys();
         let lost_at = *self.refounding.majority_lost_at.get_or_insert(node.now);
         let due = self.refounding_time(node, lost_at);
         if node.now < due {
@@ -148,6 +155,35 @@ impl SplitBrain {
         self.refounding.due = Some(node.now + POLL_INTERVAL);
         if self.have_claims_run_out(node) {
             self.retire_now(node, node.name.clone());
+        }
+    }
+
+    /// Whether this node has started with a cluster without keys, which one with keys has replaced meanwhile.
+    fn is_obsolete(&self, node: &Situation<'_>) -> bool {
+        let has_just_started =
+            node.is_running && !node.is_led && self.refounding.contact_at == Time(0);
+        // A node that has only just joined would join the same cluster again.
+        let has_log = node
+            .raft
+            .is_some_and(|raft| raft.last_index() > raft::Index(1));
+        has_just_started
+            && has_log
+            && node.formation.is_some_and(|ours| ours.is_auto())
+            && node
+                .cluster_id
+                .is_some_and(|id| node.evidence.shows_keys_outside(id))
+            && !node.cluster_has_keys()
+    }
+
+    /// A voter that is left may hold keys that this node has missed. Its hello tells.
+    fn ask_voters_for_keys(&mut self) {
+        let is_new_loss = !self.refounding.is_majority_lost();
+        for (name, birth) in &mut self.refounding.births {
+            if birth.has_answered && (!std::mem::replace(&mut birth.is_asked, true) || is_new_loss)
+            {
+                self.actions
+                    .push(Action::Ask(name.clone(), birth.claim.node.key));
+            }
         }
     }
 
@@ -191,7 +227,7 @@ impl SplitBrain {
             && !node.is_led
             && !self.is_retiring()
             && !self.is_majority_alive(node)
-            && node.is_log_free_of_keys()
+            && !node.cluster_has_keys()
     }
 
     fn is_majority_alive(&self, node: &Situation<'_>) -> bool {

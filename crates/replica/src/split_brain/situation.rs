@@ -6,7 +6,8 @@ use std::time::Duration;
 use raft::{NodeKey, Raft, Term, Time};
 
 use super::summary::{LogSummary, SummaryCache};
-use crate::channel::keys::Incarnation;
+use crate::channel::keys::{ClusterId, Incarnation};
+use crate::formation::evidence::Evidence;
 use crate::name::Name;
 use crate::pair::peer::votes_alone;
 use crate::presence::Presence;
@@ -31,6 +32,8 @@ pub(crate) struct Situation<'a> {
     /// Another process has its node id, so it takes no part in consensus.
     pub(crate) is_silent: bool,
     pub(crate) formation: Option<&'a Formation>,
+    pub(crate) cluster_id: Option<ClusterId>,
+    pub(crate) evidence: &'a Evidence,
     pub(crate) raft: Option<&'a Raft>,
     pub(crate) store: &'a Store,
     pub(crate) services: &'a ServiceRecords,
@@ -165,10 +168,19 @@ impl Situation<'_> {
 
     /// Whether users have written nothing that is still there. Locks and elections end with their leases.
     pub(crate) fn is_free_of_keys(&self) -> bool {
-        match self.is_led {
+        // A node that has just restarted may know its leader before it has applied its log.
+        match self.is_led && self.applied_term == self.term() {
             true => self.store.is_free_of_user_keys(),
             false => self.is_log_free_of_keys(),
         }
+    }
+
+    /// Whether the cluster stores keys, on this node or according to the evidence.
+    pub(crate) fn cluster_has_keys(&self) -> bool {
+        !self.is_log_free_of_keys()
+            || self
+                .cluster_id
+                .is_some_and(|id| self.evidence.shows_keys_in(id))
     }
 
     /// Whether state and log, with its entries that are not applied, are free of users' keys.

@@ -19,6 +19,7 @@ pub(crate) mod snapshot_file;
 pub(crate) mod store;
 mod token_clock;
 pub(crate) mod tokens;
+mod user_keys;
 
 use std::ops::Bound;
 

@@ -231,6 +231,16 @@ impl Survivor {
         })
     }
 
+    /// The id of the cluster below `<prefix>/<cluster>`.
+    pub fn cluster_id(&self, root: &str) -> ClusterId {
+        ClusterId::new(root, Some(&self.formation.digest()))
+    }
+
+    /// Whether the state holds user keys or copies of files.
+    pub fn has_user_keys(&self) -> bool {
+        !self.store.is_free_of_user_keys()
+    }
+
     /// Everything that was found, as a snapshot of the node `node` below `<prefix>/<cluster>`.
     pub fn into_snapshot(self, root: &str, node: &str) -> SavedSnapshot {
         let meta = SavedMeta {

@@ -146,16 +146,29 @@ async fn configure(
     settings::read_file(&machine.config)
 }
 
-/// Fails if the broker has a running cluster of this name with another key, as when `setup` is run on each machine.
+/// Fails if the broker shows a cluster of this name with another key, as when `setup` is run on each machine, or
+/// again on one that has a new disk.
 async fn must_be_first(layer: &Layer) -> Result<(), Failure> {
     if layer.broker_count() == 0 {
         return Ok(());
     }
     let client = membership::connect(layer).await?;
     client.clone().close().await;
-    let others = Vec::from_iter(client.survey().await.with_other_key());
+    let survey = client.survey().await;
+    let others = Vec::from_iter(survey.with_other_key());
+    let offline = survey
+        .awaited_by(layer.id.as_deref().unwrap_or_default())
+        .join(", ");
     match others.first() {
-        None => Ok(()),
+        None if offline.is_empty() => Ok(()),
+        None => Err(Failure::new(
+            Exit::Negative,
+            format!(
+                "this broker remembers a cluster called {}, whose data may still be on {offline}: switch that on, and run `mqraft invite` there and `mqraft join` here. For a separate cluster, add --cluster NAME. Only if all its machines were wiped, clear the broker's retained message, as with `mosquitto_pub -h BROKER -r -n -t {}`, and run this again",
+                layer.cluster(),
+                for_shell(&survey.leader_topic())
+            ),
+        )),
         Some(node) => Err(Failure::new(
             Exit::Negative,
             format!(

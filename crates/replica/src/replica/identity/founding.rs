@@ -6,17 +6,29 @@ use bytes::Bytes;
 use crate::channel::frame::FrameError;
 use crate::channel::link::Link;
 use crate::channel::refused::Refused;
+use crate::formation::evidence::KeysOnDisk;
 use crate::name::Name;
-use crate::presence::{Claim, OBSERVER};
+use crate::presence::OBSERVER;
 use crate::replica::Replica;
 use crate::state::tokens::Told;
 use crate::topic::Topic;
 
 /// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Bequest {
     known: Told,
     has_lost_majority: bool,
+    keys_on_disk: Option<KeysOnDisk>,
+}
+
+impl Bequest {
+    /// The bequest of earlier processes on this machine, for the first node of a process.
+    pub fn of_machine(keys_on_disk: Option<KeysOnDisk>) -> Bequest {
+        Bequest {
+            keys_on_disk,
+            ..Bequest::default()
+        }
+    }
 }
 
 impl Replica {
@@ -29,6 +41,7 @@ impl Replica {
         Bequest {
             known,
             has_lost_majority: *successor == self.endpoint.name,
+            keys_on_disk: self.lobby.evidence.on_disk.clone(),
         }
     }
 
@@ -36,6 +49,7 @@ impl Replica {
     pub(crate) fn inherit(&mut self, bequest: Bequest) {
         self.split_brain
             .on_told(bequest.known.revision, bequest.known.term);
+        self.lobby.evidence.on_disk = bequest.keys_on_disk;
         if bequest.has_lost_majority {
             self.lobby.set_cluster_given_up();
         }
@@ -46,7 +60,7 @@ impl Replica {
         let root = self.endpoint.topics.root();
         let is_hint = topic.strip_prefix(root) == Some("/leader");
         if is_hint {
-            self.lobby.on_leader_hint(topic.to_owned(), payload);
+            self.lobby.evidence.on_hint(topic, payload);
             self.read_hint(topic, payload, retained);
         }
         is_hint
@@ -83,17 +97,14 @@ impl Replica {
         }
     }
 
-    /// A status whose tag verified: perhaps of a node that is in a cluster, or was.
-    pub(crate) fn note_company(&mut self, claim: &Claim, retained: bool) {
-        let node = &claim.node;
-        if node.name == self.endpoint.name {
-            return;
-        }
-        match node.role.as_str() {
+    /// Takes a status as evidence, whichever cluster key signed it. `role` is `None` for a node that is offline.
+    pub(crate) fn note_member(&mut self, node: &Name, role: Option<&str>, retained: bool) {
+        match role {
+            _ if *node == self.endpoint.name || self.is_formed() => {}
             // A status that one broker kept may be older than another broker's.
-            "starting" if claim.is_online() && !retained => self.lobby.on_newcomer(&node.name),
-            "starting" | OBSERVER if claim.is_online() => {}
-            _ => self.lobby.on_company(&node.name),
+            Some("starting") if !retained => self.lobby.evidence.on_status(node, false),
+            Some("starting" | OBSERVER) => {}
+            _ => self.lobby.evidence.on_status(node, true),
         }
     }
 }

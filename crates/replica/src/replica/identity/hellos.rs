@@ -37,6 +37,9 @@ impl Replica {
             split.on_hello(node, from, process, &hello, nonces)
         });
         let key = process.0;
+        let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
+        let is_foreign = hello.is_foreign_to(self.lobby.formation());
+        self.lobby.evidence.on_hello(from, has_keys && !is_foreign);
         self.on_peer_hello(from, key, &hello);
         let pair = hello.report.as_ref().and_then(|report| report.pair);
         let asked_at = pair.and_then(|pair| pair.asked_at).map(Time);

@@ -54,7 +54,7 @@ pub struct Config {
     pub machine: Option<u64>,
     /// Whether a client on this machine may send through the broker and through the node's listener at once.
     pub has_local_clients: bool,
-    /// The knowledge of the node that this one replaces in the same process.
+    /// The knowledge that this node inherits from its predecessors.
     pub bequest: Bequest,
     /// How to read the records of services. Default: there are none.
     pub services: ServiceRecords,

@@ -85,6 +85,7 @@ impl Replica {
             Operation::Write(write) => match self.fits(Some((client, number)), &write) {
                 Fits::Yes(bytes) => {
                     self.prepare_token(&write);
+                    self.announce_keys(&write);
                     let begun = begun.filter(|_| !self.is_mixed());
                     self.serving.waiting.insert((client, number), asked.origin);
                     let command = command::command(client, number, settled, begun, write);

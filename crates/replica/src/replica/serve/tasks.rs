@@ -352,6 +352,7 @@ impl Replica {
             transaction.otherwise.extend(write_id.records(false, lease));
         }
         self.prepare_token(&write);
+        self.announce_keys(&write);
         self.propose_for_tasks(Command::Write(token, write_id), write, bytes);
     }
 

@@ -1,12 +1,21 @@
 //! The retained message on the topic `leader`, which names the leader to other MQTT clients. It also tells nodes
-//! whose disks have gone back how far terms and tokens had come; a tag covers those two numbers.
+//! whose disks have gone back how far terms and tokens had come; a tag covers those two numbers. Empty nodes
+//! read from it which members store keys (`formation/evidence.rs`).
+
+use std::time::Duration;
 
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
 use crate::channel::endpoint::Publish;
+use crate::channel::keys::KeyRing;
+use crate::formation::evidence::MAX_HOLDERS;
 use crate::name::Metric;
 use crate::pair::Pair;
 use crate::replica::{Effect, Phase, Replica};
+use crate::wire::Write;
+
+/// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
+const KEYS_LINGER: Duration = Duration::from_secs(1);
 
 /// This node's message on the topic `leader`.
 #[derive(Default)]
@@ -18,6 +27,8 @@ pub(crate) struct LeaderHint {
     pub(crate) doubtful_until: Option<Time>,
     /// The last term that this node led, and when that began in unix seconds.
     led_since: (Term, Option<u64>),
+    /// The hint shows keys at least until then.
+    shows_keys_until: Time,
 }
 
 /// The contents of the retained hint.
@@ -29,6 +40,8 @@ pub(crate) struct Hint {
     revision: u64,
     alone: Option<u64>,
     unchanged: Vec<String>,
+    /// If the cluster stores keys: the index of the configuration whose members are listed.
+    keys_on: Option<raft::Index>,
 }
 
 /// The part of a hint that tells a node of a pair whether its peer has gone on without it. Any MQTT client may have
@@ -39,14 +52,24 @@ pub(crate) struct StoredHint {
     pub(crate) term: u64,
     /// The index of the entry since which the leader of a pair has voted alone.
     pub(crate) alone: Option<u64>,
+    pub(crate) cluster_id: Option<String>,
+    tag: Option<String>,
+    /// The tag was made with a cluster key that this node lacks.
+    #[serde(skip)]
+    pub(crate) has_other_key: bool,
     /// Tags of the services' copies that have not changed since then.
     #[serde(default)]
     pub(crate) unchanged: Vec<String>,
 }
 
 impl StoredHint {
-    pub(crate) fn parse(payload: &[u8]) -> Option<StoredHint> {
-        serde_json::from_slice(payload).ok()
+    pub(crate) fn parse(ring: &KeyRing, topic: &str, payload: &[u8]) -> Option<StoredHint> {
+        let hint: StoredHint = serde_json::from_slice(payload).ok()?;
+        let has_other_key = hint.tag.is_some() && Tagged::verified(ring, topic, payload).is_none();
+        Some(StoredHint {
+            has_other_key,
+            ..hint
+        })
     }
 }
 
@@ -60,7 +83,16 @@ struct Tagged {
     tag: String,
 }
 
-/// A hint has about 200 bytes.
+impl Tagged {
+    fn verified(ring: &KeyRing, topic: &str, payload: &[u8]) -> Option<Tagged> {
+        let hint: Tagged =
+            (payload.len() <= MAX_HINT).then(|| serde_json::from_slice(payload).ok())??;
+        ring.verify(&tagged(topic, hint.term, hint.revision), &hint.tag)
+            .then_some(hint)
+    }
+}
+
+/// A hint has a few hundred bytes.
 const MAX_HINT: usize = 4 << 10;
 
 fn tagged(topic: &str, term: u64, revision: u64) -> Vec<u8> {
@@ -78,20 +110,12 @@ impl Replica {
 
     /// Takes the term and the revision of a hint, if its tag verifies.
     pub(crate) fn read_hint(&mut self, topic: &str, payload: &[u8], retained: bool) {
-        let hint = (payload.len() <= MAX_HINT).then(|| serde_json::from_slice(payload).ok());
-        let Some(Tagged {
+        if let Some(Tagged {
             leader,
             term,
             revision,
-            tag,
-        }) = hint.flatten()
-        else {
-            return;
-        };
-        if self
-            .endpoint
-            .ring
-            .verify(&tagged(topic, term, revision), &tag)
+            ..
+        }) = Tagged::verified(&self.endpoint.ring, topic, payload)
         {
             // Once a node has known a leader, the term is usually that of its own cluster. But where clusters replace
             // each other, another node's hint may be of a cluster that came and went while this node was cut off.
@@ -102,6 +126,37 @@ impl Replica {
             let term = Term(if is_from_before { term } else { 0 });
             self.split_brain.on_told(revision, term);
         }
+    }
+
+    /// This write is proposed next. The broker learns of a first key before the write can be acknowledged.
+    pub(crate) fn announce_keys(&mut self, write: &Write) {
+        if write.may_store_user_key() {
+            self.board.hint.shows_keys_until = self.now + KEYS_LINGER;
+        }
+    }
+
+    fn hint_shows_keys(&mut self) -> bool {
+        if !self.situation().is_free_of_keys() {
+            self.board.hint.shows_keys_until = self.now + KEYS_LINGER;
+        }
+        self.now < self.board.hint.shows_keys_until
+    }
+
+    /// The members that hold the state, voters first.
+    fn key_holders(&self) -> Vec<&str> {
+        let Some(configuration) = self.raft.as_ref().map(Raft::configuration) else {
+            return Vec::new();
+        };
+        let members = configuration
+            .all_voters()
+            .chain(configuration.learners.keys().copied());
+        let names = members
+            .filter(|key| !configuration.is_witness(*key))
+            .filter_map(|key| configuration.name(key));
+        let mut names: Vec<&str> = names.take(MAX_HOLDERS).collect();
+        names.sort_unstable();
+        names.dedup();
+        names
     }
 
     pub(crate) fn begin_leadership(&mut self) {
@@ -135,6 +190,7 @@ impl Replica {
             self.board.hint.doubtful_until = None;
         }
         self.note_given_tokens();
+        let shows_keys = self.hint_shows_keys();
         let told = self
             .board
             .published
@@ -144,6 +200,11 @@ impl Replica {
         let alone = self.raft.as_ref().filter(has_peer);
         let alone = alone.filter(|_| self.tiebreaker().is_some() && self.situation().votes_alone());
         let hint = Hint {
+            keys_on: self
+                .raft
+                .as_ref()
+                .filter(|_| shows_keys)
+                .map(Raft::configuration_index),
             alone: alone.map(|raft| raft.configuration_index().0),
             unchanged: self
                 .pair
@@ -173,7 +234,11 @@ impl Replica {
             "token": hint.token.map(|token| token.0),
             "revision": hint.revision,
             "tag": tag,
+            "cluster_id": self.cluster_id().map(|id| id.to_string()),
         });
+        if shows_keys {
+            json["keys_on"] = self.key_holders().into();
+        }
         if let Some(index) = hint.alone {
             json["alone"] = index.into();
         }

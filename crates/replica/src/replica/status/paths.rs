@@ -28,7 +28,7 @@ use crate::wire::{Body, Handshake, NodeReport, Path, Paths, name};
 /// How long a test runs before a missing message counts as lost, on a fast link.
 const TEST_TIME: Duration = Duration::from_secs(1);
 
-/// How many nodes with another cluster key are remembered before the members are known.
+/// How many nodes with another cluster key are remembered, apart from members.
 const MAX_OTHER_KEYS: usize = 16;
 
 /// The shortest pause between two bursts of test messages.
@@ -54,7 +54,7 @@ pub(crate) struct Site {
     flags: [Option<Time>; 2],
     /// When the present test began, and when it last sent its messages.
     test: Option<(Time, Time)>,
-    /// The members whose last status was online and signed with another cluster key, and whether it said `leader`.
+    /// The nodes whose last status was online and signed with another cluster key, and whether it said `leader`.
     pub(crate) other_key: BTreeMap<String, bool>,
 }
 
@@ -109,9 +109,11 @@ impl Replica {
     /// `role` is that of a status which is online and signed with another cluster key; `None` for any other status.
     pub(crate) fn note_other_key(&mut self, node: &Name, role: Option<String>) {
         let node = node.as_str();
-        // Retained statuses come before the log is read.
-        let may_be_member = self.raft.is_none() && self.site.other_key.len() < MAX_OTHER_KEYS;
-        let is_wanted = may_be_member || self.other_members().any(|(_, member)| member == node);
+        // Retained statuses come before the log is read. A leader matters under any name.
+        let may_matter = self.raft.is_none() || role.as_deref() == Some("leader");
+        let is_wanted = may_matter && self.site.other_key.len() < MAX_OTHER_KEYS
+            || self.other_members().any(|(_, member)| member == node);
+        let is_wanted = is_wanted && node != self.endpoint.name.as_str();
         if let Some(role) = role.filter(|_| is_wanted) {
             self.site
                 .other_key

@@ -1,0 +1,170 @@
+//! The rule that keeps a new cluster from displacing one that has data.
+//!
+//! A node without the data neither creates a cluster nor gives up its own while there is evidence that the data exists:
+//!
+//! | source | shows | until |
+//! |---|---|---|
+//! | the retained topic `leader` | the members that store user keys | all of them are back with empty disks |
+//! | the same, and retained statuses | a stopped cluster, which may have services | all its nodes are back with empty disks |
+//! | a peer's hello | that the peer stores user keys | the cluster has a leader |
+//! | another data directory of this machine | that it holds user keys | the cluster has a leader |
+//!
+//! Nodes that may replace their cluster (`split_brain/refound.rs`) ignore the second row. An operator can overrule all.
+//!
+//! Evidence counts whichever cluster key signed it, because a rebuilt machine has a new key. It only ever makes a node
+//! wait, so a forgery costs availability and no data. `--auto`, `elect` and `mqraft setup` all ask
+//! [`Evidence::obstacle`]. `pair/other_key.rs` applies the same rule to a node that is about to continue alone.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::channel::keys::ClusterId;
+use crate::name::Name;
+use crate::presence::MAX_NODES;
+use crate::trouble::Trouble;
+
+/// The most members that the topic `leader` lists as storing keys.
+pub(crate) const MAX_HOLDERS: usize = 16;
+
+/// The data directory of another node on this machine that holds user keys.
+#[derive(Clone, Debug)]
+pub struct KeysOnDisk {
+    /// The directory, for messages.
+    pub path: String,
+    /// The cluster that the keys belong to.
+    pub cluster: ClusterId,
+}
+
+/// The fields of the topic `leader` that describe the cluster. Any MQTT client may have written them.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterHint {
+    leader: Option<Name>,
+    /// Missing before version 0.4, as is `keys_on`.
+    cluster_id: Option<String>,
+    keys_on: Vec<Name>,
+}
+
+impl ClusterHint {
+    pub(crate) fn of(json: &Value) -> ClusterHint {
+        let name = |value: &Value| Name::new(value.as_str()?).ok();
+        let holders = json["keys_on"].as_array().into_iter().flatten();
+        ClusterHint {
+            leader: name(&json["leader"]),
+            cluster_id: json["cluster_id"].as_str().map(str::to_owned),
+            keys_on: holders.take(MAX_HOLDERS).filter_map(name).collect(),
+        }
+    }
+
+    /// Whether the hint is about this cluster, if it says.
+    pub(crate) fn is_of(&self, cluster: ClusterId) -> Option<bool> {
+        Some(*self.cluster_id.as_ref()? == cluster.to_string())
+    }
+
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys_on.is_empty()
+    }
+}
+
+/// The evidence that a process has collected.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Evidence {
+    /// The topic `leader`, and its last message.
+    hint: Option<(String, ClusterHint)>,
+    /// Other nodes that have been in a cluster, according to their statuses.
+    members: BTreeSet<Name>,
+    /// Nodes of this node's cluster that have said that they store keys.
+    peers_with_keys: BTreeSet<Name>,
+    pub(crate) on_disk: Option<KeysOnDisk>,
+}
+
+impl Evidence {
+    /// Takes a message on the topic `leader`. An empty one is an operator's word that the cluster is gone.
+    pub(crate) fn on_hint(&mut self, topic: &str, payload: &[u8]) {
+        let hint = ClusterHint::of(&serde_json::from_slice(payload).unwrap_or_default());
+        self.hint = (!payload.is_empty()).then(|| (topic.to_owned(), hint));
+    }
+
+    /// A status shows that another node has been in a cluster, or that it has just started with an empty disk.
+    pub(crate) fn on_status(&mut self, node: &Name, is_member: bool) {
+        set(&mut self.members, node, is_member);
+    }
+
+    pub(crate) fn on_hello(&mut self, node: &Name, has_our_keys: bool) {
+        set(&mut self.peers_with_keys, node, has_our_keys);
+    }
+
+    /// This node's cluster has a leader, whose log and hint replace older evidence.
+    pub(crate) fn on_leader(&mut self) {
+        self.peers_with_keys.clear();
+        self.on_disk = None;
+    }
+
+    pub(super) fn has_hint(&self) -> bool {
+        self.hint.is_some()
+    }
+
+    /// Whether this node's cluster stores keys, even if its own log lacks them.
+    pub(crate) fn shows_keys_in(&self, own: ClusterId) -> bool {
+        !self.peers_with_keys.is_empty() || self.key_owners(own).any(|is_own| is_own)
+    }
+
+    /// Whether another cluster stores keys.
+    pub(crate) fn shows_keys_outside(&self, own: ClusterId) -> bool {
+        self.key_owners(own).any(|is_own| !is_own)
+    }
+
+    /// For the broker and the disk, if they show keys: whether those belong to `cluster`.
+    fn key_owners(&self, cluster: ClusterId) -> impl Iterator<Item = bool> {
+        let hint = self.hint.as_ref().filter(|(_, hint)| hint.has_keys());
+        let on_disk = self.on_disk.as_ref().map(|keys| keys.cluster == cluster);
+        hint.and_then(|(_, hint)| hint.is_of(cluster))
+            .into_iter()
+            .chain(on_disk)
+    }
+
+    /// Why no cluster may be created now. `is_empty` tells whether a node is known to have an empty disk.
+    pub(crate) fn obstacle(
+        &self,
+        awaits: Awaits,
+        is_empty: impl Fn(&Name) -> bool,
+    ) -> Option<Trouble> {
+        if let Some(KeysOnDisk { path, .. }) = &self.on_disk {
+            return Some(Trouble::KeysOnDisk { path: path.clone() });
+        }
+        let (topic, hint) = self.hint.as_ref()?;
+        let nodes: Vec<String> = hint
+            .keys_on
+            .iter()
+            .filter(|node| !is_empty(node))
+            .map(Name::to_string)
+            .collect();
+        let stopped = Trouble::Stopped {
+            leader: hint
+                .leader
+                .as_ref()
+                .map_or("a node".to_owned(), Name::to_string),
+            topic: topic.clone(),
+        };
+        let may_return = !hint.leader.as_ref().is_some_and(&is_empty) || !self.members.is_empty();
+        match awaits {
+            Awaits::AnyCluster => (may_return || !nodes.is_empty()).then_some(stopped),
+            Awaits::Keys => (!nodes.is_empty()).then_some(Trouble::KeysOffline { nodes }),
+        }
+    }
+}
+
+/// The stopped clusters that an empty node waits for.
+#[derive(Clone, Copy)]
+pub(crate) enum Awaits {
+    AnyCluster,
+    Keys,
+}
+
+fn set(nodes: &mut BTreeSet<Name>, node: &Name, is_in: bool) {
+    if !is_in {
+        nodes.remove(node);
+    } else if nodes.len() < MAX_NODES {
+        nodes.insert(node.clone());
+    }
+}
