@@ -432,7 +432,7 @@ impl Trouble {
             ),
             Trouble::Yields { other } => Problem::new(
                 format!(
-                    "the cluster of {other} takes precedence: this node's cluster runs no programs, grants no locks and takes no new clients, and keeps its keys"
+                    "the cluster of {other} takes precedence: this node's cluster runs no programs, grants no locks and serves no keys, but keeps them"
                 ),
                 "Stop its nodes, keep a copy of their data directories, and start them with empty ones: docs/recovery.md, \"Two clusters of one name\"",
             ),

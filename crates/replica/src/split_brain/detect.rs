@@ -142,6 +142,8 @@ impl SplitBrain {
         let (cluster, rank) = (state.cluster, state.report.is_led.then_some(state.rank));
         let first = self.others.first().cloned();
         let before = first.clone().map(|other| self.other_cluster(node, other));
+        let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
+        self.remember_rank(node, from, &state, has_keys);
         self.others.meet(from, process.0, state, node.now);
         // A cluster's leader speaks for it.
         let leader = self.others.leader_of(cluster);

@@ -1,7 +1,7 @@
 //! Of two clusters on one broker, only one may hold claims: locks, elections and shards.
 //!
-//! The leaders rank their clusters (`rank.rs`). The first one *bids*. The second one *yields*: it renews and grants no
-//! lease, and once its claims have run out it echoes the bid. So does a cluster without a leader.
+//! The leaders rank their clusters (`rank.rs`). The first one *bids*. The second one *yields*: it serves no user
+//! keys, renews and grants no lease, and once its claims have run out it echoes the bid. So does a cluster without a leader.
 //!
 //! ```text
 //! a (bids)                                          x (yields)
@@ -52,6 +52,8 @@ pub(super) struct Handshake {
     rivals: (Vec<Name>, Time),
     was_barred: bool,
     was_frozen: bool,
+    /// The cluster with keys that this one has yielded to, and its leader then. It counts even while it is offline.
+    pub(super) yielded_to: Option<([u8; 32], Name)>,
 }
 
 /// A leader's position towards other clusters.
@@ -131,7 +133,7 @@ impl SplitBrain {
             term: node.term(),
             members: node.member_count(),
             committed: self.committed_mark(node, to),
-            is_yielding: self.senior().is_some() || self.would_strand_newcomers(node),
+            is_yielding: self.superior().is_some() || self.would_strand_newcomers(node),
             ..Report::default()
         };
         if let Some(state) = self.others.state(to) {
@@ -203,16 +205,44 @@ impl SplitBrain {
         leaders.find(|(_, state)| state.outranks_us())
     }
 
+    /// The leader of the cluster that ours yields to, whether or not it is online.
+    pub(crate) fn superior(&self) -> Option<&Name> {
+        let earlier = self.handshake.yielded_to.as_ref().map(|(_, name)| name);
+        self.senior().map(|(name, _)| name).or(earlier)
+    }
+
+    /// Remembers the rank of a foreign leader. Where clusters replace each other without an operator, the absence of the
+    /// first one is an outage, and no decision for the second.
+    pub(super) fn remember_rank(
+        &mut self,
+        node: &Situation<'_>,
+        leader: &Name,
+        state: &ForeignClusterState,
+        has_keys: bool,
+    ) {
+        if !self.refounding.is_on || state.is_fork || !state.report.leads {
+            return;
+        }
+        if state.outranks_us() && has_keys && node.is_led && !node.is_free_of_keys() {
+            self.handshake.yielded_to = Some((state.cluster, leader.clone()));
+        } else if !state.outranks_us() {
+            self.handshake
+                .yielded_to
+                .take_if(|(cluster, _)| *cluster == state.cluster);
+        }
+    }
+
     /// Whether this leader renews and grants no leases, so that its claims run out.
     pub(crate) fn yields(&self, node: &Situation<'_>) -> bool {
-        node.leads() && (self.senior().is_some() || self.is_split())
+        node.leads() && (self.superior().is_some() || self.is_split())
     }
 
     /// Whether every other cluster that is there has let its claims run out for this leader.
     pub(crate) fn is_unopposed(&self, node: &Situation<'_>) -> bool {
         let others = &self.others;
         let has_echo = |bid| !self.yields(node) && others.all_echo(bid);
-        others.first().is_none() || self.bid(node).is_some_and(has_echo)
+        others.first().is_none() && self.handshake.yielded_to.is_none()
+            || self.bid(node).is_some_and(has_echo)
     }
 
     /// Whether another cluster keeps this node from being the only leader.
@@ -270,9 +300,9 @@ impl SplitBrain {
 
     /// The answer to a request that has to wait because of another cluster.
     pub(crate) fn not_while_contested(&self) -> Answer {
-        Answer::NotYet(match self.senior() {
+        Answer::NotYet(match self.superior() {
             _ if self.is_split() => Trouble::Split.to_string(),
-            Some((other, _)) => format!("the cluster of {other} goes on in the place of this one"),
+            Some(other) => format!("the cluster of {other} goes on in the place of this one"),
             None => {
                 "locks and elections wait until those of another cluster of this name have run out"
                     .to_owned()
@@ -383,10 +413,13 @@ impl SplitBrain {
 
     /// The trouble of a cluster that yields and does not end by itself.
     pub(super) fn yielding(&self, node: &Situation<'_>) -> Option<Trouble> {
-        let (other, _) = self
+        let is_ranked = self
             .senior()
-            .filter(|(_, state)| node.is_led && state.rank.by_operator().is_none())?;
-        let other = other.clone();
+            .is_none_or(|(_, state)| state.rank.by_operator().is_none());
+        let other = self
+            .superior()
+            .filter(|_| node.is_led && is_ranked)?
+            .clone();
         (!self.is_ending_or_superseded()).then_some(Trouble::Yields { other })
     }
 

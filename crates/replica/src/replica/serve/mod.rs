@@ -124,6 +124,10 @@ impl Replica {
         if let Some((leader, _)) = self.split_brain.senior().filter(|(_, state)| state.is_fork) {
             return Some(Answer::NotLeader(Some(leader.to_string())));
         }
+        // The cluster's own records stay available, so that its services can stop in order.
+        if self.split_brain.superior().is_some() && operation.uses_user_keys() {
+            return Some(self.split_brain.not_while_contested());
+        }
         if !operation.fits() {
             return Some(Answer::TooLarge(MAX_VALUE as u64));
         }
